@@ -34,14 +34,14 @@ use crate::{
         status::{Lags, count},
     },
     services::Health,
-    storage::{archiving::Archiving, lists::Lists},
+    storage::{archiving::Archiving, visibility_stores::VisibilityStores},
 };
 
 /// One running cluster. It runs until it is stopped, or until the tasks that it spawned are dropped.
 pub struct Cluster {
     pub(crate) name: String,
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) lists: Lists,
+    pub(crate) visibility: VisibilityStores,
     pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) frontend: Frontend,
     pub(crate) history: History,
@@ -56,7 +56,7 @@ pub struct Cluster {
     pub(crate) health: Health,
     pub(crate) quorum: Quorum,
     pub(crate) is_serving: AtomicBool,
-    pub(crate) is_one_of_several: bool,
+    pub(crate) is_multi_host: bool,
     /// Cancelled to end the streams to peers.
     pub(crate) draining: CancellationToken,
     /// The public services.
@@ -67,13 +67,13 @@ pub struct Cluster {
 
 /// Where a cluster routes the calls that it receives for a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Whereabouts {
+pub enum NamespaceRoute {
     /// This cluster serves them.
-    Here,
+    Local,
     /// They are forwarded to this other cluster.
-    PassedOn(ClusterName),
+    Forwarded(ClusterName),
     /// They cannot be served at the moment, for this reason.
-    NotNow(String),
+    Unavailable(String),
 }
 
 impl Cluster {
@@ -90,22 +90,22 @@ impl Cluster {
     }
 
     /// Where calls for a namespace are routed; `None` if the namespace does not exist.
-    pub async fn whereabouts(&self, namespace: &str) -> Option<Whereabouts> {
+    pub async fn namespace_route(&self, namespace: &str) -> Option<NamespaceRoute> {
         let namespace = self.metadata.namespaces().get(namespace)?;
         let (view, active) = (self.metadata.clusters().view(), &namespace.active);
-        let not_now = |why: String| Some(Whereabouts::NotNow(why));
+        let unavailable = |why: String| Some(NamespaceRoute::Unavailable(why));
         if namespace.is_active_in(view.current()) {
             return match self.quorum.lease(self.metadata.namespaces())(&namespace) {
-                _ if !self.is_ready() => not_now("this cluster is stopping".into()),
-                Ok(()) => Some(Whereabouts::Here),
-                Err(refusal) => not_now(refusal.text),
+                _ if !self.is_ready() => unavailable("this cluster is stopping".into()),
+                Ok(()) => Some(NamespaceRoute::Local),
+                Err(refusal) => unavailable(refusal.text),
             };
         }
-        let is_heard = self.lags.by_peer().await.get(active.as_str()).is_some_and(|lag| lag.is_connected);
-        match (self.frontend.policy_of(&namespace) == frontend::Policy::AllApis, is_heard) {
-            (false, _) => not_now(format!("it is active in cluster {active}, and calls are not forwarded")),
-            (true, false) => not_now(format!("its active cluster {active} is unreachable")),
-            (true, true) => Some(Whereabouts::PassedOn(active.clone())),
+        let is_connected = self.lags.by_peer().await.get(active.as_str()).is_some_and(|lag| lag.is_connected);
+        match (self.frontend.policy_of(&namespace) == frontend::Policy::AllApis, is_connected) {
+            (false, _) => unavailable(format!("it is active in cluster {active}, and calls are not forwarded")),
+            (true, false) => unavailable(format!("its active cluster {active} is unreachable")),
+            (true, true) => Some(NamespaceRoute::Forwarded(active.clone())),
         }
     }
 
@@ -139,13 +139,13 @@ impl Cluster {
     /// The public gRPC services.
     #[must_use]
     pub fn routes(&self) -> Routes {
-        telemetry::followed(self.routes.clone())
+        telemetry::traced(self.routes.clone())
     }
 
     /// The gRPC services that only the other processes of the cluster may call.
     #[must_use]
     pub fn internal_routes(&self) -> Routes {
-        telemetry::followed(self.internal_routes.clone())
+        telemetry::traced(self.internal_routes.clone())
     }
 
     /// Whether the cluster accepts calls.
@@ -156,8 +156,8 @@ impl Cluster {
 
     /// The fault that keeps this running process from serving, if any.
     #[must_use]
-    pub fn trouble(&self) -> Option<String> {
-        self.history.trouble()
+    pub fn fault(&self) -> Option<String> {
+        self.history.failure_summary()
     }
 
     /// Renders the metrics in the Prometheus text format.
@@ -172,14 +172,14 @@ impl Cluster {
         families.shard_panics.inc_by(self.history.panic_count().saturating_sub(families.shard_panics.get()));
         families.memory(&self.history.memory());
         self.measure_replication().await;
-        self.lists.measure();
+        self.visibility.measure();
         if let Some(archiving) = &self.archiving {
             archiving.measure(&self.history).await;
         }
-        if let Ok(standing) = self.quorum.standing().await {
-            families.quorum_leader.set(standing.is_led.into());
-            families.quorum_spare_members.set(gauge(standing.spare));
-            families.quorum_lease_seconds.set(standing.lease.as_secs_f64());
+        if let Ok(status) = self.quorum.status().await {
+            families.quorum_leader.set(status.has_leader.into());
+            families.quorum_spare_members.set(gauge(status.spare));
+            families.quorum_lease_seconds.set(status.lease.as_secs_f64());
         }
         self.metrics.render()
     }
@@ -193,7 +193,7 @@ impl Cluster {
             let tasks = if lag.is_complete { count(total.tasks) } else { i64::MAX };
             families.replication_tasks_lag.with_label_values(&[&*peer]).set(tasks);
             families.replication_lag_seconds.with_label_values(&[&*peer]).set(self.lags.age(total.since).as_secs_f64());
-            families.replication_seeding.with_label_values(&[&*peer]).set(gauge(lag.seeding.len()));
+            families.replication_seeding.with_label_values(&[&*peer]).set(gauge(lag.resyncing.len()));
             families.replication_gap.with_label_values(&[&*peer]).set(i64::from(lag.has_gap));
             for limit in Limit::ALL {
                 let held_back = lag.held_back.filter(|(by, _)| *by == limit).map(|(_, since)| since);
@@ -202,8 +202,8 @@ impl Cluster {
             }
             let name = ClusterName::from(&*peer);
             for namespace in all.iter().filter(|namespace| namespace.is_replicated() && namespace.is_on(&name)) {
-                let exposure = lag.exposures.get(&namespace.id).cloned().unwrap_or_default();
-                families.lag(&namespace.name, &peer, &exposure, self.lags.age(exposure.since));
+                let unreplicated = lag.unreplicated.get(&namespace.id).cloned().unwrap_or_default();
+                families.lag(&namespace.name, &peer, &unreplicated, self.lags.age(unreplicated.since));
             }
         }
         families.namespace_name_collisions.reset();
@@ -212,9 +212,9 @@ impl Cluster {
             families.namespace_name_collisions.with_label_values(&labels).set(1);
         }
         families.replication_quarantined.reset();
-        for kept in self.history.quarantined().await.into_values().flatten() {
-            let namespace = self.operations.namespace_name(kept.run.workflow.namespace);
-            let from = self.operations.cluster_name(kept.from.cluster);
+        for task in self.history.quarantined().await.into_values().flatten() {
+            let namespace = self.operations.namespace_name(task.run.workflow.namespace);
+            let from = self.operations.cluster_name(task.from.cluster);
             families.replication_quarantined.with_label_values(&[namespace, from]).inc();
         }
     }
@@ -234,7 +234,7 @@ impl Cluster {
     /// # Errors
     ///
     /// The status that an API caller would receive.
-    pub async fn provide_namespace(&self, name: &str, clusters: Vec<String>) -> Result<String, Status> {
+    pub async fn ensure_namespace(&self, name: &str, clusters: Vec<String>) -> Result<String, Status> {
         let cluster = |name: &String| ClusterReplicationConfig { cluster_name: name.clone(), ..Default::default() };
         let Some(known) = self.metadata.namespaces().get(name) else {
             let retention = Some(replicator::time::proto_duration(RETENTION));
@@ -267,7 +267,7 @@ impl Cluster {
     }
 
     /// Waits until a namespace with this name exists.
-    pub async fn namespace_appeared(&self, name: &str) {
+    pub async fn wait_for_namespace(&self, name: &str) {
         self.metadata.namespaces().appeared(name).await;
     }
 
@@ -286,7 +286,9 @@ impl Cluster {
         self.matching.shutdown();
         self.metadata.stop();
         self.draining.cancel();
-        if self.is_one_of_several && timeout(LETTING_GO, self.history.released(&self.all_shards())).await.is_err() {
+        if self.is_multi_host
+            && timeout(SHARD_RELEASE_TIMEOUT, self.history.released(&self.all_shards())).await.is_err()
+        {
             warn!("timed out waiting for shards to be released");
         }
     }
@@ -299,7 +301,7 @@ impl Cluster {
     pub async fn stop(&self) {
         self.history.shut_down();
         // A shard that has not seen the shutdown yet would find the store closed.
-        let _ = timeout(LETTING_GO, self.history.released(&self.all_shards())).await;
+        let _ = timeout(SHARD_RELEASE_TIMEOUT, self.history.released(&self.all_shards())).await;
         self.membership.leave().await;
         self.store.close().await;
     }
@@ -310,7 +312,7 @@ fn gauge(count: usize) -> i64 {
 }
 
 /// How long shards may take to stop, or to move to other hosts. They only complete their in-flight writes.
-pub(crate) const LETTING_GO: Duration = Duration::from_secs(5);
+pub(crate) const SHARD_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The retention of a namespace that `provide_namespace` creates.
+/// The retention of a namespace that `ensure_namespace` creates.
 const RETENTION: Duration = Duration::from_secs(3 * 24 * 3600);

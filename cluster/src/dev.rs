@@ -44,30 +44,30 @@ impl Plan {
         if !(1..=MAX_CLUSTERS).contains(&clusters) {
             return Err(PlanError::Clusters(clusters));
         }
-        let last = usize::from(port) + (clusters - 1) * usize::from(STEP) + usize::from(METRICS);
+        let last = usize::from(port) + (clusters - 1) * usize::from(PORT_STEP) + usize::from(METRICS_PORT_OFFSET);
         if usize::from(u16::MAX) < last {
             return Err(PlanError::Ports { port, clusters, last });
         }
         let clusters = (0..).take(clusters).zip('a'..).map(|(index, letter)| {
-            let at = |offset| SocketAddr::from((Ipv4Addr::LOCALHOST, port + STEP * index + offset));
+            let at = |offset| SocketAddr::from((Ipv4Addr::LOCALHOST, port + PORT_STEP * index + offset));
             let name = letter.to_string();
             Config {
                 log: Log { level, format: Format::Text, stdout: false },
                 archival: config::Archival::default(),
                 persistence: Persistence {
-                    lists: Vec::new(),
+                    visibility_stores: Vec::new(),
                     location: folder.map_or(Location::Memory, |folder| Location::File(file(folder, &name))),
                     num_history_shards: SHARDS,
                     backlog: ReplicationBacklog::default(),
                 },
                 frontend: Frontend {
                     grpc: at(0),
-                    http: Some(at(HEALTH)),
+                    http: Some(at(HTTP_PORT_OFFSET)),
                     http_headers: Vec::new(),
                     http_origins: Vec::new(),
                 },
                 host: None,
-                metrics: Some(at(METRICS)),
+                metrics: Some(at(METRICS_PORT_OFFSET)),
                 gossip_keys: None,
                 dynamic: None,
                 tls: config::Tls::default(),
@@ -83,7 +83,7 @@ impl Plan {
                     initial_failover_version: i64::from(index) + 1,
                     enable_global_namespace: true,
                     rpc_address: at(0).to_string(),
-                    http_address: Some(at(HEALTH).to_string()),
+                    http_address: Some(at(HTTP_PORT_OFFSET).to_string()),
                     peers: Default::default(),
                 },
                 redirection: Redirection::AllApis,
@@ -104,13 +104,13 @@ pub const MAX_CLUSTERS: usize = 9;
 pub const NAMESPACE: &str = "default";
 
 /// The distance between the ports of consecutive clusters.
-const STEP: u16 = 100;
+const PORT_STEP: u16 = 100;
 
 /// The offset of the HTTP port from the gRPC port.
-const HEALTH: u16 = 10;
+const HTTP_PORT_OFFSET: u16 = 10;
 
 /// The offset of the metrics port from the gRPC port.
-const METRICS: u16 = 20;
+const METRICS_PORT_OFFSET: u16 = 20;
 
 /// The failover version increment.
 const INCREMENT: i64 = 10;
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be() {
+    fn invalid_plans_are_rejected() {
         let refusal = |clusters, port| Plan::new(clusters, port, None, Level::Info).unwrap_err().to_string();
         assert_eq!(refusal(0, 7233), "1 to 9 clusters can be run, and not 0");
         assert_eq!(refusal(10, 7233), "1 to 9 clusters can be run, and not 10");

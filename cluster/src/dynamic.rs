@@ -6,8 +6,8 @@ use std::{
     time::Duration,
 };
 
-use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, Retried, Setting};
-use frontend::{Allowed, Limits};
+use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, RetryTarget, Setting};
+use frontend::{AllowedDestinations, Limits};
 use history::History;
 use matching::Matching;
 use replicator::workflow::transaction::limits::{self, HistoryLimit, RetryDefaults, RunLimits};
@@ -21,7 +21,7 @@ use crate::{observability::metrics::Metrics, ports::Spawner};
 #[derive(Clone, Default)]
 pub(crate) struct DynamicConfig {
     file: Option<DynamicFile>,
-    now: Arc<Mutex<Dynamic>>,
+    current: Arc<Mutex<Dynamic>>,
     /// Keys that have no effect, or a different effect than the file specifies.
     pub(crate) notices: Vec<Notice>,
 }
@@ -35,11 +35,11 @@ impl DynamicConfig {
     pub(crate) fn load(config: &Config) -> Result<Self, Vec<Problem>> {
         let Some(file) = config.dynamic.clone() else { return Ok(Self::default()) };
         let (dynamic, notices) = Dynamic::load(&file.path)?;
-        Ok(Self { file: Some(file), now: Arc::new(Mutex::new(dynamic)), notices })
+        Ok(Self { file: Some(file), current: Arc::new(Mutex::new(dynamic)), notices })
     }
 
     /// Like `load`, for process startup: logs the notices and combines the problems into one error.
-    pub(crate) fn begin(config: &Config) -> Result<Self, Failed> {
+    pub(crate) fn load_at_startup(config: &Config) -> Result<Self, Failed> {
         let loaded = Self::load(config).map_err(|problems| {
             let file = config.dynamic.as_ref().map(|file| file.path.display().to_string()).unwrap_or_default();
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
@@ -47,71 +47,71 @@ impl DynamicConfig {
             Failed(format!("{file}: the dynamic configuration of cluster {cluster} is invalid{}", lines.concat()))
         })?;
         if let Some(file) = &loaded.file {
-            say_what_has_no_effect(&file.path, &[], &loaded.notices);
+            log_new_notices(&file.path, &[], &loaded.notices);
         }
         Ok(loaded)
     }
 
     /// Returns a function that looks up the current limits.
     pub(crate) fn limits(&self) -> Limits {
-        let now = self.now.clone();
+        let current = self.current.clone();
         Arc::new(move |setting, namespace| {
-            let value = lock(&now).get(setting, namespace)?;
+            let value = lock(&current).get(setting, namespace)?;
             Some(u32::try_from(value).unwrap_or(u32::MAX))
         })
     }
 
     /// Returns a function that checks whether the HTTP API currently accepts a `Host` header.
-    pub(crate) fn hosts(&self) -> Box<dyn Fn(&str) -> bool + Send + Sync> {
-        let now = self.now.clone();
-        Box::new(move |host| lock(&now).allows_host(host))
+    pub(crate) fn host_filter(&self) -> Box<dyn Fn(&str) -> bool + Send + Sync> {
+        let current = self.current.clone();
+        Box::new(move |host| lock(&current).allows_host(host))
     }
 
     /// Returns a function that gives the currently allowed destinations of callbacks and Nexus requests.
-    pub(crate) fn allowed(&self) -> Allowed {
-        let now = self.now.clone();
-        Arc::new(move || lock(&now).destinations())
+    pub(crate) fn allowed(&self) -> AllowedDestinations {
+        let current = self.current.clone();
+        Arc::new(move || lock(&current).destinations())
     }
 
     /// The current limits for runs.
     pub(crate) fn run_limits(&self) -> limits::Limits {
-        run_limits(&lock(&self.now))
+        run_limits(&lock(&self.current))
     }
 
     /// Starts polling the file, and applies its limits to the shards and task queues of this host.
     pub(crate) fn watch(&self, spawn: &Spawner, metrics: &Metrics, history: History, matching: Matching) {
         let Some(file) = self.file.clone() else { return };
-        let (now, metrics) = (self.now.clone(), metrics.clone());
-        tell(&history, &lock(&now));
-        let mut named = self.notices.clone();
+        let (current, metrics) = (self.current.clone(), metrics.clone());
+        apply_limits(&history, &lock(&current));
+        let mut logged_notices = self.notices.clone();
         spawn(Box::pin(async move {
-            let mut said = Vec::new();
+            let mut logged_problems = Vec::new();
             loop {
-                sleep(file.poll).await;
+                sleep(file.poll_interval).await;
                 let is_bad = match Dynamic::load(&file.path) {
                     Ok((dynamic, notices)) => {
-                        said.clear();
-                        say_what_has_no_effect(&file.path, &named, &notices);
-                        named = notices;
-                        let mut now = lock(&now);
-                        let changes = now.changes(&dynamic);
+                        logged_problems.clear();
+                        log_new_notices(&file.path, &logged_notices, &notices);
+                        logged_notices = notices;
+                        let mut current = lock(&current);
+                        let changes = current.changes(&dynamic);
                         if !changes.is_empty() {
-                            changes.iter().for_each(say_what_changed);
-                            *now = dynamic;
-                            tell(&history, &now);
+                            changes.iter().for_each(log_change);
+                            *current = dynamic;
+                            apply_limits(&history, &current);
                             // The partitions of a queue may have moved to other hosts.
-                            matching.tell_again();
+                            matching.reannounce_demand();
                         }
                         false
                     }
                     Err(problems) => {
                         // Log the same problems only once.
-                        if said != problems {
+                        if logged_problems != problems {
                             let file = file.path.display();
                             for problem in &problems {
                                 error!(%file, %problem, "invalid dynamic configuration; keeping the previous one");
                             }
-                            said = problems;
+                            logged_problems = problems;
                         }
                         true
                     }
@@ -123,14 +123,15 @@ impl DynamicConfig {
 }
 
 /// Logs the notices that were not logged before. A key that only moved to another line is not logged again.
-fn say_what_has_no_effect(file: &Path, named: &[Notice], notices: &[Notice]) {
-    let is_named = |notice: &Notice| named.iter().any(|old| (&old.path, &old.text) == (&notice.path, &notice.text));
-    for notice in notices.iter().filter(|notice| !is_named(notice)) {
+fn log_new_notices(file: &Path, logged_notices: &[Notice], notices: &[Notice]) {
+    let is_logged =
+        |notice: &Notice| logged_notices.iter().any(|old| (&old.path, &old.text) == (&notice.path, &notice.text));
+    for notice in notices.iter().filter(|notice| !is_logged(notice)) {
         warn!(file = %file.display(), %notice, "dynamic configuration");
     }
 }
 
-fn say_what_changed(Change { key, namespace, before, after }: &Change) {
+fn log_change(Change { key, namespace, before, after }: &Change) {
     let [before, after] = [before, after].map(|value| value.as_deref().unwrap_or("unset"));
     match namespace {
         Some(namespace) => info!(key, namespace, before, after, "a dynamic setting has changed"),
@@ -141,15 +142,17 @@ fn say_what_changed(Change { key, namespace, before, after }: &Change) {
 /// The run limits in the file: the defaults, and the overrides per namespace.
 fn run_limits(dynamic: &Dynamic) -> limits::Limits {
     let of = |namespace: &str| {
-        let usual = RunLimits::default();
-        let said = |setting| dynamic.get(setting, namespace);
-        let long = |setting, usual| said(setting).map_or(usual, |value| i64::try_from(value).unwrap_or(i64::MAX));
-        let history = |usual: HistoryLimit, most, warning, suggestion| HistoryLimit {
-            most: long(most, usual.most),
-            warning: long(warning, usual.warning),
-            suggestion: long(suggestion, usual.suggestion),
+        let defaults = RunLimits::default();
+        let configured = |setting| dynamic.get(setting, namespace);
+        let long =
+            |setting, defaults| configured(setting).map_or(defaults, |value| i64::try_from(value).unwrap_or(i64::MAX));
+        let history = |defaults: HistoryLimit, max, warning, suggestion| HistoryLimit {
+            max: long(max, defaults.max),
+            warning: long(warning, defaults.warning),
+            suggest_continue_as_new: long(suggestion, defaults.suggest_continue_as_new),
         };
-        let count = |setting, usual| said(setting).map_or(usual, |most| usize::try_from(most).unwrap_or(usize::MAX));
+        let count =
+            |setting, defaults| configured(setting).map_or(defaults, |max| usize::try_from(max).unwrap_or(usize::MAX));
         let retries = |retried| match dynamic.retries(retried, namespace) {
             None => RetryDefaults::default(),
             Some(config::RetryDefaults { initial, maximum_factor, coefficient, attempts }) => {
@@ -157,48 +160,50 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
             }
         };
         RunLimits {
-            signals: count(Setting::Signals, usual.signals),
-            updates: count(Setting::Updates, usual.updates),
-            open_updates: count(Setting::OpenUpdates, usual.open_updates),
-            task_timeout: said(Setting::TaskTimeout)
+            signals: count(Setting::Signals, defaults.signals),
+            updates: count(Setting::Updates, defaults.updates),
+            open_updates: count(Setting::InFlightUpdates, defaults.open_updates),
+            task_timeout: configured(Setting::TaskTimeout)
                 .filter(|it| *it > 0)
-                .map_or(usual.task_timeout, Duration::from_millis),
-            activity_retries: retries(Retried::Activity),
-            workflow_retries: retries(Retried::Workflow),
+                .map_or(defaults.task_timeout, Duration::from_millis),
+            activity_retries: retries(RetryTarget::Activity),
+            workflow_retries: retries(RetryTarget::Workflow),
             history_size: history(
-                usual.history_size,
+                defaults.history_size,
                 Setting::HistorySize,
                 Setting::HistorySizeWarning,
                 Setting::HistorySizeSuggestion,
             ),
             history_count: history(
-                usual.history_count,
+                defaults.history_count,
                 Setting::HistoryCount,
                 Setting::HistoryCountWarning,
                 Setting::HistoryCountSuggestion,
             ),
-            pending_activities: count(Setting::PendingActivities, usual.pending_activities),
-            pending_children: count(Setting::PendingChildren, usual.pending_children),
-            pending_operations: count(Setting::PendingOperations, usual.pending_operations),
-            callbacks: count(Setting::Callbacks, usual.callbacks),
-            pending_signals: count(Setting::PendingSignals, usual.pending_signals),
-            pending_cancels: count(Setting::PendingCancels, usual.pending_cancels),
-            blob: count(Setting::BlobSize, usual.blob),
-            memo: count(Setting::MemoSize, usual.memo),
-            eager_activities: said(Setting::EagerActivities).map_or(usual.eager_activities, |value| value != 0),
-            other_namespaces: said(Setting::OtherNamespaces).map_or(usual.other_namespaces, |value| value != 0),
+            pending_activities: count(Setting::PendingActivities, defaults.pending_activities),
+            pending_children: count(Setting::PendingChildren, defaults.pending_children),
+            pending_operations: count(Setting::PendingOperations, defaults.pending_operations),
+            callbacks: count(Setting::Callbacks, defaults.callbacks),
+            pending_signals: count(Setting::PendingSignals, defaults.pending_signals),
+            pending_cancels: count(Setting::PendingCancels, defaults.pending_cancels),
+            blob_size: count(Setting::BlobSize, defaults.blob_size),
+            memo_size: count(Setting::MemoSize, defaults.memo_size),
+            eager_activities: configured(Setting::EagerActivities)
+                .map_or(defaults.eager_activities, |value| value != 0),
+            cross_namespace_commands: configured(Setting::CrossNamespaceCommands)
+                .map_or(defaults.cross_namespace_commands, |value| value != 0),
         }
     };
     let named = dynamic.namespaces().into_iter().map(|namespace| (namespace.to_owned(), of(namespace)));
-    limits::Limits { usual: of(""), by_namespace: named.collect() }
+    limits::Limits { defaults: of(""), by_namespace: named.collect() }
 }
 
-fn lock(now: &Mutex<Dynamic>) -> MutexGuard<'_, Dynamic> {
+fn lock(current: &Mutex<Dynamic>) -> MutexGuard<'_, Dynamic> {
     // A panic cannot leave the value partially updated.
-    now.lock().unwrap_or_else(PoisonError::into_inner)
+    current.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn tell(history: &History, dynamic: &Dynamic) {
+fn apply_limits(history: &History, dynamic: &Dynamic) {
     history.limit_runs(run_limits(dynamic));
     let bytes = dynamic.get(Setting::HistoryCacheBytes, "");
     history.limit_cache(bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX)));
@@ -219,13 +224,17 @@ limit.memoSize.error: [{value: 8, constraints: {namespace: small}}]
 frontend.namespaceRPS: [{value: 3, constraints: {namespace: slow}}]
 ";
         let limits = run_limits(&Dynamic::parse(text).expect("it reads").0);
-        let (usual, mut all) = (RunLimits::default(), RunLimits::default());
-        all.history_count.most = 100;
+        let (defaults, mut all) = (RunLimits::default(), RunLimits::default());
+        all.history_count.max = 100;
         all.pending_activities = 3;
-        let history_count = HistoryLimit { most: 7, ..usual.history_count };
-        let history_size = HistoryLimit { suggestion: 5000, ..usual.history_size };
-        let small = RunLimits { history_count, history_size, pending_activities: 3, blob: 9, memo: 8, ..usual };
-        assert_eq!([limits.of("small"), limits.of("slow"), limits.of("other")], [&small, &all, &all]);
+        let history_count = HistoryLimit { max: 7, ..defaults.history_count };
+        let history_size = HistoryLimit { suggest_continue_as_new: 5000, ..defaults.history_size };
+        let small =
+            RunLimits { history_count, history_size, pending_activities: 3, blob_size: 9, memo_size: 8, ..defaults };
+        assert_eq!(
+            [limits.for_namespace("small"), limits.for_namespace("slow"), limits.for_namespace("other")],
+            [&small, &all, &all]
+        );
         assert_eq!(run_limits(&Dynamic::default()), limits::Limits::default());
     }
 }

@@ -22,7 +22,7 @@ mod starting;
 
 pub mod commands;
 pub mod dev;
+pub mod entry_point;
 pub mod process;
-pub mod program;
 
 pub use crate::{cluster::Cluster, ports::Ports};

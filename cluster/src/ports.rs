@@ -14,16 +14,16 @@ use std::{
     time::Duration,
 };
 
-use frontend::{Allowed, Entrance, Limits};
+use frontend::{AccessControl, AllowedDestinations, Limits};
 use membership::Socket;
 use replicator::{time::Timestamp, workflow::transaction::limits};
 use rustix::time::{ClockId, clock_gettime};
-pub(crate) use system::dial::secured;
-pub use system::dial::{Connector, LARGEST_HEADERS, endpoint};
+pub(crate) use system::dial::tls_connector;
+pub use system::dial::{Connector, MAX_HEADER_BYTES, endpoint};
 use system::wall_clock;
 use tracing::{Instrument, Span};
 
-pub use crate::failover::quorum_member::SteadyClock;
+pub use crate::failover::quorum_member::MonotonicClock;
 
 /// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -40,7 +40,7 @@ pub struct Ports {
     /// The wall clock.
     pub now: Clock,
     /// A monotonic clock that keeps running while the machine is suspended.
-    pub steady: SteadyClock,
+    pub monotonic: MonotonicClock,
     /// The random seed. It must differ for every process incarnation of a cluster.
     pub seed: u64,
     /// Spawns the cluster's tasks.
@@ -48,17 +48,17 @@ pub struct Ports {
     /// Connects to peers.
     pub connect: Connector,
     /// Connects to the other processes of the cluster.
-    pub inside: Connector,
+    pub connect_internal: Connector,
     /// The current rate limits and other dynamic settings.
     pub limits: Limits,
     /// The initial limits for runs.
     pub run_limits: limits::Limits,
     /// The currently allowed destinations of callbacks and Nexus requests.
-    pub allowed: Allowed,
+    pub allowed: AllowedDestinations,
     /// The host name that operators know this machine by.
     pub host: String,
     /// Access control for the public port.
-    pub entrance: Entrance,
+    pub access_control: AccessControl,
     /// The socket for gossip with the other processes of the cluster; `None` if there are none.
     pub gossip: Option<Arc<dyn Socket>>,
 }
@@ -69,16 +69,16 @@ impl Ports {
     pub fn real(span: Span) -> Self {
         Self {
             now: Arc::new(wall_clock),
-            steady: Arc::new(steady_clock),
+            monotonic: Arc::new(monotonic_clock),
             seed: RandomState::new().hash_one(wall_clock().0),
             spawn: Arc::new(move |task| drop(tokio::spawn(task.instrument(span.clone())))),
-            connect: secured(|_| None),
-            inside: secured(|_| None),
+            connect: tls_connector(|_| None),
+            connect_internal: tls_connector(|_| None),
             limits: Arc::new(|_, _| None),
             run_limits: limits::Limits::default(),
             allowed: Arc::new(Arc::default),
             host: host(),
-            entrance: Entrance::default(),
+            access_control: AccessControl::default(),
             gossip: None,
         }
     }
@@ -92,7 +92,7 @@ fn host() -> String {
 }
 
 /// The time since boot, as far as the operating system counts it.
-fn steady_clock() -> Duration {
+fn monotonic_clock() -> Duration {
     #[cfg(target_os = "linux")]
     let clock = ClockId::Boottime;
     #[cfg(not(target_os = "linux"))]

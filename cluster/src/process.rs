@@ -31,17 +31,17 @@ use tonic::{
 use tracing::{Instrument, Span, info, info_span, warn};
 
 use crate::{
-    cluster::{Cluster, Whereabouts},
+    cluster::{Cluster, NamespaceRoute},
     dev,
     dynamic::DynamicConfig,
     network::{
-        entrance,
+        access_control,
         http::{self as pages, Api, Pages, Site, TEXT},
         listen::Listeners,
         security::{self, Security},
     },
     outbound::nexus_calls::NexusService,
-    ports::{LARGEST_HEADERS, Ports},
+    ports::{MAX_HEADER_BYTES, Ports},
     storage::promotion,
 };
 
@@ -63,7 +63,7 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     }
     signals.stop_requested().await;
     stop(vec![member]).await;
-    crate::observability::telemetry::end().await;
+    crate::observability::telemetry::shutdown().await;
     Ok(())
 }
 
@@ -83,13 +83,13 @@ pub async fn run_connected(
         running = start_connected(members) => running?,
         () = signals.stop_requested() => return Ok(()),
     };
-    let told = started(active);
-    if told.is_ok() {
+    let reported = started(active);
+    if reported.is_ok() {
         signals.stop_requested().await;
     }
     stop(running).await;
-    crate::observability::telemetry::end().await;
-    told
+    crate::observability::telemetry::shutdown().await;
+    reported
 }
 
 /// Starts clusters and connects them. Also returns the namespace's active cluster.
@@ -99,7 +99,7 @@ async fn start_connected(members: Vec<(Config, Listeners)>) -> Result<(Vec<Membe
         running.push(Member::start(config, listeners).await?);
     }
     connect(&running).await?;
-    let active = provide_namespace(&running).await?;
+    let active = ensure_namespace(&running).await?;
     Ok((running, active))
 }
 
@@ -125,14 +125,14 @@ async fn connect(members: &[Member]) -> Result<(), Failed> {
 
 /// Creates the namespace in every cluster if necessary, and returns its active cluster. An existing namespace is kept
 /// as it is, because the database may be from an earlier run.
-async fn provide_namespace(members: &[Member]) -> Result<String, Failed> {
+async fn ensure_namespace(members: &[Member]) -> Result<String, Failed> {
     let clusters = members.iter().map(|member| member.cluster.name().to_owned()).collect();
-    let provided = members[0].cluster.provide_namespace(dev::NAMESPACE, clusters).await;
+    let ensured = members[0].cluster.ensure_namespace(dev::NAMESPACE, clusters).await;
     let failed = |why: &str| Failed(format!("cannot create namespace {}: {why}", dev::NAMESPACE));
-    let active = provided.map_err(|status| failed(status.message()))?;
+    let active = ensured.map_err(|status| failed(status.message()))?;
     for member in members {
         let (name, cluster) = (member.cluster.name(), &member.cluster);
-        if timeout(PEERS_MEET, cluster.namespace_appeared(dev::NAMESPACE)).await.is_err() {
+        if timeout(CONNECT_TIMEOUT, cluster.wait_for_namespace(dev::NAMESPACE)).await.is_err() {
             return Err(failed(&format!("it was not replicated to cluster {name} in time")));
         }
     }
@@ -154,7 +154,7 @@ struct Member {
 }
 
 /// Reads a duration setting; 0 counts as unset.
-fn time_of(limits: &Limits, setting: Setting) -> Option<Duration> {
+fn duration_setting(limits: &Limits, setting: Setting) -> Option<Duration> {
     limits(setting, "").filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()))
 }
 
@@ -162,15 +162,15 @@ impl Member {
     async fn start(config: Config, listeners: Listeners) -> Result<Self, Failed> {
         let span = info_span!("cluster", cluster = config.cluster.name);
         let address = config.frontend.grpc.to_string();
-        let security = Security::begin(&config)?;
-        let dynamic = span.in_scope(|| DynamicConfig::begin(&config))?;
+        let security = Security::load_at_startup(&config)?;
+        let dynamic = span.in_scope(|| DynamicConfig::load_at_startup(&config))?;
         let mut ports = Ports::real(span.clone());
         (ports.limits, ports.run_limits) = (dynamic.limits(), dynamic.run_limits());
         ports.allowed = dynamic.allowed();
-        (ports.connect, ports.inside) = (security.to_peers(), security.to_hosts());
+        (ports.connect, ports.connect_internal) = (security.to_peers(), security.to_hosts());
         let gossip = listeners.gossip.zip(config.host);
         ports.gossip = gossip.map(|(socket, host)| security.gossip(socket, host.gossip_address(), ports.seed));
-        ports.entrance = entrance::entrance(&config, &ports).instrument(span.clone()).await?;
+        ports.access_control = access_control::build(&config, &ports).instrument(span.clone()).await?;
         let start =
             async { Cluster::start_on(promotion::open(&config, &ports.spawn).await?, &config, ports.clone()).await };
         let cluster = start.instrument(span.clone()).await;
@@ -183,9 +183,9 @@ impl Member {
             let (metrics, marked) = (cluster.counters(), span.clone());
             let tls = security.frontend.clone().map(|server| (server, security::refusals("http", metrics, marked)));
             let (headers, origins) = (config.frontend.http_headers.clone(), config.frontend.http_origins.clone());
-            let policy = Policy { version: SERVER_VERSION, headers, origins, allows_host: dynamic.hosts() };
+            let policy = Policy { version: SERVER_VERSION, headers, origins, allows_host: dynamic.host_filter() };
             let console =
-                Console::new(cluster.routes(), Arc::from(dynamic.hosts()), tls.is_some(), ports.spawn.clone());
+                Console::new(cluster.routes(), Arc::from(dynamic.host_filter()), tls.is_some(), ports.spawn.clone());
             let nexus = NexusService { frontend: cluster.frontend.clone(), metadata: cluster.metadata.clone() };
             Api { nexus, methods: HttpApi::new(cluster.routes(), policy), tls, calls: calls.clone(), console }
         });
@@ -202,26 +202,26 @@ impl Member {
         span.in_scope(|| security.watch(&ports, cluster.counters()));
         dynamic.watch(&ports.spawn, cluster.counters(), cluster.history(), cluster.matching());
         let frontend = listeners.grpc.is_some().then(|| ports.limits.clone());
-        let age = time_of(&ports.limits, Setting::ConnectionAge);
+        let age = duration_setting(&ports.limits, Setting::ConnectionAge);
         let sockets = [
             (listeners.grpc, cluster.routes(), security.frontend, "frontend", age),
-            (listeners.internal, cluster.internal_routes(), security.inside, "internode", None),
+            (listeners.internal, cluster.internal_routes(), security.internode, "internode", None),
         ];
-        let answers = sockets.into_iter().filter_map(|(listener, routes, server, port, age)| {
+        let servers = sockets.into_iter().filter_map(|(listener, routes, server, port, age)| {
             let (listener, closing, marked) = (listener?, closing.clone(), span.clone());
             Some(match server {
                 None => {
                     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-                    answer(routes, incoming, age, closing, marked).left_future()
+                    serve_grpc(routes, incoming, age, closing, marked).left_future()
                 }
                 Some(server) => {
                     let spawn = ports.spawn.clone();
                     let incoming = security::accept(listener, server, port, spawn, cluster.counters(), span.clone());
-                    answer(routes, incoming, age, closing, marked).right_future()
+                    serve_grpc(routes, incoming, age, closing, marked).right_future()
                 }
             })
         });
-        let (all, done, ending) = (join_all(answers.collect::<Vec<_>>()), closed.clone(), closing.clone());
+        let (all, done, ending) = (join_all(servers.collect::<Vec<_>>()), closed.clone(), closing.clone());
         (ports.spawn)(Box::pin(async move {
             let over_http = async {
                 ending.cancelled().await;
@@ -236,7 +236,7 @@ impl Member {
 
     async fn drain(&self) {
         self.span.in_scope(|| info!("stopping"));
-        if let Some(time) = self.frontend.as_ref().and_then(|limits| time_of(limits, Setting::DrainTime)) {
+        if let Some(time) = self.frontend.as_ref().and_then(|limits| duration_setting(limits, Setting::DrainTime)) {
             self.cluster.fail_health_checks().await;
             tokio::time::sleep(time).await;
         }
@@ -245,7 +245,7 @@ impl Member {
 
     async fn finish(&self) {
         self.closing.cancel();
-        if timeout(GRACE, self.closed.cancelled()).await.is_err() {
+        if timeout(SHUTDOWN_GRACE, self.closed.cancelled()).await.is_err() {
             self.span.in_scope(|| warn!("timed out waiting for in-flight calls"));
         }
         self.cluster.stop().await;
@@ -254,7 +254,7 @@ impl Member {
 
 /// Serves gRPC until `closing`, then completes the in-flight calls. Calls log within `span`. A connection older than
 /// `age` accepts no new calls.
-pub(crate) async fn answer<S>(
+pub(crate) async fn serve_grpc<S>(
     routes: Routes,
     incoming: impl Stream<Item = io::Result<S>>,
     age: Option<Duration>,
@@ -269,7 +269,7 @@ pub(crate) async fn answer<S>(
         .tcp_nodelay(true)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
         .http2_adaptive_window(Some(true))
-        .http2_max_header_list_size(LARGEST_HEADERS)
+        .http2_max_header_list_size(MAX_HEADER_BYTES)
         .add_routes(routes);
     if let Err(error) = server.serve_with_incoming_shutdown(incoming, closing.cancelled_owned()).await {
         warn!(%error, "the gRPC server has stopped");
@@ -280,24 +280,24 @@ pub(crate) async fn answer<S>(
 fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
     let cluster = Arc::clone(cluster);
     Arc::new(move |path| {
-        if let Some(asked) = path.strip_prefix("/namespaces/") {
-            return whereabouts(&cluster, asked, is_guarded);
+        if let Some(subpath) = path.strip_prefix("/namespaces/") {
+            return namespace_page(&cluster, subpath, is_guarded);
         }
-        let (is_well, trouble) = match path {
+        let (is_healthy, problem) = match path {
             "/healthz" => (cluster.is_serving(), "stopping\n"),
             "/readyz" => (cluster.is_ready(), "draining\n"),
             _ => return None,
         };
-        if !is_well {
-            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, trouble.to_owned())).boxed());
+        if !is_healthy {
+            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, problem.to_owned())).boxed());
         }
         // Readiness is unaffected: without this process, its other shards would be unreachable too.
-        if let Some(trouble) = cluster.trouble().filter(|_| path == "/healthz") {
-            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{trouble}\n"))).boxed());
+        if let Some(problem) = cluster.fault().filter(|_| path == "/healthz") {
+            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{problem}\n"))).boxed());
         }
-        let (cluster, tells_more) = (Arc::clone(&cluster), path == "/readyz");
+        let (cluster, is_readiness) = (Arc::clone(&cluster), path == "/readyz");
         let page = async move {
-            let more = if tells_more { rests(&cluster).await } else { String::new() };
+            let more = if is_readiness { catching_up_lines(&cluster).await } else { String::new() };
             (StatusCode::OK, TEXT, format!("ok\n{more}"))
         };
         Some(page.boxed())
@@ -305,13 +305,13 @@ fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
 }
 
 /// `NAME/active` and `NAME/served`: whether a load balancer should send calls for a namespace here.
-fn whereabouts(
+fn namespace_page(
     cluster: &Arc<Cluster>,
-    asked: &str,
+    subpath: &str,
     is_guarded: bool,
 ) -> Option<BoxFuture<'static, (StatusCode, &'static str, String)>> {
-    let (name, question) = asked.rsplit_once('/')?;
-    let counts_elsewhere = match question {
+    let (name, check) = subpath.rsplit_once('/')?;
+    let accepts_forwarding = match check {
         "active" => false,
         "served" => true,
         _ => return None,
@@ -319,16 +319,16 @@ fn whereabouts(
     let name = percent_decode_str(name).decode_utf8().ok()?.into_owned();
     let cluster = Arc::clone(cluster);
     Some(Box::pin(async move {
-        let (status, text) = match cluster.whereabouts(&name).await {
-            Some(Whereabouts::Here) => (StatusCode::OK, "active here\n".to_owned()),
-            Some(Whereabouts::PassedOn(active)) if counts_elsewhere => {
+        let (status, text) = match cluster.namespace_route(&name).await {
+            Some(NamespaceRoute::Local) => (StatusCode::OK, "active here\n".to_owned()),
+            Some(NamespaceRoute::Forwarded(active)) if accepts_forwarding => {
                 (StatusCode::OK, format!("passes on to {active}\n"))
             }
             _ if is_guarded => (StatusCode::SERVICE_UNAVAILABLE, "not here\n".to_owned()),
-            Some(Whereabouts::PassedOn(active)) => {
+            Some(NamespaceRoute::Forwarded(active)) => {
                 (StatusCode::SERVICE_UNAVAILABLE, format!("passes on to {active}\n"))
             }
-            Some(Whereabouts::NotNow(why)) => (StatusCode::SERVICE_UNAVAILABLE, format!("not now: {why}\n")),
+            Some(NamespaceRoute::Unavailable(why)) => (StatusCode::SERVICE_UNAVAILABLE, format!("not now: {why}\n")),
             None => (StatusCode::NOT_FOUND, "there is no such namespace\n".to_owned()),
         };
         (status, TEXT, text)
@@ -337,7 +337,7 @@ fn whereabouts(
 
 /// The namespaces that are catching up after a restore, one per line. The process still counts as ready, because
 /// operators and the clusters that it waits for must be able to reach it.
-async fn rests(cluster: &Cluster) -> String {
+async fn catching_up_lines(cluster: &Cluster) -> String {
     let line = |(namespace, others): (String, BTreeSet<ClusterName>)| {
         let others: Vec<&str> = others.iter().map(ClusterName::as_str).collect();
         let others = if others.is_empty() { String::new() } else { format!(", waits for {}", others.join(", ")) };
@@ -356,11 +356,12 @@ fn metrics_pages(cluster: &Arc<Cluster>) -> Pages {
 }
 
 /// How long in-flight calls may take once the process is stopping.
-const GRACE: Duration = Duration::from_secs(2);
-const _: () = assert!(frontend::LAST_WORD.as_millis() < GRACE.as_millis(), "polls are cut off before they end");
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+const _: () =
+    assert!(frontend::POLL_DRAIN_TIMEOUT.as_millis() < SHUTDOWN_GRACE.as_millis(), "polls are cut off before they end");
 
 /// How long the clusters of one process may take to connect. This normally takes milliseconds.
-const PEERS_MEET: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client that disappears is detected after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);

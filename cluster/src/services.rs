@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::{Config, Service};
-use frontend::{Door, Doors, Frontend, InsideService, WorkflowService};
+use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
     service::{Admin, Operator},
@@ -38,21 +38,21 @@ use tonic::{
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    failover::{Failovers, quorum_member, running::Driver},
-    multi_host::{AllShards, Everywhere, Inside, PassedOn, ShardsHere},
-    network::{draining::Draining, reflection, security::Introduced},
+    failover::{Failovers, handovers::Driver, quorum_member},
+    multi_host::{AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy},
+    network::{draining::Draining, reflection, security::PeerCredentials},
     operations::{Operations, drills::Drills, status::Lags},
-    outbound::{errands::Errands, nexus_calls::NexusService, notifications::Notifications},
+    outbound::{external_requests::ExternalRequests, nexus_calls::NexusService, notifications::Notifications},
     ports::Ports,
-    starting::{Engine, Ground},
+    starting::{Base, Engine},
     storage,
 };
 
 /// The routes, and the handles that the cluster keeps to their services.
 pub(crate) struct Services {
-    pub(crate) everybody: Routes,
+    pub(crate) public: Routes,
     /// Only for the other processes of the cluster.
-    pub(crate) inside: Routes,
+    pub(crate) internal: Routes,
     pub(crate) health: Health,
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
@@ -64,18 +64,18 @@ pub(crate) struct Services {
 impl Services {
     /// Builds the services of a cluster whose components are running.
     pub(crate) async fn new(
-        ground: &Ground,
+        base: &Base,
         engine: &Engine,
         frontend: &Frontend,
         notifications: Notifications,
         config: &Config,
         ports: &Ports,
     ) -> Self {
-        let (metadata, hosts, history) = (&ground.metadata, &ground.hosts, &engine.history);
+        let (metadata, hosts, history) = (&base.metadata, &base.hosts, &engine.history);
         let draining = CancellationToken::new();
         let endpoint = Arc::new(history::Endpoint::new(history.clone(), metadata.clone()));
         let runs: Arc<dyn ReplicationEndpoint> = Arc::new(Draining { endpoint, stop: draining.clone() });
-        let here = AllShards { here: history.clone(), hosts: None, spawn: ports.spawn.clone() };
+        let here = AllShards { local: history.clone(), hosts: None, spawn: ports.spawn.clone() };
         let shards = AllShards { hosts: hosts.clone(), ..here.clone() };
         // Each host's metrics cover its own shards; operator calls cover all hosts.
         let lags_of = |shards| Lags {
@@ -89,8 +89,8 @@ impl Services {
             history: history.clone(),
             shards: shards.clone(),
             metadata: metadata.clone(),
-            membership: ground.membership.clone(),
-            store: ground.store.clone(),
+            membership: base.membership.clone(),
+            store: base.store.clone(),
             lags: lags.clone(),
             now: ports.now.clone(),
             spawn: ports.spawn.clone(),
@@ -99,7 +99,7 @@ impl Services {
             running: engine.running.clone(),
             metadata: metadata.clone(),
             shards,
-            metrics: ground.metrics.clone(),
+            metrics: base.metrics.clone(),
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
             quorum: engine.quorum.clone(),
@@ -113,12 +113,12 @@ impl Services {
             AdminServiceServer::new(Admin::new(metadata.clone(), about(config), runs))
                 .accept_compressed(Gzip)
                 .send_compressed(Gzip)
-                .max_decoding_message_size(LONGEST_FRAME)
-                .max_encoding_message_size(LONGEST_FRAME)
+                .max_decoding_message_size(MAX_FRAME_BYTES)
+                .max_encoding_message_size(MAX_FRAME_BYTES)
         };
         let members = MembershipServiceServer::new(operations.clone());
 
-        let inside = Inside {
+        let internal = HostHandler {
             frontend: frontend.clone(),
             history: history.clone(),
             matching: engine.matching.clone(),
@@ -127,10 +127,10 @@ impl Services {
         };
         // Serves the operator calls that other hosts forward for workflows on this host.
         let operations_here = Operations { shards: here, ..operations.clone() };
-        let shards_here = ShardsHere { history: history.clone(), running: engine.running.clone() };
-        let inside = Routes::new(InsideService::new(frontend.clone()))
-            .add_service(HostServiceServer::new(inside).max_decoding_message_size(LONGEST_MESSAGE))
-            .add_service(Door::inside(admin(runs.clone())))
+        let shards_here = LocalShards { history: history.clone(), running: engine.running.clone() };
+        let internal = Routes::new(InternalWorkflowService::new(frontend.clone()))
+            .add_service(HostServiceServer::new(internal).max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(AuthMiddleware::internal(admin(runs.clone())))
             .add_service(ShardServiceServer::new(shards_here))
             .add_service(StatusServiceServer::new(measured.clone()))
             .add_service(FailoverServiceServer::new(Failovers { driver: driver.clone(), hosts: None }))
@@ -141,54 +141,55 @@ impl Services {
 
         let everywhere: Arc<dyn ReplicationEndpoint> = match hosts.clone() {
             None => runs,
-            Some(hosts) => Arc::new(Everywhere { here: runs, hosts, metadata: metadata.clone() }),
+            Some(hosts) => Arc::new(RoutingEndpoint { local: runs, hosts, metadata: metadata.clone() }),
         };
-        let errands = ErrandServiceServer::new(Errands { history: history.clone(), hosts: hosts.clone() });
-        let operator = OperatorServiceServer::new(Operator::new(metadata.clone()).but_for({
+        let external_requests =
+            ErrandServiceServer::new(ExternalRequests { history: history.clone(), hosts: hosts.clone() });
+        let operator = OperatorServiceServer::new(Operator::new(metadata.clone()).with_governed({
             let quorum = engine.quorum.clone();
-            Arc::new(move |namespace| quorum.moves(namespace))
+            Arc::new(move |namespace| quorum.controls_failover(namespace))
         }));
         let operator = operator.accept_compressed(Gzip).send_compressed(Gzip);
-        let doors = Doors::new(frontend.clone());
-        let check = Introduced {
+        let doors = AuthLayer::new(frontend.clone());
+        let check = PeerCredentials {
             check: metadata::Guard::new(metadata.clusters().clone()),
-            clusters: frontend.clusters().clone(),
+            clusters: frontend.cluster_tokens().clone(),
         };
-        let of_peers = doors.before(PassedOn { here: admin(everywhere), hosts: hosts.clone() });
+        let of_peers = doors.wrap(StreamProxy { local: admin(everywhere), hosts: hosts.clone() });
         let failovers = Failovers { driver, hosts: hosts.clone() };
         // The quorum requests no handover before the first call.
-        let _ = engine.in_peace.set(failovers.clone());
+        let _ = engine.handover_service.set(failovers.clone());
         let quorum = quorum_member::Service {
             quorum: engine.quorum.clone(),
-            ways: engine.ways.clone(),
+            transport: engine.transport.clone(),
             metadata: Some(metadata.clone()),
-            is_one_of_several: hosts.is_some(),
+            is_multi_host: hosts.is_some(),
         };
-        (ports.spawn)(Box::pin(quorum.clone().keep_company()));
-        let drills = Drills::new(ground.store.clone(), metadata.clusters().clone(), notifications);
+        (ports.spawn)(Box::pin(quorum.clone().readmit_restored_members()));
+        let drills = Drills::new(base.store.clone(), metadata.clusters().clone(), notifications);
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let routings = RoutingServiceServer::new(metadata.routings().clone());
-        let everybody = Routes::new(WorkflowService::new(frontend.clone()))
-            .add_service(doors.before(operator))
+        let public = Routes::new(WorkflowService::new(frontend.clone()))
+            .add_service(doors.wrap(operator))
             .add_service(InterceptedService::new(of_peers, check))
-            .add_service(doors.before(StatusServiceServer::new(lags)))
-            .add_service(doors.before(members))
-            .add_service(doors.before(routings.max_decoding_message_size(LONGEST_MESSAGE)))
-            .add_service(doors.before(nexus.max_decoding_message_size(LONGEST_MESSAGE)))
-            .add_service(doors.before(errands.max_decoding_message_size(LONGEST_MESSAGE)))
-            .add_service(doors.before(QuarantineServiceServer::new(operations.clone())))
-            .add_service(doors.before(DivergenceServiceServer::new(operations.clone())))
-            .add_service(doors.before(VerificationServiceServer::new(operations.clone())))
-            .add_service(doors.before(FailoverServiceServer::new(failovers)))
+            .add_service(doors.wrap(StatusServiceServer::new(lags)))
+            .add_service(doors.wrap(members))
+            .add_service(doors.wrap(routings.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(doors.wrap(nexus.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(doors.wrap(external_requests.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(doors.wrap(QuarantineServiceServer::new(operations.clone())))
+            .add_service(doors.wrap(DivergenceServiceServer::new(operations.clone())))
+            .add_service(doors.wrap(VerificationServiceServer::new(operations.clone())))
+            .add_service(doors.wrap(FailoverServiceServer::new(failovers)))
             .add_service(
-                doors.before(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(LONGEST_MESSAGE)),
+                doors.wrap(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)),
             )
-            .add_service(doors.before(QuorumServiceServer::new(quorum)))
-            .add_service(doors.before(DrillServiceServer::new(drills)))
-            .add_service(doors.before(VisibilityServiceServer::new(ground.lists.clone())))
+            .add_service(doors.wrap(QuorumServiceServer::new(quorum)))
+            .add_service(doors.wrap(DrillServiceServer::new(drills)))
+            .add_service(doors.wrap(VisibilityServiceServer::new(base.visibility.clone())))
             // Health checks and reflection need no authorization.
             .add_service(health_service);
-        Self { everybody: reflection::add_to(everybody), inside, health, lags: measured, operations, draining }
+        Self { public: reflection::add_to(public), internal, health, lags: measured, operations, draining }
     }
 }
 
@@ -208,11 +209,11 @@ impl Health {
     }
 }
 
-fn about(config: &Config) -> metadata::service::About {
-    metadata::service::About {
+fn about(config: &Config) -> metadata::service::ServerInfo {
+    metadata::service::ServerInfo {
         server_version: SERVER_VERSION.to_owned(),
         persistence_store: storage::name(&config.persistence.location).to_owned(),
-        visibility_store: storage::name_of_lists(&config.persistence),
+        visibility_store: storage::visibility_name(&config.persistence),
         host: config.frontend.grpc.to_string(),
         ..Default::default()
     }
@@ -240,7 +241,7 @@ const MATCHING_SERVICE: &str = "temporal.server.api.matchingservice.v1.MatchingS
 const SERVER_VERSION: &str = "1.32.0";
 
 /// Temporal's limit on messages between peers.
-const LONGEST_FRAME: usize = 128 << 20;
+const MAX_FRAME_BYTES: usize = 128 << 20;
 
 /// The limit on messages from other hosts: hundreds of tasks, or a query with its history.
-const LONGEST_MESSAGE: usize = 64 << 20;
+const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -13,8 +13,8 @@ use hosts::{Hosts, PartitionCounts, Partitions, ROOT};
 use matching::Matching;
 use membership::{JoinError, Membership};
 use metadata::{
-    Metadata, OpenError, Own,
-    service::{Mover, NamespaceCalls, Offer},
+    LocalCluster, Metadata, OpenError,
+    service::{FailoverHandler, NamespaceCalls, NamespaceFeatures},
 };
 use quorum::{MemberId, decisions::Versions};
 use replicator::{
@@ -35,16 +35,16 @@ use crate::{
     cluster::Cluster,
     failover::{
         Failovers,
-        keeper::{self, Drivers},
-        quorum_member::{self, Author, Quorum, Ways},
-        running::Running,
+        handovers::RunningHandovers,
+        pause_reaper::{self, Drivers},
+        quorum_member::{self, Author, Quorum, Transport},
     },
-    multi_host::{self as inside, AllShards, Claims, Follower, Offers, Wants, joining},
-    network::entrance,
+    multi_host::{self as inside, AllShards, Claims, DemandAnnouncer, Follower, Offers, joining},
+    network::access_control,
     observability::metrics::Metrics,
     outbound::{
-        errands::call_elsewhere,
-        nexus_calls::Courier,
+        external_requests::call_elsewhere,
+        nexus_calls::NexusDispatcher,
         notifications::{self, Notifications},
     },
     ports::Ports,
@@ -53,8 +53,8 @@ use crate::{
         self,
         archiving::{self, Archiving},
         counted_store::{Counted, Counts, Throttle},
-        lists::Lists,
         removals::{self, Removals},
+        visibility_stores::VisibilityStores,
     },
 };
 
@@ -83,48 +83,48 @@ impl Cluster {
     /// [`StartError`].
     pub async fn start_on(store: Arc<dyn Store>, config: &Config, ports: Ports) -> Result<Self, StartError> {
         let mut entropy = Entropy::new(ports.seed);
-        let ground = Ground::open(store, config, &ports, &mut entropy).await?;
-        let mut engine = Engine::new(&ground, config, &ports, &mut entropy).await?;
-        engine.hear_of_namespaces(&ground, &ports).await;
-        engine.begin(&ground, &ports).await;
-        let namespaces = NamespaceCalls::new(ground.metadata.namespaces().clone(), offer());
-        let namespaces = namespaces.moved_by(mover(engine.quorum.clone()));
-        let frontend = frontend(&ground, &engine, &namespaces, config, &ports, &mut entropy);
-        engine.courier.begin(frontend.clone());
+        let base = Base::open(store, config, &ports, &mut entropy).await?;
+        let mut engine = Engine::new(&base, config, &ports, &mut entropy).await?;
+        engine.subscribe_to_namespaces(&base, &ports).await;
+        engine.begin(&base, &ports).await;
+        let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
+        let namespaces = namespaces.with_failover_handler(failover_hook(engine.quorum.clone()));
+        let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
+        engine.dispatcher.set_frontend(frontend.clone());
         if let Some(jobs) = engine.jobs.take() {
-            (ports.spawn)(Box::pin(frontend.clone().carry_out_batches(jobs)));
+            (ports.spawn)(Box::pin(frontend.clone().run_batch_jobs(jobs)));
         }
-        let notifications = notifications(&ground, &engine, config, &ports).await;
-        let services = Services::new(&ground, &engine, &frontend, notifications, config, &ports).await;
+        let notifications = notifications(&base, &engine, config, &ports).await;
+        let services = Services::new(&base, &engine, &frontend, notifications, config, &ports).await;
         Ok(Self {
             name: config.cluster.name.clone(),
-            store: ground.store,
-            lists: ground.lists,
-            archiving: ground.archiving,
+            store: base.store,
+            visibility: base.visibility,
+            archiving: base.archiving,
             history: engine.history,
             matching: engine.matching,
-            metadata: ground.metadata,
-            membership: ground.membership,
+            metadata: base.metadata,
+            membership: base.membership,
             namespaces,
             lags: services.lags,
             operations: services.operations,
-            metrics: ground.metrics,
+            metrics: base.metrics,
             health: services.health,
             quorum: engine.quorum,
             is_serving: AtomicBool::new(true),
-            is_one_of_several: config.host.is_some(),
+            is_multi_host: config.host.is_some(),
             draining: services.draining,
-            routes: services.everybody,
+            routes: services.public,
             frontend,
-            internal_routes: services.inside,
+            internal_routes: services.internal,
         })
     }
 }
 
 /// What all other components depend on: the store, the cluster's hosts, and the metadata of namespaces and clusters.
-pub(crate) struct Ground {
+pub(crate) struct Base {
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) lists: Lists,
+    pub(crate) visibility: VisibilityStores,
     pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) cluster_id: Uuid,
     pub(crate) membership: Membership,
@@ -134,7 +134,7 @@ pub(crate) struct Ground {
     pub(crate) metrics: Metrics,
 }
 
-impl Ground {
+impl Base {
     async fn open(
         store: Arc<dyn Store>,
         config: &Config,
@@ -142,29 +142,29 @@ impl Ground {
         entropy: &mut Entropy,
     ) -> Result<Self, StartError> {
         let metrics = Metrics::new(&config.cluster.name);
-        let lists = Lists::start(&store, config, &metrics, ports)?;
-        let store = lists.queued.clone().map_or(store, |queued| queued);
+        let visibility = VisibilityStores::start(&store, config, &metrics, ports)?;
+        let store = visibility.queued.clone().map_or(store, |queued| queued);
         let counts = Counts::new(&metrics);
         let throttle = Throttle::new(ports.limits.clone());
         let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone(), throttle });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
         let membership = joining::join(config, ports, &store, cluster_id).await?;
         let shards = config.persistence.num_history_shards;
-        let hosts = config.host.map(|_| Hosts::new(membership.clone(), shards, ports.inside.clone()));
+        let hosts = config.host.map(|_| Hosts::new(membership.clone(), shards, ports.connect_internal.clone()));
         let metadata_ports = metadata::Ports {
             store: store.clone(),
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
             dial: ports.connect.clone(),
-            sign: sign(&config.cluster.name, ports.entrance.clusters.clone()),
+            sign: sign(&config.cluster.name, ports.access_control.cluster_tokens.clone()),
             seed: entropy.next_u64(),
-            tell: hosts.clone().map(|hosts| inside::tell(hosts, ports.spawn.clone())),
+            notify_hosts: hosts.clone().map(|hosts| inside::change_notifier(hosts, ports.spawn.clone())),
         };
-        let metadata = Metadata::open(metadata_ports, own(config, cluster_id)).await?;
-        counts.know(metadata.namespaces().clone());
+        let metadata = Metadata::open(metadata_ports, own_cluster(config, cluster_id)).await?;
+        counts.set_namespaces(metadata.namespaces().clone());
         let hosts = hosts.map(|hosts| hosts.with_partitions(partitions(&ports.limits, &metadata)));
         let archiving = Archiving::new(config, &store, &metadata, &metrics, ports);
-        Ok(Self { store, lists, archiving, cluster_id, membership, hosts, metadata, metrics })
+        Ok(Self { store, visibility, archiving, cluster_id, membership, hosts, metadata, metrics })
     }
 }
 
@@ -172,142 +172,146 @@ impl Ground {
 pub(crate) struct Engine {
     pub(crate) history: History,
     pub(crate) matching: Matching,
-    pub(crate) running: Running,
+    pub(crate) running: RunningHandovers,
     /// Decides the active cluster of the namespaces that it governs.
     pub(crate) quorum: Quorum,
-    pub(crate) ways: Ways,
+    pub(crate) transport: Transport,
     /// Performs the handovers that the quorum requests.
-    pub(crate) in_peace: Arc<OnceLock<Failovers>>,
+    pub(crate) handover_service: Arc<OnceLock<Failovers>>,
     /// Deletes the remaining runs of removed namespaces.
     pub(crate) removals: Removals,
     /// Sends the requests of runs to Nexus handlers.
-    courier: Arc<Courier>,
+    dispatcher: Arc<NexusDispatcher>,
     /// Batch jobs that shards offer.
     jobs: Option<mpsc::UnboundedReceiver<WorkflowKey>>,
     /// What is needed to share shards and task queues with other hosts.
-    among: Option<Among>,
+    multi_host: Option<MultiHost>,
 }
 
 #[derive(Clone)]
-struct Among {
+struct MultiHost {
     hosts: Hosts,
     offers: Offers,
     claims: Claims,
 }
 
 impl Engine {
-    async fn new(ground: &Ground, config: &Config, ports: &Ports, entropy: &mut Entropy) -> Result<Self, StartError> {
-        let Ground { metadata, hosts, .. } = ground;
+    async fn new(base: &Base, config: &Config, ports: &Ports, entropy: &mut Entropy) -> Result<Self, StartError> {
+        let Base { metadata, hosts, .. } = base;
         let matching = Matching::new(ports.now.clone());
         let (queues, routings) = (matching.clone(), metadata.routings().clone());
         routings.listen(Box::new(move |namespace, routing| queues.route(namespace, routing)));
         if hosts.is_none() {
             // Another host may be handing a namespace over.
-            keeper::release_orphans(metadata.namespaces()).await;
+            pause_reaper::release_orphans(metadata.namespaces()).await;
         }
-        let among = hosts.clone().map(|hosts| Among {
+        let multi_host = hosts.clone().map(|hosts| MultiHost {
             offers: Offers::new(hosts.clone(), matching.clone(), ports.spawn.clone()),
             claims: Claims::new(hosts.clone(), metadata.clone(), ports.spawn.clone()),
             hosts,
         });
-        let running = Running::default();
+        let running = RunningHandovers::default();
         let (offered, jobs) = mpsc::unbounded_channel();
-        let workers: Arc<dyn TaskSink> = match &among {
-            Some(among) => Arc::new(among.offers.clone()),
+        let workers: Arc<dyn TaskSink> = match &multi_host {
+            Some(multi_host) => Arc::new(multi_host.offers.clone()),
             None => Arc::new(Sink(matching.clone())),
         };
-        let courier = Arc::new(Courier::new(metadata.clone(), ground.metrics.clone(), config, ports));
+        let dispatcher = Arc::new(NexusDispatcher::new(metadata.clone(), base.metrics.clone(), config, ports));
         let history = History::new(
             config.persistence.num_history_shards,
             history::Ports {
-                store: ground.store.clone(),
+                store: base.store.clone(),
                 clock: ports.now.clone(),
                 spawn: ports.spawn.clone(),
                 seed: entropy.next_u64(),
-                sink: Arc::new(JobsApart { offered, workers }),
+                sink: Arc::new(BatchJobRouter { offered, workers }),
                 clusters: metadata.clusters().watch(),
-                report: ground.metrics.reporter(metadata.clone(), ports.now.clone()),
+                report: base.metrics.reporter(metadata.clone(), ports.now.clone()),
                 handover: {
                     let (running, hosts, spawn) = (running.clone(), hosts.clone(), ports.spawn.clone());
                     Arc::new(move |shard, namespace, progress| {
                         running.progress(shard, namespace, progress);
                         if let Some(hosts) = &hosts {
-                            inside::tell_progress(hosts, &spawn, shard, namespace, progress);
+                            inside::broadcast_progress(hosts, &spawn, shard, namespace, progress);
                         }
                     })
                 },
                 refresh_namespace: refresher(metadata, ports),
                 backlog_limit: backlog_limit(config.persistence.backlog),
                 run_limits: ports.run_limits.clone(),
-                call_elsewhere: Some(call_elsewhere(hosts.clone(), metadata.clone())),
-                courier: Some(courier.clone()),
-                archiver: ground.archiving.clone().map(Archiving::archiver),
+                remote_call: Some(call_elsewhere(hosts.clone(), metadata.clone())),
+                outbound_sender: Some(dispatcher.clone()),
+                archiver: base.archiving.clone().map(Archiving::archiver),
                 routings: Arc::new(move || routings.all()),
-                claim: among.as_ref().map(|among| among.claims.claim()),
+                claim: multi_host.as_ref().map(|multi_host| multi_host.claims.claim()),
             },
         );
-        let (ways, in_peace) = (ways(ground, config, ports), Arc::new(OnceLock::<Failovers>::new()));
-        let asked = quorum_member::Parts {
-            store: ground.store.clone(),
+        let (ways, handover_service) = (transport(base, config, ports), Arc::new(OnceLock::<Failovers>::new()));
+        let member_parts = quorum_member::Parts {
+            store: base.store.clone(),
             me: member(config, entropy.next_u64()),
             clock: ports.now.clone(),
-            steady: ports.steady.clone(),
+            monotonic: ports.monotonic.clone(),
             spawn: ports.spawn.clone(),
             seed: entropy.next_u64(),
-            ways: ways.clone(),
+            transport: ways.clone(),
             namespaces: Some(metadata.namespaces().clone()),
             hand_over: {
-                let (in_peace, spawn) = (in_peace.clone(), ports.spawn.clone());
+                let (handover_service, spawn) = (handover_service.clone(), ports.spawn.clone());
                 Arc::new(move |namespace, to| {
-                    if let Some(failovers) = in_peace.get().cloned() {
-                        spawn(Box::pin(async move { failovers.hand_over_in_peace(namespace, to).await }));
+                    if let Some(failovers) = handover_service.get().cloned() {
+                        spawn(Box::pin(async move { failovers.hand_over_for_quorum(namespace, to).await }));
                     }
                 })
             },
         };
-        let quorum = quorum_member::start(asked).await.map_err(StartError::Unavailable)?;
+        let quorum = quorum_member::start(member_parts).await.map_err(StartError::Unavailable)?;
         Ok(Self {
             history,
             matching,
             running,
             quorum,
-            ways,
-            in_peace,
+            transport: ways,
+            handover_service,
             removals: Removals::default(),
-            courier,
+            dispatcher,
             jobs: Some(jobs),
-            among,
+            multi_host,
         })
     }
 
     /// Subscribes the shards and the failover components to every namespace and every change.
-    async fn hear_of_namespaces(&self, ground: &Ground, ports: &Ports) {
-        let metadata = &ground.metadata;
-        let told = self.history.clone();
-        metadata.namespaces().listen(Box::new(move |namespace| told.put_namespace(namespace))).await;
-        let told = self.running.clone();
-        metadata.namespaces().listen(Box::new(move |namespace| told.changed(namespace))).await;
+    async fn subscribe_to_namespaces(&self, base: &Base, ports: &Ports) {
+        let metadata = &base.metadata;
+        let subscriber = self.history.clone();
+        metadata.namespaces().listen(Box::new(move |namespace| subscriber.put_namespace(namespace))).await;
+        let subscriber = self.running.clone();
+        metadata.namespaces().listen(Box::new(move |namespace| subscriber.changed(namespace))).await;
         quorum_member::follow(&self.quorum, metadata.namespaces(), &ports.spawn).await;
-        let shards = AllShards { here: self.history.clone(), hosts: ground.hosts.clone(), spawn: ports.spawn.clone() };
-        quorum_member::watch_health(&self.quorum, ground.store.clone(), shards, &ports.spawn);
-        let drivers = Drivers { running: self.running.clone(), hosts: ground.hosts.clone() };
-        keeper::start(metadata, drivers, ports.now.clone(), &ports.spawn).await;
+        let shards = AllShards { local: self.history.clone(), hosts: base.hosts.clone(), spawn: ports.spawn.clone() };
+        quorum_member::watch_health(&self.quorum, base.store.clone(), shards, &ports.spawn);
+        let drivers = Drivers { running: self.running.clone(), hosts: base.hosts.clone() };
+        pause_reaper::start(metadata, drivers, ports.now.clone(), &ports.spawn).await;
     }
 
     /// Acquires the shards: all of them, or this host's share.
-    async fn begin(&self, ground: &Ground, ports: &Ports) {
-        let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), ground.metadata.clone());
-        match self.among.clone() {
+    async fn begin(&self, base: &Base, ports: &Ports) {
+        let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), base.metadata.clone());
+        match self.multi_host.clone() {
             None => {
-                metadata.defer_to(quorum_member::arbiter(self.quorum.clone(), self.ways.clone(), metadata.clone()));
+                metadata.set_arbiter(quorum_member::arbiter(
+                    self.quorum.clone(),
+                    self.transport.clone(),
+                    metadata.clone(),
+                ));
                 metadata.start();
                 // A cluster that was disconnected would otherwise dispatch tasks that another cluster completed long
                 // ago.
-                metadata.first_word(FIRST_WORD).await;
+                metadata.wait_for_initial_sync(INITIAL_SYNC_TIMEOUT).await;
                 history.hold_all();
             }
-            Some(Among { hosts, offers, claims }) => {
-                (ports.spawn)(Box::pin(Wants::new(hosts.clone(), matching.clone()).run()));
+            Some(MultiHost { hosts, offers, claims }) => {
+                (ports.spawn)(Box::pin(DemandAnnouncer::new(hosts.clone(), matching.clone()).run()));
                 let follower = Follower { hosts, history, matching, metadata, claims, offers };
                 (ports.spawn)(Box::pin(follower.run()));
             }
@@ -315,9 +319,9 @@ impl Engine {
         let runs = self.matching.clone();
         (ports.spawn)(Box::pin(async move { runs.run().await }));
         let parts = removals::Parts {
-            store: ground.store.clone(),
+            store: base.store.clone(),
             history: self.history.clone(),
-            namespaces: ground.metadata.namespaces().clone(),
+            namespaces: base.metadata.namespaces().clone(),
             clock: ports.now.clone(),
         };
         self.removals.start(parts, &ports.spawn).await;
@@ -326,32 +330,32 @@ impl Engine {
 
 /// Builds the frontend, which serves the public API.
 fn frontend(
-    ground: &Ground,
+    base: &Base,
     engine: &Engine,
     namespaces: &NamespaceCalls,
     config: &Config,
     ports: &Ports,
     entropy: &mut Entropy,
 ) -> Frontend {
-    let metadata = &ground.metadata;
+    let metadata = &base.metadata;
     Frontend::new(frontend::Parts {
-        capabilities: frontend::capabilities::of_system(),
-        about: frontend::About {
+        capabilities: frontend::capabilities::system(),
+        cluster_info: frontend::ClusterInfo {
             cluster: ClusterName::from(config.cluster.name.as_str()),
             host: ports.host.clone(),
-            cluster_id: ground.cluster_id,
+            cluster_id: base.cluster_id,
             shard_count: config.persistence.num_history_shards,
             initial_failover_version: config.cluster.initial_failover_version,
             failover_version_increment: config.cluster.failover_version_increment,
             store: storage::name(&config.persistence.location).to_owned(),
-            lists: storage::name_of_lists(&config.persistence),
+            visibility_store: storage::visibility_name(&config.persistence),
         },
         namespaces: Arc::new(Registry::new(metadata, namespaces.clone())),
         shards: Arc::new(engine.history.clone()),
         matching: engine.matching.clone(),
-        hosts: ground.hosts.clone(),
-        lists: Arc::new(ground.store.clone()),
-        archives: ground.archiving.as_ref().map(|archiving| archiving.archives.clone()),
+        hosts: base.hosts.clone(),
+        visibility: Arc::new(base.store.clone()),
+        archives: base.archiving.as_ref().map(|archiving| archiving.archives.clone()),
         lease: engine.quorum.lease(metadata.namespaces()),
         peers: peers(metadata),
         policy: match config.redirection {
@@ -360,30 +364,30 @@ fn frontend(
             Redirection::AllApis => Policy::AllApis,
         },
         limits: ports.limits.clone(),
-        allowed: ports.allowed.clone(),
-        meter: Arc::new(ground.metrics.clone()),
-        origins: entrance::origins(metadata.clusters().clone()),
+        allowed_destinations: ports.allowed.clone(),
+        meter: Arc::new(base.metrics.clone()),
+        origins: access_control::origins(metadata.clusters().clone()),
         clock: ports.now.clone(),
         uuids: {
             let entropy = Mutex::new(Entropy::new(entropy.next_u64()));
             Arc::new(move || entropy.lock().unwrap_or_else(PoisonError::into_inner).uuid())
         },
     })
-    .behind(ports.entrance.clone())
+    .with_access_control(ports.access_control.clone())
 }
 
 /// Starts the notifications about namespaces.
-async fn notifications(ground: &Ground, engine: &Engine, config: &Config, ports: &Ports) -> Notifications {
+async fn notifications(base: &Base, engine: &Engine, config: &Config, ports: &Ports) -> Notifications {
     let parts = notifications::Parts {
         receivers: config.notifications.clone(),
-        clusters: ground.metadata.clusters().clone(),
+        clusters: base.metadata.clusters().clone(),
         cluster: ClusterName::from(config.cluster.name.as_str()),
-        store: ground.store.clone(),
+        store: base.store.clone(),
         clock: ports.now.clone(),
         quorum: engine.quorum.clone(),
-        hosts: ground.hosts.clone(),
+        hosts: base.hosts.clone(),
     };
-    Notifications::start(parts, ground.metadata.namespaces(), &ports.spawn).await
+    Notifications::start(parts, base.metadata.namespaces(), &ports.spawn).await
 }
 
 /// This cluster as a member of a quorum.
@@ -399,20 +403,20 @@ fn member(config: &Config, id: u64) -> quorum::Peer {
     }
 }
 
-fn ways(ground: &Ground, config: &Config, ports: &Ports) -> Ways {
-    let sign = sign(&config.cluster.name, ports.entrance.clusters.clone());
-    Ways::new(Some(ground.metadata.clusters().clone()), ports.connect.clone(), sign, ports.spawn.clone())
+fn transport(base: &Base, config: &Config, ports: &Ports) -> Transport {
+    let sign = sign(&config.cluster.name, ports.access_control.cluster_tokens.clone());
+    Transport::new(Some(base.metadata.clusters().clone()), ports.connect.clone(), sign, ports.spawn.clone())
 }
 
 /// Returns the callback that has the quorum fail over the namespaces that it governs.
-fn mover(quorum: Quorum) -> Mover {
+fn failover_hook(quorum: Quorum) -> FailoverHandler {
     Arc::new(move |namespace, to, by| {
         let quorum = quorum.clone();
         Box::pin(async move {
-            if !quorum.moves(namespace.id) {
+            if !quorum.controls_failover(namespace.id) {
                 return Ok(None);
             }
-            quorum.shift(&namespace, &to, Author::named(by).as_str(), "", false).await.map(Some)
+            quorum.fail_over(&namespace, &to, Author::named(by).as_str(), "", false).await.map(Some)
         })
     })
 }
@@ -432,12 +436,12 @@ impl TaskSink for Sink {
 }
 
 /// Keeps batch jobs on the host that owns their shard, and passes all other tasks to workers.
-struct JobsApart {
+struct BatchJobRouter {
     offered: mpsc::UnboundedSender<WorkflowKey>,
     workers: Arc<dyn TaskSink>,
 }
 
-impl TaskSink for JobsApart {
+impl TaskSink for BatchJobRouter {
     fn offer(&self, dispatch: Dispatch) {
         match &dispatch.queue {
             // The receiver is gone when the process is stopping.
@@ -451,9 +455,9 @@ impl TaskSink for JobsApart {
     }
 }
 
-fn own(config: &Config, cluster_id: Uuid) -> Own {
+fn own_cluster(config: &Config, cluster_id: Uuid) -> LocalCluster {
     let cluster = &config.cluster;
-    Own {
+    LocalCluster {
         name: ClusterName::from(cluster.name.as_str()),
         cluster_id,
         shard_count: config.persistence.num_history_shards,
@@ -473,7 +477,7 @@ fn own(config: &Config, cluster_id: Uuid) -> Own {
 pub(crate) fn sign(own: &str, clusters: ClusterTokens) -> metadata::Sign {
     let own = own.to_owned();
     Arc::new(move |to, headers| {
-        let Some(Ok(mut shown)) = clusters.shown(&own, to.as_str()).map(MetadataValue::try_from) else { return };
+        let Some(Ok(mut shown)) = clusters.header_value(&own, to.as_str()).map(MetadataValue::try_from) else { return };
         shown.set_sensitive(true);
         headers.insert(ClusterTokens::HEADER, shown);
     })
@@ -491,10 +495,10 @@ fn partitions(limits: &Limits, metadata: &Metadata) -> Partitions {
     Arc::new(move |namespace, _| {
         let namespace = namespaces.get_by_id(namespace);
         let name = namespace.as_ref().map_or("", |namespace| &namespace.name);
-        let usual = PartitionCounts::default();
+        let defaults = PartitionCounts::default();
         PartitionCounts {
-            read: limits(Setting::ReadPartitions, name).unwrap_or(usual.read),
-            write: limits(Setting::WritePartitions, name).unwrap_or(usual.write),
+            read: limits(Setting::ReadPartitions, name).unwrap_or(defaults.read),
+            write: limits(Setting::WritePartitions, name).unwrap_or(defaults.write),
         }
     })
 }
@@ -517,8 +521,8 @@ fn refresher(
 }
 
 /// The capabilities that namespaces advertise to SDKs.
-fn offer() -> Offer {
-    Offer { capabilities: frontend::capabilities::of_namespace(), schedules: true }
+fn offer() -> NamespaceFeatures {
+    NamespaceFeatures { capabilities: frontend::capabilities::namespace(), schedules: true }
 }
 
 /// The configured limits, with the core's defaults.
@@ -533,4 +537,4 @@ fn backlog_limit(configured: ReplicationBacklog) -> BacklogLimit {
 
 /// How long a starting cluster waits for its peers to report where namespaces are active. This allows several round
 /// trips between distant regions.
-const FIRST_WORD: Duration = Duration::from_millis(500);
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);

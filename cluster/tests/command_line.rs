@@ -35,7 +35,7 @@ fn meridian_in(variables: &[(&str, &str)], arguments: &[&str]) -> Output {
 }
 
 /// Runs a command that must succeed and returns its JSON output.
-fn answer(arguments: &[&str]) -> Value {
+fn json_output(arguments: &[&str]) -> Value {
     let output = meridian(&[arguments, &["--output", "json"]].concat());
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {errors}");
@@ -129,7 +129,7 @@ fn clusters_to_develop_with() {
         assert!(metrics.contains("\nbuild_information{"), "{metrics}");
     }
 
-    let status = answer(&["status", "--address", &dev.address(1)]);
+    let status = json_output(&["status", "--address", &dev.address(1)]);
     assert_eq!(status["cluster"], "b");
     let names: Vec<_> = status["clusters"].as_array().unwrap().iter().map(|cluster| &cluster["name"]).collect();
     assert_eq!(names, ["a", "b"]);
@@ -148,14 +148,14 @@ fn a_healthy_start_warns_of_nothing() {
     for start in ["first", "second"] {
         let log = folder.path().join(start);
         let dev = Dev::start_with_log(3, Some(folder.path()), std::fs::File::create(&log).unwrap().into());
-        answer(&["status", "--address", &dev.address(2)]);
+        json_output(&["status", "--address", &dev.address(2)]);
         dev.stop();
         assert_eq!(std::fs::read_to_string(log).unwrap(), "", "the {start} start");
     }
 }
 
 #[test]
-fn services_tell_about_themselves() {
+fn services_support_health_checks_and_reflection() {
     let dev = Dev::start(1, None);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (health, services, other) = runtime.block_on(async {
@@ -170,14 +170,15 @@ fn services_tell_about_themselves() {
         let [of_history, of_matching] = of_temporal.each_ref().map(String::as_str);
         let of_frontend = "temporal.api.workflowservice.v1.WorkflowService";
         for service in ["", of_frontend, of_history, of_matching, "nobody.Knows"] {
-            let answer = client.check(HealthCheckRequest { service: service.into() }).await;
-            health.push(answer.map(|answer| answer.into_inner().status).map_err(|status| status.code()));
+            let response = client.check(HealthCheckRequest { service: service.into() }).await;
+            health.push(response.map(|response| response.into_inner().status).map_err(|status| status.code()));
         }
         let request = || tokio_stream::once(list_services());
         let mut v1 = ServerReflectionClient::new(channel.clone());
-        let answer = v1.server_reflection_info(request()).await.unwrap().into_inner().message().await.unwrap().unwrap();
-        let Some(MessageResponse::ListServicesResponse(services)) = answer.message_response else {
-            panic!("{answer:?}")
+        let response =
+            v1.server_reflection_info(request()).await.unwrap().into_inner().message().await.unwrap().unwrap();
+        let Some(MessageResponse::ListServicesResponse(services)) = response.message_response else {
+            panic!("{response:?}")
         };
         let services: Vec<_> = services.service.into_iter().map(|service| service.name).collect();
         let mut operator = OperatorServiceClient::new(channel);
@@ -200,7 +201,7 @@ fn services_tell_about_themselves() {
 fn long_headers_are_taken() {
     let dev = Dev::start(1, None);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let answer = runtime.block_on(async {
+    let response = runtime.block_on(async {
         let endpoint = Endpoint::from_shared(format!("http://{}", dev.address(0))).unwrap();
         let mut client = WorkflowServiceClient::new(endpoint.connect().await.unwrap());
         let mut request = Request::new(GetSystemInfoRequest {});
@@ -209,7 +210,7 @@ fn long_headers_are_taken() {
         }
         client.get_system_info(request).await
     });
-    assert!(answer.is_ok(), "{answer:?}");
+    assert!(response.is_ok(), "{response:?}");
     dev.stop();
 }
 
@@ -218,11 +219,12 @@ fn list_services() -> ServerReflectionRequest {
 }
 
 #[test]
-fn a_namespace_is_moved_from_either_side() {
+fn a_namespace_fails_over_from_either_cluster() {
     let dev = Dev::start(2, None);
     let versions = |to: &str, at: u16| {
-        let moved = answer(&["failover", "default", "--to", to, "--force", "--yes", "--address", &dev.address(at)]);
-        (moved["old_version"].as_i64().unwrap(), moved["new_version"].as_i64().unwrap())
+        let failover =
+            json_output(&["failover", "default", "--to", to, "--force", "--yes", "--address", &dev.address(at)]);
+        (failover["old_version"].as_i64().unwrap(), failover["new_version"].as_i64().unwrap())
     };
     assert_eq!(versions("b", 0), (1, 2));
     wait_for(|| active(&dev, 1) == "b");
@@ -239,10 +241,10 @@ fn a_namespace_is_moved_from_either_side() {
 }
 
 #[test]
-fn a_process_that_is_alone_keeps_everything() {
+fn a_single_process_cannot_be_drained_or_resumed() {
     let dev = Dev::start(1, None);
     let address = dev.address(0);
-    let members = answer(&["cluster", "members", "--address", &address]);
+    let members = json_output(&["cluster", "members", "--address", &address]);
     let process = members["members"][0]["id"].as_str().unwrap();
     for (doing, why) in [("drain", "nobody could take what it has"), ("resume", "it has everything")] {
         let line = refusal(&["cluster", doing, process, "--address", &address]);
@@ -252,7 +254,7 @@ fn a_process_that_is_alone_keeps_everything() {
 }
 
 fn active(dev: &Dev, cluster: u16) -> String {
-    let status = answer(&["status", "--address", &dev.address(cluster)]);
+    let status = json_output(&["status", "--address", &dev.address(cluster)]);
     status["namespaces"][0]["active"].as_str().unwrap().to_owned()
 }
 
@@ -266,10 +268,10 @@ fn wait_for(condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn what_is_in_files_is_there_again() {
+fn state_in_files_survives_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let dev = Dev::start(2, Some(folder.path()));
-    answer(&["failover", "default", "--to", "b", "--force", "--yes", "--address", &dev.address(0)]);
+    json_output(&["failover", "default", "--to", "b", "--force", "--yes", "--address", &dev.address(0)]);
     dev.stop();
     assert!(folder.path().join("a.db").exists() && folder.path().join("b.db").exists());
     let dev = Dev::start(2, Some(folder.path()));
@@ -277,13 +279,13 @@ fn what_is_in_files_is_there_again() {
     dev.stop();
     // Add one more cluster.
     let dev = Dev::start(3, Some(folder.path()));
-    let status = answer(&["status", "--address", &dev.address(2)]);
+    let status = json_output(&["status", "--address", &dev.address(2)]);
     assert_eq!(status["namespaces"][0]["clusters"], serde_json::json!(["a", "b", "c"]));
     dev.stop();
 }
 
 #[test]
-fn what_cannot_be_is_said_in_a_line() {
+fn errors_are_reported_in_one_line() {
     let line = refusal(&["status", "--address", "127.0.0.1:1"]);
     assert!(line.starts_with("meridian: nobody answers at 127.0.0.1:1 (Connection refused"), "{line}");
     let line = refusal(&["dev", "--port", "65530"]);
@@ -313,7 +315,7 @@ fn empty_variables_count_as_not_set() {
 }
 
 #[test]
-fn an_address_that_is_none_is_named_by_its_origin() {
+fn an_invalid_address_is_reported_with_its_source() {
     let wrong = "\"127.0.0.1:notaport\" is not host:port, with a port from 1 to 65535";
     let line = refusal(&["status", "--address", "127.0.0.1:notaport"]);
     assert_eq!(line, format!("meridian: --address {wrong}"));
@@ -322,30 +324,30 @@ fn an_address_that_is_none_is_named_by_its_origin() {
 }
 
 /// Starts a server that sends each client a canned reply, chosen by the client's first byte, and closes the connection.
-fn curt(answer: fn(u8) -> &'static [u8]) -> String {
+fn canned_server(reply: fn(u8) -> &'static [u8]) -> String {
     let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let mut said = [0; 4096];
             // The client may already have disconnected.
-            let _ = stream.read(&mut said).and_then(|_| stream.write_all(answer(said[0])));
+            let _ = stream.read(&mut said).and_then(|_| stream.write_all(reply(said[0])));
         }
     });
     address
 }
 
 #[test]
-fn what_an_address_wants_is_said_however_it_breaks_off() {
+fn a_tls_mismatch_is_reported_however_the_server_disconnects() {
     const HELLO: u8 = 22;
     const REFUSED: &[u8] = &[21, 3, 3, 0, 2, 2, 10];
     const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
-    for server in [curt(|_| REFUSED), curt(|said| if said == HELLO { REFUSED } else { b"" })] {
+    for server in [canned_server(|_| REFUSED), canned_server(|said| if said == HELLO { REFUSED } else { b"" })] {
         let expected =
             "is reached by TLS; give --tls, and --tls-ca-path FILE if this machine does not trust its certificate";
         assert_eq!(refusal(&["status", "--address", &server]), format!("meridian: {server} {expected}"));
     }
-    for server in [curt(|_| SETTINGS), curt(|said| if said == HELLO { b"" } else { SETTINGS })] {
+    for server in [canned_server(|_| SETTINGS), canned_server(|said| if said == HELLO { b"" } else { SETTINGS })] {
         let expected = "is reached without TLS; leave out all --tls options, and unset the variables TEMPORAL_TLS*";
         let line = refusal(&["status", "--address", &server, "--tls-disable-host-verification"]);
         assert_eq!(line, format!("meridian: {server} {expected}"));
@@ -353,7 +355,7 @@ fn what_an_address_wants_is_said_however_it_breaks_off() {
 }
 
 #[test]
-fn what_cannot_be_written_is_a_failure() {
+fn unwritable_output_is_a_failure() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/cluster-a.yaml");
     let port = free_port(1).to_string();
     for arguments in [
@@ -383,7 +385,7 @@ fn what_cannot_be_written_is_a_failure() {
 fn the_example_files_are_good() {
     for file in ["cluster-a.yaml", "cluster-b.yaml"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(file);
-        let findings = answer(&["validate-config", path.to_str().unwrap()]);
+        let findings = json_output(&["validate-config", path.to_str().unwrap()]);
         assert_eq!(findings["valid"], true, "{findings}");
     }
 }

@@ -21,7 +21,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const RECORDED: [(&str, usize); 3] = [("allocations", 2_120), ("bytes allocated", 865_000), ("bytes written", 78_500)];
 
 /// Timers and group commit make the counts vary slightly. A doubling is far beyond this factor.
-const ROOM: f64 = 1.4;
+const TOLERANCE: f64 = 1.4;
 
 const WARM_UP: usize = 10;
 const COUNTED: usize = 50;
@@ -45,8 +45,9 @@ async fn a_workflow_of_one_activity_costs_about_what_is_recorded() {
 
     let now: [_; 3] = std::array::from_fn(|at| (RECORDED[at].0, (after[at] - before[at]) / COUNTED));
     // A decrease must be recorded too, or the count could later double unnoticed.
-    let is_near =
-        |(now, recorded): (&(_, usize), (_, usize))| (1.0 / ROOM..ROOM).contains(&(now.1 as f64 / recorded.1 as f64));
+    let is_near = |(now, recorded): (&(_, usize), (_, usize))| {
+        (1.0 / TOLERANCE..TOLERANCE).contains(&(now.1 as f64 / recorded.1 as f64))
+    };
     assert!(now.iter().zip(RECORDED).all(is_near), "a workflow costs {now:?}, and {RECORDED:?} is recorded");
 }
 

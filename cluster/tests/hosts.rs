@@ -29,7 +29,7 @@ use tonic::{Code, Request, Response, Status, client::Grpc, metadata::MetadataVal
 use self::world::{Client, Host, LONG, NAMESPACE, World};
 
 /// The history of a one-activity workflow, without retries.
-const STORY: [EventType; 11] = [
+const EXPECTED_HISTORY: [EventType; 11] = [
     EventType::WorkflowExecutionStarted,
     EventType::WorkflowTaskScheduled,
     EventType::WorkflowTaskStarted,
@@ -45,7 +45,7 @@ const STORY: [EventType; 11] = [
 
 /// Eight shards on two hosts, task queues on a third, frontends on a fourth and fifth.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn services_apart_are_one_cluster() {
+async fn services_on_separate_hosts_form_one_cluster() {
     let world = World::new().await;
     let frontends = [world.start(&[Frontend]).await, world.start(&[Frontend]).await];
     let others = [
@@ -108,15 +108,15 @@ async fn a_host_is_drained_and_resumed() {
     let [here, there] = [&one, &two].map(|host| host.cluster.membership().view().me().address.clone());
     // Either host can receive the request.
     for (asked, process) in [(&one, "host-2"), (&two, &here)] {
-        let answer = set_draining(asked, process, true).await.expect("it drains");
-        assert!(answer.member.expect("a member").is_draining);
-        assert_eq!(answer.shard_ids, [0u32; 0]);
+        let response = set_draining(asked, process, true).await.expect("it drains");
+        assert!(response.member.expect("a member").is_draining);
+        assert_eq!(response.shard_ids, [0u32; 0]);
         begin(&client, 20..30).await;
         let refused = set_draining(asked, if process == "host-2" { &here } else { &there }, true).await;
         let refused = refused.expect_err("the last one");
         assert_eq!(refused.code(), Code::FailedPrecondition, "{refused:?}");
-        let answer = set_draining(asked, process, false).await.expect("it resumes");
-        assert!(!answer.member.expect("a member").is_draining);
+        let response = set_draining(asked, process, false).await.expect("it resumes");
+        assert!(!response.member.expect("a member").is_draining);
     }
     finish(&client, 0..30).await;
 
@@ -172,8 +172,9 @@ async fn a_host_takes_no_task_of_a_queue_that_is_not_its_own() {
     let request = OfferRequest { changes: (0..32).map(offered).collect() };
     let mut refused = Vec::new();
     for host in [&one, &two] {
-        let answer = HostServiceClient::new(host.inside()).offer(request.clone()).await.expect("it answers");
-        refused.extend(answer.into_inner().elsewhere);
+        let response =
+            HostServiceClient::new(host.internal_channel()).offer(request.clone()).await.expect("it answers");
+        refused.extend(response.into_inner().elsewhere);
     }
     refused.sort_unstable();
     assert_eq!(refused, (0..32).collect::<Vec<_>>(), "each queue is taken by one of the two");
@@ -229,7 +230,7 @@ async fn a_queue_is_shared_out_among_hosts() {
 
 /// With one partition, the root is the whole queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_has_as_many_partitions_as_somebody_says() {
+async fn a_queue_has_the_configured_number_of_partitions() {
     let mut world = World::new().await;
     world.partitions = Some(1);
     let all = [Frontend, History, Matching, Worker];
@@ -258,7 +259,7 @@ async fn a_queue_has_as_many_partitions_as_somebody_says() {
 
 /// All matching hosts have a backlog when one dies, and a host that joins takes over a backlog that it never received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_with_a_part_of_a_queue() {
+async fn losing_a_partition_loses_no_tasks() {
     let world = World::new().await;
     let front = world.start(&[Frontend, History, Worker]).await;
     let [one, two, three] =
@@ -286,11 +287,11 @@ async fn nothing_is_lost_with_a_part_of_a_queue() {
 async fn part(host: &Host) -> DescribeTaskQueueResponse {
     let mut request = Request::new(Bytes::from(world::describe().encode_to_vec()));
     request.metadata_mut().insert("meridian-part", MetadataValue::from_static("true"));
-    let mut way = Grpc::new(host.inside());
-    way.ready().await.expect("it is there");
+    let mut grpc = Grpc::new(host.internal_channel());
+    grpc.ready().await.expect("it is there");
     let path = PathAndQuery::from_static("/meridian.internal.v1.WorkflowService/DescribeTaskQueue");
-    let answer = way.unary(request, path, hosts::BytesCodec).await.expect("it answers").into_inner();
-    DescribeTaskQueueResponse::decode(answer).expect("an answer")
+    let response = grpc.unary(request, path, hosts::BytesCodec).await.expect("it answers").into_inner();
+    DescribeTaskQueueResponse::decode(response).expect("an answer")
 }
 
 /// Two multi-host clusters replicate, although peers dial only frontends and the shards are on other hosts. Replication
@@ -305,23 +306,23 @@ async fn peers_reach_shards_on_any_host() {
     far.sees(3).await;
     near.cluster.join(&far.address).await.expect("they meet");
     far.cluster.join(&near.address).await.expect("they meet");
-    near.cluster.provide_namespace(NAMESPACE, vec!["a".into(), "b".into()]).await.expect("it is registered");
-    far.cluster.namespace_appeared(NAMESPACE).await;
+    near.cluster.ensure_namespace(NAMESPACE, vec!["a".into(), "b".into()]).await.expect("it is registered");
+    far.cluster.wait_for_namespace(NAMESPACE).await;
 
     let client = near.client();
     let _workers = client.work();
     begin(&client, 0..20).await;
     finish(&far.client().here(), 0..20).await;
-    operators_are_told(&far, 0..20).await;
+    check_operator_requests(&far, 0..20).await;
     lost.kill();
     begin(&client, 20..40).await;
     finish(&far.client().here(), 20..40).await;
     // Ask a host that has no shards, including about shards that have just changed owner.
-    operators_are_told(&near, 0..40).await;
+    check_operator_requests(&near, 0..40).await;
 }
 
 /// Checks that this host serves operator requests about individual runs.
-async fn operators_are_told(host: &Host, workflows: std::ops::Range<usize>) {
+async fn check_operator_requests(host: &Host, workflows: std::ops::Range<usize>) {
     let mut divergence = DivergenceServiceClient::new(host.channel());
     let mut verification = VerificationServiceClient::new(host.channel());
     for number in workflows {
@@ -360,8 +361,8 @@ async fn a_namespace_is_handed_over_by_several_hosts() {
     far.sees(4).await;
     near.cluster.join(&far.address).await.expect("they meet");
     far.cluster.join(&near.address).await.expect("they meet");
-    near.cluster.provide_namespace(NAMESPACE, vec!["a".into(), "b".into()]).await.expect("it is registered");
-    far.cluster.namespace_appeared(NAMESPACE).await;
+    near.cluster.ensure_namespace(NAMESPACE, vec!["a".into(), "b".into()]).await.expect("it is registered");
+    far.cluster.wait_for_namespace(NAMESPACE).await;
     let _workers = [near.client().work(), far.client().work()];
     begin(&near.client(), 0..10).await;
 
@@ -411,8 +412,10 @@ async fn finish(client: &Client, workflows: std::ops::Range<usize>) {
         let id = format!("w{number}");
         let story = timeout(LONG, client.finished(&id)).await.unwrap_or_else(|_| panic!("{id} is not finished"));
         // Only an attempt that was lost with a host is repeated.
-        let count = |wanted: EventType| story.iter().filter(|event| **event == wanted).count();
-        for event in [EventType::WorkflowExecutionStarted, EventType::ActivityTaskScheduled, *STORY.last().unwrap()] {
+        let count = |event_type: EventType| story.iter().filter(|event| **event == event_type).count();
+        for event in
+            [EventType::WorkflowExecutionStarted, EventType::ActivityTaskScheduled, *EXPECTED_HISTORY.last().unwrap()]
+        {
             assert_eq!(count(event), 1, "{id}: {story:?}");
         }
     }

@@ -14,7 +14,7 @@ use replicator::{
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use store::{
-    Answer, Store, Unavailable,
+    Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
@@ -23,7 +23,7 @@ use crate::world::World;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_panics_starts_again_and_is_reported_when_it_keeps_failing() {
     let panics = Arc::new(AtomicU32::new(0));
-    let world = World::new().await.behind(|store| Arc::new(Panicking { store, left: panics.clone() }));
+    let world = World::new().await.wrap_store(|store| Arc::new(Panicking { store, left: panics.clone() }));
     let host = world.start_alone().await;
     let client = host.client();
     client.register().await;
@@ -36,12 +36,12 @@ async fn a_shard_that_panics_starts_again_and_is_reported_when_it_keeps_failing(
     panics.store(1, Ordering::Relaxed);
     client.begin("order").await;
     assert_eq!((reported("shard_panics").await, reported("shards_failing").await), (1, 0));
-    assert_eq!(host.cluster.trouble(), None);
+    assert_eq!(host.cluster.fault(), None);
 
     panics.store(3, Ordering::Relaxed);
     client.signal("order", "one").await;
     assert_eq!((reported("shard_panics").await, reported("shards_failing").await), (4, 1));
-    assert!(host.cluster.trouble().is_some_and(|text| text.ends_with("keeps failing")));
+    assert!(host.cluster.fault().is_some_and(|text| text.ends_with("keeps failing")));
     let _workers = client.work();
     client.finished("order").await;
 }
@@ -55,13 +55,13 @@ struct Panicking {
 impl Store for Panicking {
     store::forward!(store);
 
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         let take = || self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         assert!(transaction.runs.is_empty() || take().is_err(), "the test wants this panic");
         self.store.commit(transaction)
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
         self.store.load(shard, load)
     }
 
@@ -71,15 +71,15 @@ impl Store for Panicking {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         self.store.list(of, query, size, token)
     }
 
-    fn count<'a>(&'a self, of: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(&'a self, of: NamespaceId, query: &'a Query) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         self.store.count(of, query)
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         self.store.close()
     }
 }

@@ -60,7 +60,7 @@ async fn a_call_over_two_hosts_is_one_trace() {
     front.client().register().await;
 
     signal_when_started(front.channel(), NAMESPACE).await;
-    cluster::observability::telemetry::end().await;
+    cluster::observability::telemetry::shutdown().await;
     let expected = "
 call SignalWorkflowExecution [server] orders w
   hop SignalWorkflowExecution [client]
@@ -134,29 +134,30 @@ fn dev(endpoint: &str) -> (Child, u16) {
 #[derive(Clone)]
 struct Collector {
     endpoint: String,
-    told: Arc<Mutex<Vec<ResourceSpans>>>,
+    exported: Arc<Mutex<Vec<ResourceSpans>>>,
 }
 
 impl Collector {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
-        let collector = Self { endpoint, told: Arc::default() };
+        let collector = Self { endpoint, exported: Arc::default() };
         let server = Server::builder().add_service(collector.clone());
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         collector
     }
 
     fn spans(&self) -> Vec<Span> {
-        let told = self.told.lock().expect("whole");
-        let spans = told.iter().flat_map(|resource| &resource.scope_spans).flat_map(|scope| &scope.spans);
+        let exported = self.exported.lock().expect("whole");
+        let spans = exported.iter().flat_map(|resource| &resource.scope_spans).flat_map(|scope| &scope.spans);
         spans.filter(|span| hex(&span.trace_id) == TRACE).cloned().collect()
     }
 
     /// The service names under which spans were exported.
     fn services(&self) -> Vec<String> {
-        let told = self.told.lock().expect("whole");
-        let attributes = told.iter().filter_map(|resource| resource.resource.as_ref()).flat_map(|it| &it.attributes);
+        let exported = self.exported.lock().expect("whole");
+        let attributes =
+            exported.iter().filter_map(|resource| resource.resource.as_ref()).flat_map(|it| &it.attributes);
         let names: std::collections::BTreeSet<_> =
             attributes.filter(|attribute| attribute.key == "service.name").map(KeyValue::text).collect();
         names.into_iter().collect()
@@ -178,7 +179,7 @@ impl Collector {
 fn write(below: &BTreeMap<String, Vec<Span>>, parent: &str, depth: usize, lines: &mut Vec<String>) {
     for span in below.get(parent).into_iter().flatten() {
         let kind = ["unspecified", "internal", "server", "client"][usize::try_from(span.kind).expect("a kind")];
-        let mut words = vec![span.what(), format!("[{kind}]")];
+        let mut words = vec![span.label(), format!("[{kind}]")];
         for key in ["temporalNamespace", "temporalWorkflowID"] {
             words.extend(span.attributes.iter().find(|attribute| attribute.key == key).map(KeyValue::text));
         }
@@ -215,8 +216,8 @@ impl UnaryService<Bytes> for Collector {
     type Future = std::future::Ready<Result<Response<Bytes>, Status>>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let told = Export::decode(request.into_inner()).expect("an export");
-        self.told.lock().expect("whole").extend(told.resource_spans);
+        let exported = Export::decode(request.into_inner()).expect("an export");
+        self.exported.lock().expect("whole").extend(exported.resource_spans);
         std::future::ready(Ok(Response::new(Bytes::new())))
     }
 }
@@ -267,7 +268,7 @@ struct Span {
 
 impl Span {
     /// The span's kind of operation, with its name where that adds information.
-    fn what(&self) -> String {
+    fn label(&self) -> String {
         match (self.name.as_str(), self.kind) {
             ("write", _) => "write".to_owned(),
             (name, 2) => format!("call {name}"),

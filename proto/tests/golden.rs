@@ -74,7 +74,7 @@ fn a_field_we_would_lose_is_noticed_at_any_depth() {
 }
 
 #[test]
-fn canonical_form_tells_messages_apart_and_spellings_not() {
+fn canonical_form_distinguishes_messages_but_not_encodings() {
     let task = ReplicationTask::full_name();
     let plain_first = [varint(2, 7), nested(17, &varint(15, 7)), nested(8, &nested(2, b"id"))].concat();
     let oneof_first = [nested(8, &nested(2, b"id")), varint(2, 7), nested(17, &varint(15, 7))].concat();
@@ -100,7 +100,7 @@ fn canonical_form_tells_messages_apart_and_spellings_not() {
 }
 
 #[test]
-fn our_extension_rides_behind_what_temporal_knows() {
+fn our_extension_is_encoded_after_temporals_fields() {
     let written_time = Some(prost_types::Timestamp { seconds: 7, nanos: 0 });
     let extension = TaskExtension {
         start_request_id: "id".into(),
@@ -169,8 +169,8 @@ impl Capture {
     fn embedded(&self) -> Vec<Capture> {
         let blobs = self.document["blobs"].as_object().expect("blobs by path");
         let embed = |(path, blob): (&String, &Value)| {
-            let holder = self.document["json"].pointer(path).expect("a path into the message");
-            let base64 = holder.as_str().or(holder["data"].as_str()).expect("bytes, or a blob with data");
+            let field = self.document["json"].pointer(path).expect("a path into the message");
+            let base64 = field.as_str().or(field["data"].as_str()).expect("bytes, or a blob with data");
             let bytes = BASE64_STANDARD.decode(base64).expect("base64");
             let name = format!("{}{path}", self.name);
             assert!(self.bytes.windows(bytes.len()).any(|window| window == bytes), "{name} is not in the capture");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use replicator::ids::RunKey;
 
-use crate::program::Errand;
+use crate::program::ActivityKind;
 
 /// The booked transactions.
 #[derive(Debug, Default)]
@@ -25,6 +25,6 @@ impl Bank {
 }
 
 /// Whether this kind of activity calls the bank.
-pub(crate) fn is_booked(errand: Errand) -> bool {
-    matches!(errand, Errand::Withdraw(_) | Errand::Deposit(_))
+pub(crate) fn is_booked(kind: ActivityKind) -> bool {
+    matches!(kind, ActivityKind::Withdraw(_) | ActivityKind::Deposit(_))
 }

@@ -10,26 +10,26 @@ pub struct Coverage {
 
 impl Coverage {
     /// Counts one occurrence.
-    pub fn hit(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+    pub fn hit(&mut self, name: &'static str) {
+        *self.counts.entry(name).or_default() += 1;
     }
 
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
-        for (what, count) in &other.counts {
-            *self.counts.entry(what).or_default() += count;
+        for (name, count) in &other.counts {
+            *self.counts.entry(name).or_default() += count;
         }
     }
 
     /// The count for a name.
     #[must_use]
-    pub fn of(&self, what: &str) -> u64 {
-        self.counts.get(what).copied().unwrap_or(0)
+    pub fn of(&self, name: &str) -> u64 {
+        self.counts.get(name).copied().unwrap_or(0)
     }
 
     /// All counts by name, including the expected ones that are zero.
     pub fn table(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
-        let mut all: BTreeMap<&'static str, u64> = EXPECTED.iter().map(|what| (*what, 0)).collect();
+        let mut all: BTreeMap<&'static str, u64> = EXPECTED.iter().map(|name| (*name, 0)).collect();
         all.extend(&self.counts);
         all.into_iter()
     }

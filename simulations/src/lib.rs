@@ -15,9 +15,9 @@ mod rule;
 pub mod swarm;
 pub mod written;
 
-mod agenda;
 mod bank;
 pub mod coverage;
+mod event_queue;
 pub mod trace;
 
 pub mod matching;

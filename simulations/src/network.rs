@@ -8,7 +8,7 @@ use crate::{plan::NetworkShape, random::Random};
 
 /// The outcome of sending a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Verdict {
+pub enum SendOutcome {
     /// The message arrives after this delay.
     Deliver(Duration),
     /// The message is lost, along with everything that follows it on its stream.
@@ -39,18 +39,18 @@ impl Network {
     }
 
     /// Decides the outcome of a message that is sent now. Within a cluster, delivery is reliable and fast.
-    pub fn send(&mut self, now: Timestamp, from: usize, to: usize) -> Verdict {
+    pub fn send(&mut self, now: Timestamp, from: usize, to: usize) -> SendOutcome {
         if from == to {
-            return Verdict::Deliver(WITHIN);
+            return SendOutcome::Deliver(LOCAL_LATENCY);
         }
         let shape = self.shape;
         let link = self.link(from, to);
         let latency = link.random.duration(shape.latency);
         if now < link.cut || link.random.chance(shape.loss) {
-            return Verdict::Lose;
+            return SendOutcome::Lose;
         }
         let times = if now < link.slow.0 { link.slow.1 } else { 1 };
-        Verdict::Deliver(link.clogged.since(now) + latency * times)
+        SendOutcome::Deliver(link.clogged.since(now) + latency * times)
     }
 
     /// Whether a link currently drops its in-flight messages.
@@ -97,4 +97,4 @@ impl Network {
 }
 
 /// The latency within a cluster.
-const WITHIN: Duration = Duration::from_micros(150);
+const LOCAL_LATENCY: Duration = Duration::from_micros(150);

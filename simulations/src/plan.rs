@@ -16,7 +16,7 @@ pub struct Plan {
     /// Seeds every random choice that the plan leaves open.
     pub seed: u64,
     /// How namespaces fail over.
-    pub kind: Kind,
+    pub kind: FailoverKind,
     /// The shard count of each cluster.
     pub shards: Vec<u32>,
     /// Whether each cluster sends and receives the wire format without our newest fields.
@@ -71,7 +71,7 @@ pub struct Plan {
 
 /// How namespaces fail over between clusters.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum Kind {
+pub enum FailoverKind {
     /// Gracefully, as operators are advised to: the active cluster hands over what every peer has, whatever other
     /// faults occur.
     HandedOver,
@@ -135,16 +135,16 @@ pub struct Step {
     #[serde(with = "written::time")]
     pub at: Duration,
     /// What happens.
-    pub what: What,
+    pub what: StepKind,
 }
 
 /// An action or a fault. Clusters, namespaces and workflows are identified by number; faults carry their duration.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub enum What {
+pub enum StepKind {
     /// A namespace is registered in its first cluster.
     Register(usize),
     /// A client sends a request.
-    Client(Wish),
+    Client(ClientRequest),
     /// An operator fails a namespace over.
     FailOver {
         /// The namespace.
@@ -220,7 +220,7 @@ pub enum What {
 
 /// A client's request.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub struct Wish {
+pub struct ClientRequest {
     /// The cluster that the client tries first.
     pub from: usize,
     /// The target namespace.
@@ -228,12 +228,12 @@ pub struct Wish {
     /// The target workflow.
     pub workflow: u32,
     /// The call.
-    pub call: Ask,
+    pub call: ClientCall,
 }
 
 /// The calls of clients.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum Ask {
+pub enum ClientCall {
     /// Start the workflow.
     Start(Program),
     /// Signal the workflow, and start it first if necessary.
@@ -307,17 +307,19 @@ impl Plan {
 
     /// Whether clusters have several hosts, so that one may acquire a shard without the previous owner's knowledge.
     #[must_use]
-    pub fn has_rivals(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.what, What::Move(..)))
+    pub fn has_shard_moves(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.what, StepKind::Move(..)))
     }
 
     /// Whether there are no faults and latencies are low. Everything must then happen promptly.
     #[must_use]
     pub fn is_faultless(&self) -> bool {
         let is_plain = |step: &Step| match step.what {
-            What::Register(_) => step.at.is_zero(),
-            What::Client(_) | What::Edit { .. } | What::HandOver { .. } | What::AbortHandover(_) => true,
-            What::FailOver { .. } => self.kind == Kind::Heard,
+            StepKind::Register(_) => step.at.is_zero(),
+            StepKind::Client(_) | StepKind::Edit { .. } | StepKind::HandOver { .. } | StepKind::AbortHandover(_) => {
+                true
+            }
+            StepKind::FailOver { .. } => self.kind == FailoverKind::Heard,
             _ => false,
         };
         (self.network.loss, self.store.unknown, self.store.failed, self.backlog) == (0, 0, 0, None)
@@ -330,11 +332,11 @@ impl Plan {
     /// Whether both sides of a failover may write.
     #[must_use]
     pub fn may_conflict(&self) -> bool {
-        self.kind == Kind::Forced
+        self.kind == FailoverKind::Forced
     }
 }
 
-impl What {
+impl StepKind {
     /// The coverage name, if the step is a fault.
     #[must_use]
     pub fn fault(&self) -> Option<&'static str> {
@@ -369,11 +371,11 @@ impl What {
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for StepKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Register(namespace) => write!(f, "namespace {namespace} is registered"),
-            Self::Client(wish) => write!(f, "{wish}"),
+            Self::Client(request) => write!(f, "{request}"),
             Self::FailOver { namespace, to, by } => {
                 write!(f, "an operator of {} requests a failover of namespace {namespace} to {}", name(*by), name(*to))
             }
@@ -407,8 +409,8 @@ impl fmt::Display for What {
             }
             Self::Break(one, other) => write!(f, "streams between {} and {} break", name(*one), name(*other)),
             Self::Skew(cluster, millis) => write!(f, "the clock of {} jumps by {millis} ms", name(*cluster)),
-            Self::Drift(cluster, millionths, time) => {
-                write!(f, "the clock of {} drifts by {millionths} ppm for {time:?}", name(*cluster))
+            Self::Drift(cluster, ppm, time) => {
+                write!(f, "the clock of {} drifts by {ppm} ppm for {time:?}", name(*cluster))
             }
             Self::ForgetOffers(cluster) => write!(f, "matching of {} forgets its tasks", name(*cluster)),
             Self::Doubt(cluster) => write!(f, "the host of {} was declared dead", name(*cluster)),
@@ -418,49 +420,55 @@ impl fmt::Display for What {
     }
 }
 
-impl fmt::Display for Wish {
+impl fmt::Display for ClientRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { from, namespace, workflow, call } = self;
         let (from, workflow) = (name(*from), workflow_name(*workflow));
         match call {
-            Ask::Start(program) => write!(f, "client of {from} starts {workflow} in {namespace}: {program}"),
-            Ask::SignalWithStart(program) => {
+            ClientCall::Start(program) => write!(f, "client of {from} starts {workflow} in {namespace}: {program}"),
+            ClientCall::SignalWithStart(program) => {
                 write!(f, "client of {from} signals-with-start {workflow} in {namespace}: {program}")
             }
-            Ask::Signal => write!(f, "client of {from} signals {workflow} in {namespace}"),
-            Ask::Join(program) => {
+            ClientCall::Signal => write!(f, "client of {from} signals {workflow} in {namespace}"),
+            ClientCall::Join(program) => {
                 write!(f, "client of {from} attaches to or starts {workflow} in {namespace}: {program}")
             }
-            Ask::Pause => write!(f, "client of {from} pauses activities of {workflow} in {namespace}"),
-            Ask::Rest => write!(f, "client of {from} pauses {workflow} in {namespace}"),
-            Ask::GoOn => write!(f, "client of {from} unpauses {workflow} in {namespace}"),
-            Ask::Unpause => write!(f, "client of {from} unpauses activities of {workflow} in {namespace}"),
-            Ask::Anew => write!(f, "client of {from} resets activities of {workflow} in {namespace}"),
-            Ask::Update => write!(f, "client of {from} updates {workflow} in {namespace}"),
-            Ask::Cancel => write!(f, "client of {from} cancels {workflow} in {namespace}"),
-            Ask::Terminate => write!(f, "client of {from} terminates {workflow} in {namespace}"),
-            Ask::Reset => write!(f, "client of {from} resets {workflow} in {namespace}"),
-            Ask::Schedule => write!(f, "client of {from} schedules {workflow} in {namespace}"),
-            Ask::Activity => write!(f, "client of {from} starts the activity {workflow} in {namespace}"),
-            Ask::CancelActivity => write!(f, "client of {from} cancels the activity {workflow} in {namespace}"),
-            Ask::Operation(_) => write!(f, "client of {from} starts the operation {workflow} in {namespace}"),
-            Ask::Pin(Some(build)) => write!(f, "client of {from} pins {workflow} in {namespace} to build {build}"),
-            Ask::Pin(None) => write!(f, "client of {from} unpins {workflow} in {namespace}"),
-            Ask::TerminateOperation => write!(f, "client of {from} terminates the operation {workflow} in {namespace}"),
-            Ask::Batch => write!(f, "client of {from} starts the batch job {workflow} in {namespace}"),
-            Ask::Unschedule => write!(f, "client of {from} ends the schedule {workflow} in {namespace}"),
-            Ask::UpdateWithStart(program) => {
+            ClientCall::Pause => write!(f, "client of {from} pauses activities of {workflow} in {namespace}"),
+            ClientCall::Rest => write!(f, "client of {from} pauses {workflow} in {namespace}"),
+            ClientCall::GoOn => write!(f, "client of {from} unpauses {workflow} in {namespace}"),
+            ClientCall::Unpause => write!(f, "client of {from} unpauses activities of {workflow} in {namespace}"),
+            ClientCall::Anew => write!(f, "client of {from} resets activities of {workflow} in {namespace}"),
+            ClientCall::Update => write!(f, "client of {from} updates {workflow} in {namespace}"),
+            ClientCall::Cancel => write!(f, "client of {from} cancels {workflow} in {namespace}"),
+            ClientCall::Terminate => write!(f, "client of {from} terminates {workflow} in {namespace}"),
+            ClientCall::Reset => write!(f, "client of {from} resets {workflow} in {namespace}"),
+            ClientCall::Schedule => write!(f, "client of {from} schedules {workflow} in {namespace}"),
+            ClientCall::Activity => write!(f, "client of {from} starts the activity {workflow} in {namespace}"),
+            ClientCall::CancelActivity => write!(f, "client of {from} cancels the activity {workflow} in {namespace}"),
+            ClientCall::Operation(_) => write!(f, "client of {from} starts the operation {workflow} in {namespace}"),
+            ClientCall::Pin(Some(build)) => {
+                write!(f, "client of {from} pins {workflow} in {namespace} to build {build}")
+            }
+            ClientCall::Pin(None) => write!(f, "client of {from} unpins {workflow} in {namespace}"),
+            ClientCall::TerminateOperation => {
+                write!(f, "client of {from} terminates the operation {workflow} in {namespace}")
+            }
+            ClientCall::Batch => write!(f, "client of {from} starts the batch job {workflow} in {namespace}"),
+            ClientCall::Unschedule => write!(f, "client of {from} ends the schedule {workflow} in {namespace}"),
+            ClientCall::UpdateWithStart(program) => {
                 write!(f, "client of {from} updates-with-start {workflow} in {namespace}: {program}")
             }
-            Ask::Describe => write!(f, "client of {from} describes {workflow} in {namespace}"),
-            Ask::Query => write!(f, "client of {from} queries {workflow} in {namespace}"),
-            Ask::AwaitUpdate => write!(f, "client of {from} awaits an update of {workflow} in {namespace}"),
-            Ask::BadUpdate => write!(f, "client of {from} sends a bad update to {workflow} in {namespace}"),
-            Ask::ResetFirst => write!(f, "client of {from} resets the first run of {workflow} in {namespace}"),
-            Ask::Retune => write!(f, "client of {from} changes options of activities of {workflow} in {namespace}"),
-            Ask::Prioritize => write!(f, "client of {from} changes the priority of {workflow} in {namespace}"),
-            Ask::Unstick => write!(f, "client of {from} resets the sticky queue of {workflow} in {namespace}"),
-            Ask::Delete => write!(f, "client of {from} deletes {workflow} in {namespace}"),
+            ClientCall::Describe => write!(f, "client of {from} describes {workflow} in {namespace}"),
+            ClientCall::Query => write!(f, "client of {from} queries {workflow} in {namespace}"),
+            ClientCall::AwaitUpdate => write!(f, "client of {from} awaits an update of {workflow} in {namespace}"),
+            ClientCall::BadUpdate => write!(f, "client of {from} sends a bad update to {workflow} in {namespace}"),
+            ClientCall::ResetFirst => write!(f, "client of {from} resets the first run of {workflow} in {namespace}"),
+            ClientCall::Retune => {
+                write!(f, "client of {from} changes options of activities of {workflow} in {namespace}")
+            }
+            ClientCall::Prioritize => write!(f, "client of {from} changes the priority of {workflow} in {namespace}"),
+            ClientCall::Unstick => write!(f, "client of {from} resets the sticky queue of {workflow} in {namespace}"),
+            ClientCall::Delete => write!(f, "client of {from} deletes {workflow} in {namespace}"),
         }
     }
 }
@@ -473,7 +481,7 @@ pub fn workflow_name(number: u32) -> String {
 
 /// The name of a namespace.
 #[must_use]
-pub fn tenant_name(number: u32) -> String {
+pub fn namespace_name(number: u32) -> String {
     format!("tenant-{number}")
 }
 

@@ -22,7 +22,7 @@ impl Plans {
     /// Generates the plans of a seed.
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
-        Self { quorum: swarm::quorum(seed).map(quorum::Plan::draw), ..swarm::plan(seed).into() }
+        Self { quorum: swarm::quorum(seed).map(quorum::Plan::generate), ..swarm::plan(seed).into() }
     }
 
     /// Parses the output of [`written::write`].
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_that_cannot_be_played_is_refused_by_its_field() {
+    fn an_invalid_quorum_plan_is_rejected_with_its_field_name() {
         for (field, value) in [
             ("members", json!(9)),
             ("namespaces", json!(0)),

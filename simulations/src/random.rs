@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_concern_does_not_notice_what_others_draw() {
+    fn streams_of_different_concerns_are_independent() {
         let mut network = Random::of(7, "network", 0);
         let first: Vec<u64> = (0..4).map(|_| network.number()).collect();
         let mut store = Random::of(7, "store", 0);
@@ -112,8 +112,8 @@ mod tests {
     fn durations_stay_in_their_range() {
         let mut random = Random::new(1);
         let range = Range::micros(3, 5);
-        for drawn in (0..100).map(|_| random.duration(range)) {
-            assert!(range.0 <= drawn && drawn <= range.1, "{drawn:?}");
+        for value in (0..100).map(|_| random.duration(range)) {
+            assert!(range.0 <= value && value <= range.1, "{value:?}");
         }
     }
 }

@@ -25,7 +25,7 @@ fn end() -> Timestamp {
 
 /// Whether the rule forbids an attempt to start.
 pub(crate) fn forbids(workflow: &str, attempt: i32, time: Timestamp) -> bool {
-    time < end() && allowed().any(|(name, most)| name == workflow && most < attempt.into())
+    time < end() && allowed().any(|(name, max_attempts)| name == workflow && max_attempts < attempt.into())
 }
 
 /// The same rule as a routing record, for shards.

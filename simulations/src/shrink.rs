@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::{
     checkers::Violation,
-    plan::{Ask, Plan, What},
+    plan::{ClientCall, Plan, StepKind},
     program::Program,
     random::Range,
     run,
-    written::names,
+    written::references,
 };
 
 /// The result of shrinking a plan.
@@ -21,27 +21,27 @@ pub struct Shrunk {
     /// The violation that it causes.
     pub violation: Violation,
     /// The number of trace events up to the violation.
-    pub happenings: u64,
+    pub event_count: u64,
     /// The number of plans tried.
     pub tries: u64,
 }
 
 /// Shrinks a plan. Returns `None` if it violates no invariant.
 ///
-/// `goes_on` is called before every try, with the best plan so far; when it returns `false`, that plan is the result.
-pub fn shrink(plan: &Plan, goes_on: &mut dyn FnMut(&Plan, u64) -> bool) -> Option<Shrunk> {
+/// `should_continue` is called before every try, with the best plan so far; when it returns `false`, that plan is the result.
+pub fn shrink(plan: &Plan, should_continue: &mut dyn FnMut(&Plan, u64) -> bool) -> Option<Shrunk> {
     let outcome = run::run(plan, false, None);
-    let (violation, happenings) = (outcome.violation?, outcome.happenings);
-    let best = Shrunk { plan: plan.clone(), violation, happenings, tries: 0 };
-    let mut search = Search { best, goes_on, is_over: false };
+    let (violation, event_count) = (outcome.violation?, outcome.event_count);
+    let best = Shrunk { plan: plan.clone(), violation, event_count, tries: 0 };
+    let mut search = Search { best, should_continue, is_stopped: false };
     loop {
         let before = search.best.plan.clone();
         search.drop_steps();
-        search.drop_places();
-        search.calm();
+        search.shrink_topology();
+        search.remove_noise();
         search.simplify_programs();
         search.shorten();
-        if search.is_over || search.best.plan == before {
+        if search.is_stopped || search.best.plan == before {
             return Some(search.best);
         }
     }
@@ -50,13 +50,13 @@ pub fn shrink(plan: &Plan, goes_on: &mut dyn FnMut(&Plan, u64) -> bool) -> Optio
 /// The invariant, and the first words of the finding without names and numbers.
 fn cause(violation: &Violation) -> (&'static str, Vec<&str>) {
     let words = violation.finding.text.split_whitespace();
-    (violation.promise, words.filter(|word| 1 < word.len() && !word.contains(char::is_numeric)).take(6).collect())
+    (violation.invariant, words.filter(|word| 1 < word.len() && !word.contains(char::is_numeric)).take(6).collect())
 }
 
 struct Search<'a> {
     best: Shrunk,
-    goes_on: &'a mut dyn FnMut(&Plan, u64) -> bool,
-    is_over: bool,
+    should_continue: &'a mut dyn FnMut(&Plan, u64) -> bool,
+    is_stopped: bool,
 }
 
 impl Search<'_> {
@@ -65,22 +65,22 @@ impl Search<'_> {
     fn attempt(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut plan = self.best.plan.clone();
         change(&mut plan);
-        if self.is_over || plan == self.best.plan {
+        if self.is_stopped || plan == self.best.plan {
             return false;
         }
-        self.is_over = !(self.goes_on)(&self.best.plan, self.best.tries);
-        if self.is_over {
+        self.is_stopped = !(self.should_continue)(&self.best.plan, self.best.tries);
+        if self.is_stopped {
             return false;
         }
         self.best.tries += 1;
         let outcome = run::run(&plan, false, None);
-        let is_smaller = outcome.happenings <= self.best.happenings;
+        let is_smaller = outcome.event_count <= self.best.event_count;
         let same = |broken: &Violation| is_smaller && cause(broken) == cause(&self.best.violation);
         match outcome.violation.filter(same) {
             Some(violation) => {
                 self.best.plan = plan;
                 self.best.violation = violation;
-                self.best.happenings = outcome.happenings;
+                self.best.event_count = outcome.event_count;
                 true
             }
             None => false,
@@ -104,7 +104,7 @@ impl Search<'_> {
         }
     }
 
-    fn drop_places(&mut self) {
+    fn shrink_topology(&mut self) {
         for cluster in (0..self.best.plan.clusters()).rev() {
             if self.best.plan.clusters() > 1 {
                 self.attempt(|plan| drop_cluster(plan, cluster));
@@ -118,15 +118,15 @@ impl Search<'_> {
         self.attempt(|plan| {
             plan.shards.fill(1);
             for step in &mut plan.steps {
-                if let What::Move(_, shard, _) = &mut step.what {
+                if let StepKind::Move(_, shard, _) = &mut step.what {
                     *shard = 1;
                 }
             }
         });
     }
 
-    fn calm(&mut self) {
-        const CALM: [fn(&mut Plan); 18] = [
+    fn remove_noise(&mut self) {
+        const SIMPLIFICATIONS: [fn(&mut Plan); 18] = [
             |plan| plan.late.clear(),
             |plan| plan.backlog = None,
             |plan| plan.network.loss = 0,
@@ -146,7 +146,7 @@ impl Search<'_> {
             |plan| plan.workers.act = QUICK,
             |plan| plan.steps.iter_mut().for_each(|step| step.at = rounded(step.at)),
         ];
-        for change in CALM {
+        for change in SIMPLIFICATIONS {
             self.attempt(change);
         }
     }
@@ -172,7 +172,9 @@ impl Search<'_> {
         self.attempt(|plan| plan.duration = last + Duration::from_secs(1));
         for step in 0..self.best.plan.steps.len() {
             while self.attempt(|plan| {
-                if let Some(time) = lasts(&mut plan.steps[step].what).filter(|time| **time > SHORT) {
+                if let Some(time) =
+                    fault_duration(&mut plan.steps[step].what).filter(|time| **time > MIN_FAULT_DURATION)
+                {
                     *time = rounded(*time / 2);
                 }
             }) {}
@@ -185,42 +187,43 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
     plan.old_wire.remove(gone);
     let renumbered = |cluster: &mut usize| *cluster -= usize::from(*cluster > gone);
-    plan.steps.retain(|step| !names(&step.what).0.contains(&gone));
-    for home in &mut plan.namespaces {
-        renumbered(home);
-        *home = (*home).min(plan.shards.len() - 1);
+    plan.steps.retain(|step| !references(&step.what).0.contains(&gone));
+    for active in &mut plan.namespaces {
+        renumbered(active);
+        *active = (*active).min(plan.shards.len() - 1);
     }
     plan.late.retain(|late| *late != gone);
     plan.late.iter_mut().for_each(renumbered);
     plan.late.retain(|late| !plan.namespaces.contains(late));
     for step in &mut plan.steps {
         match &mut step.what {
-            What::Register(_) | What::Remove(_) | What::AbortHandover(_) | What::CutAtSwitch { .. } => {}
-            What::HandOver { to, .. } => renumbered(to),
-            What::Client(wish) => renumbered(&mut wish.from),
-            What::FailOver { to, by, .. } => {
+            StepKind::Register(_) | StepKind::Remove(_) | StepKind::AbortHandover(_) | StepKind::CutAtSwitch { .. } => {
+            }
+            StepKind::HandOver { to, .. } => renumbered(to),
+            StepKind::Client(request) => renumbered(&mut request.from),
+            StepKind::FailOver { to, by, .. } => {
                 renumbered(to);
                 renumbered(by);
             }
-            What::Edit { by: cluster, .. }
-            | What::Join(cluster)
-            | What::Leave(cluster)
-            | What::Crash(cluster, _)
-            | What::BackUp(cluster)
-            | What::Restore(cluster, _)
-            | What::Pause(cluster, _)
-            | What::Move(cluster, ..)
-            | What::Skew(cluster, _)
-            | What::Drift(cluster, ..)
-            | What::Stall(cluster, _)
-            | What::ForgetOffers(cluster)
-            | What::Doubt(cluster)
-            | What::Full(cluster, _) => renumbered(cluster),
-            What::Cut(from, to, _)
-            | What::Clog(from, to, _)
-            | What::Slow(from, to, ..)
-            | What::Break(from, to)
-            | What::Disconnect(from, to, _) => {
+            StepKind::Edit { by: cluster, .. }
+            | StepKind::Join(cluster)
+            | StepKind::Leave(cluster)
+            | StepKind::Crash(cluster, _)
+            | StepKind::BackUp(cluster)
+            | StepKind::Restore(cluster, _)
+            | StepKind::Pause(cluster, _)
+            | StepKind::Move(cluster, ..)
+            | StepKind::Skew(cluster, _)
+            | StepKind::Drift(cluster, ..)
+            | StepKind::Stall(cluster, _)
+            | StepKind::ForgetOffers(cluster)
+            | StepKind::Doubt(cluster)
+            | StepKind::Full(cluster, _) => renumbered(cluster),
+            StepKind::Cut(from, to, _)
+            | StepKind::Clog(from, to, _)
+            | StepKind::Slow(from, to, ..)
+            | StepKind::Break(from, to)
+            | StepKind::Disconnect(from, to, _) => {
                 renumbered(from);
                 renumbered(to);
             }
@@ -231,16 +234,16 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
 /// Removes a namespace and all of its steps.
 fn drop_namespace(plan: &mut Plan, gone: usize) {
     plan.namespaces.remove(gone);
-    plan.steps.retain(|step| names(&step.what).1 != Some(gone));
+    plan.steps.retain(|step| references(&step.what).1 != Some(gone));
     for step in &mut plan.steps {
-        if let What::Register(namespace)
-        | What::Remove(namespace)
-        | What::FailOver { namespace, .. }
-        | What::HandOver { namespace, .. }
-        | What::AbortHandover(namespace)
-        | What::CutAtSwitch { namespace, .. }
-        | What::Edit { namespace, .. }
-        | What::Client(crate::plan::Wish { namespace, .. }) = &mut step.what
+        if let StepKind::Register(namespace)
+        | StepKind::Remove(namespace)
+        | StepKind::FailOver { namespace, .. }
+        | StepKind::HandOver { namespace, .. }
+        | StepKind::AbortHandover(namespace)
+        | StepKind::CutAtSwitch { namespace, .. }
+        | StepKind::Edit { namespace, .. }
+        | StepKind::Client(crate::plan::ClientRequest { namespace, .. }) = &mut step.what
         {
             *namespace -= usize::from(*namespace > gone);
         }
@@ -248,13 +251,13 @@ fn drop_namespace(plan: &mut Plan, gone: usize) {
 }
 
 /// The program of the workflow that a step starts.
-fn program(what: &mut What) -> Option<&mut Program> {
+fn program(what: &mut StepKind) -> Option<&mut Program> {
     match what {
-        What::Client(wish) => match &mut wish.call {
-            Ask::Start(program)
-            | Ask::SignalWithStart(program)
-            | Ask::Join(program)
-            | Ask::UpdateWithStart(program) => Some(program),
+        StepKind::Client(request) => match &mut request.call {
+            ClientCall::Start(program)
+            | ClientCall::SignalWithStart(program)
+            | ClientCall::Join(program)
+            | ClientCall::UpdateWithStart(program) => Some(program),
             _ => None,
         },
         _ => None,
@@ -262,34 +265,34 @@ fn program(what: &mut What) -> Option<&mut Program> {
 }
 
 /// How long a fault lasts.
-fn lasts(what: &mut What) -> Option<&mut Duration> {
+fn fault_duration(what: &mut StepKind) -> Option<&mut Duration> {
     match what {
-        What::Crash(_, time)
-        | What::Restore(_, time)
-        | What::Pause(_, time)
-        | What::Move(_, _, time)
-        | What::Cut(_, _, time)
-        | What::Clog(_, _, time)
-        | What::Slow(_, _, _, time)
-        | What::Disconnect(_, _, time)
-        | What::Drift(_, _, time)
-        | What::CutAtSwitch { time, .. }
-        | What::Stall(_, time)
-        | What::Full(_, time) => Some(time),
-        What::Register(_)
-        | What::Client(_)
-        | What::FailOver { .. }
-        | What::HandOver { .. }
-        | What::AbortHandover(_)
-        | What::Edit { .. }
-        | What::Join(_)
-        | What::Leave(_)
-        | What::Remove(_)
-        | What::BackUp(_)
-        | What::ForgetOffers(_)
-        | What::Doubt(_)
-        | What::Break(..)
-        | What::Skew(..) => None,
+        StepKind::Crash(_, time)
+        | StepKind::Restore(_, time)
+        | StepKind::Pause(_, time)
+        | StepKind::Move(_, _, time)
+        | StepKind::Cut(_, _, time)
+        | StepKind::Clog(_, _, time)
+        | StepKind::Slow(_, _, _, time)
+        | StepKind::Disconnect(_, _, time)
+        | StepKind::Drift(_, _, time)
+        | StepKind::CutAtSwitch { time, .. }
+        | StepKind::Stall(_, time)
+        | StepKind::Full(_, time) => Some(time),
+        StepKind::Register(_)
+        | StepKind::Client(_)
+        | StepKind::FailOver { .. }
+        | StepKind::HandOver { .. }
+        | StepKind::AbortHandover(_)
+        | StepKind::Edit { .. }
+        | StepKind::Join(_)
+        | StepKind::Leave(_)
+        | StepKind::Remove(_)
+        | StepKind::BackUp(_)
+        | StepKind::ForgetOffers(_)
+        | StepKind::Doubt(_)
+        | StepKind::Break(..)
+        | StepKind::Skew(..) => None,
     }
 }
 
@@ -301,7 +304,7 @@ fn rounded(time: Duration) -> Duration {
 /// A short, constant latency.
 const QUICK: Range = Range(Duration::from_micros(200), Duration::from_micros(200));
 /// Faults are not made shorter than this.
-const SHORT: Duration = Duration::from_millis(20);
+const MIN_FAULT_DURATION: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {
@@ -309,7 +312,7 @@ mod tests {
     use crate::{swarm, written};
 
     #[test]
-    fn what_is_taken_away_leaves_a_plan_behind() {
+    fn removing_clusters_and_namespaces_leaves_a_valid_plan() {
         for seed in 0..100 {
             let mut plan = swarm::plan(seed);
             while plan.clusters() > 1 {

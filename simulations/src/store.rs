@@ -8,7 +8,7 @@ use proto::temporal::api::history::v1::HistoryEvent;
 use replicator::{
     defects::{Defect, planted},
     history::Branch,
-    ids::{BranchId, EventId, Life, RangeId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowKey},
+    ids::{BranchId, EventId, RangeId, RecordVersion, RunId, RunKey, ShardId, StoreIncarnation, TaskId, WorkflowKey},
     io::{BacklogTask, CommitOutcome, HistoryWrite, ItemKey, Load, Loaded, RunChange, StoredRun, Transaction},
     task::{Category, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
@@ -22,7 +22,7 @@ use crate::program;
 pub struct Store {
     /// How often the store was restored from a backup.
     restored: u8,
-    shards: BTreeMap<ShardId, Owned>,
+    shards: BTreeMap<ShardId, ShardRow>,
     current: BTreeMap<WorkflowKey, RunId>,
     runs: BTreeMap<RunKey, Row>,
     /// The batches of each branch, keyed by their first event and the transaction that wrote them.
@@ -31,7 +31,7 @@ pub struct Store {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Owned {
+struct ShardRow {
     range: i64,
     record: Bytes,
 }
@@ -49,7 +49,7 @@ struct Node {
     previous: TaskId,
     events: Bytes,
     /// The decoded events, for workers and checkers.
-    read: Events,
+    decoded: Events,
 }
 
 /// The events of a batch.
@@ -68,8 +68,8 @@ impl Store {
 
     /// The store incarnation.
     #[must_use]
-    pub fn life(&self) -> Life {
-        Life::counted(i64::from(self.restored) + 1)
+    pub fn store_incarnation(&self) -> StoreIncarnation {
+        StoreIncarnation::from_number(i64::from(self.restored) + 1)
     }
 
     /// A copy of this backup, with the store incarnation after that of `before`.
@@ -81,7 +81,7 @@ impl Store {
     /// The range id under which a shard may be written, if it was ever acquired.
     #[must_use]
     pub fn range(&self, shard: ShardId) -> Option<RangeId> {
-        self.shards.get(&shard).map(|owned| RangeId(owned.range))
+        self.shards.get(&shard).map(|shard_row| RangeId(shard_row.range))
     }
 
     /// Whether the conditions of a transaction hold.
@@ -90,7 +90,7 @@ impl Store {
         if self
             .shards
             .get(&transaction.shard)
-            .is_none_or(|owned| owned.range != transaction.range.0 && !planted(Defect::StaleRangeIsAccepted))
+            .is_none_or(|shard_row| shard_row.range != transaction.range.0 && !planted(Defect::StaleRangeIsAccepted))
         {
             return CommitOutcome::ShardOwnershipLost;
         }
@@ -137,8 +137,8 @@ impl Store {
             };
         }
         for HistoryWrite { branch, node, next, transaction, previous, events, .. } in &transaction.history {
-            let read = program::events(events).into();
-            let batch = Node { next: *next, previous: *previous, read, events: events.clone() };
+            let decoded = program::events(events).into();
+            let batch = Node { next: *next, previous: *previous, decoded, events: events.clone() };
             self.branches.entry(*branch).or_default().insert((*node, *transaction), batch);
         }
         for task in &transaction.tasks {
@@ -149,11 +149,11 @@ impl Store {
         }
         if let Some(replicated) = transaction.replicated {
             let first = (transaction.shard, Category::Replication, first_key());
-            let told = self.tasks.range(first..).take_while(|((shard, category, key), _)| {
+            let replicated_tasks = self.tasks.range(first..).take_while(|((shard, category, key), _)| {
                 *shard == transaction.shard && *category == Category::Replication && key.id <= replicated
             });
-            let told: Vec<_> = told.map(|(key, _)| *key).collect();
-            told.iter().for_each(|key| drop(self.tasks.remove(key)));
+            let replicated_tasks: Vec<_> = replicated_tasks.map(|(key, _)| *key).collect();
+            replicated_tasks.iter().for_each(|key| drop(self.tasks.remove(key)));
         }
         if let Some(record) = &transaction.shard_state {
             self.shards.entry(transaction.shard).or_default().record = record.clone();
@@ -167,12 +167,14 @@ impl Store {
         let mut read: BTreeMap<BranchId, EventId> = BTreeMap::new();
         // A row that does not decode as a run has no branches: the contract tests store arbitrary bytes.
         for state in others.filter_map(|run| MutableState::decode(self.run(run)?).ok()) {
-            for range in state.histories.all().iter().flat_map(|history| history.branch.ranges(EventId::FIRST, LAST)) {
+            for range in
+                state.histories.all().iter().flat_map(|history| history.branch.ranges(EventId::FIRST, MAX_EVENT_ID))
+            {
                 let end = read.entry(range.branch).or_insert(range.end);
                 *end = range.end.max(*end);
             }
         }
-        for range in gone.iter().flat_map(|branch| branch.ranges(EventId::FIRST, LAST)) {
+        for range in gone.iter().flat_map(|branch| branch.ranges(EventId::FIRST, MAX_EVENT_ID)) {
             match (read.get(&range.branch), self.branches.get_mut(&range.branch)) {
                 (Some(end), Some(batches)) => batches.retain(|(node, _), _| node < end),
                 (None, Some(_)) => drop(self.branches.remove(&range.branch)),
@@ -185,19 +187,19 @@ impl Store {
     /// fences every write under a lower one.
     pub fn read(&mut self, shard: ShardId, load: &Load, page: usize) -> Loaded {
         match load {
-            Load::AcquireShard { leaps } => {
-                let life = self.life();
-                let owned = self.shards.entry(shard).or_default();
-                owned.range = RangeId(owned.range).next(*leaps).0;
-                Loaded::Shard { range: RangeId(owned.range), state: owned.record.clone(), life }
+            Load::AcquireShard { skip_ahead } => {
+                let store_incarnation = self.store_incarnation();
+                let shard_row = self.shards.entry(shard).or_default();
+                shard_row.range = RangeId(shard_row.range).next(*skip_ahead).0;
+                Loaded::Shard { range: RangeId(shard_row.range), state: shard_row.record.clone(), store_incarnation }
             }
             Load::Current(workflow) => {
                 let run = |run| RunKey { workflow: workflow.clone(), run };
                 match self.current.get(workflow) {
                     Some(current) => Loaded::Current(self.run(&run(*current))),
                     None => {
-                        let mut rest = self.runs.range(run(RunId::from_bytes([0; 16]))..);
-                        let is_known = rest.next().is_some_and(|(first, _)| first.workflow == *workflow);
+                        let mut following = self.runs.range(run(RunId::from_bytes([0; 16]))..);
+                        let is_known = following.next().is_some_and(|(first, _)| first.workflow == *workflow);
                         if is_known { Loaded::Current(None) } else { Loaded::NoRuns }
                     }
                 }
@@ -240,10 +242,10 @@ impl Store {
 
     fn backlog(&self, task: &HistoryTask) -> BacklogTask {
         let (mut events, mut new_run_events) = (Vec::new(), None);
-        if let TaskKind::Replication(ReplicationTask::History(stretch)) = &task.kind {
+        if let TaskKind::Replication(ReplicationTask::History(event_range)) = &task.kind {
             let of = |batch: &WrittenBatch| self.history(&batch.branch, batch.first, batch.next);
-            events = of(&stretch.batch);
-            new_run_events = stretch.new_run.as_ref().and_then(|(_, batch)| of(batch).into_iter().next());
+            events = of(&event_range.batch);
+            new_run_events = event_range.new_run.as_ref().and_then(|(_, batch)| of(batch).into_iter().next());
         }
         BacklogTask { task: task.clone(), events, new_run_events }
     }
@@ -280,7 +282,7 @@ impl Store {
 
     /// The same batches, decoded.
     pub fn events(&self, branch: &Branch, first: EventId, end: EventId) -> impl Iterator<Item = &Events> {
-        self.nodes(branch, first, end).into_iter().map(|(_, node)| &node.read)
+        self.nodes(branch, first, end).into_iter().map(|(_, node)| &node.decoded)
     }
 
     /// The events of a batch that was just written.
@@ -288,7 +290,7 @@ impl Store {
     pub fn written(&self, batch: &HistoryWrite) -> Events {
         let nodes = self.branches.get(&batch.branch);
         let node = nodes.and_then(|nodes| nodes.get(&(batch.node, batch.transaction)));
-        node.map(|node| node.read.clone()).unwrap_or_default()
+        node.map(|node| node.decoded.clone()).unwrap_or_default()
     }
 
     /// Of the batches at one node, the valid one has the highest transaction id among those that follow the previous
@@ -312,7 +314,7 @@ impl Store {
 }
 
 /// Greater than every event id.
-const LAST: EventId = EventId(i64::MAX);
+const MAX_EVENT_ID: EventId = EventId(i64::MAX);
 
 /// Replication tasks have no fire time.
 fn first_key() -> TaskKey {

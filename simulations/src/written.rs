@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::plan::{Plan, What};
+use crate::plan::{Plan, StepKind};
 
 /// Serializes a plan.
 #[must_use]
@@ -34,17 +34,17 @@ pub fn read(text: &str) -> Result<Plan, String> {
 /// Checks that everything to which a plan refers exists.
 fn check(plan: &Plan) -> Result<(), String> {
     let clusters = plan.shards.len();
-    if !(1..=MOST_CLUSTERS).contains(&clusters) {
-        return Err(format!("shards: {clusters} clusters, and there must be 1 to {MOST_CLUSTERS}"));
+    if !(1..=MAX_CLUSTERS).contains(&clusters) {
+        return Err(format!("shards: {clusters} clusters, and there must be 1 to {MAX_CLUSTERS}"));
     }
-    if let Some(shards) = plan.shards.iter().find(|shards| !(1..=MOST_SHARDS).contains(*shards)) {
-        return Err(format!("shards: a cluster with {shards}, and there must be 1 to {MOST_SHARDS}"));
+    if let Some(shards) = plan.shards.iter().find(|shards| !(1..=MAX_SHARDS).contains(*shards)) {
+        return Err(format!("shards: a cluster with {shards}, and there must be 1 to {MAX_SHARDS}"));
     }
     if let Some(late) = plan.late.iter().find(|late| **late >= clusters || plan.namespaces.contains(late)) {
         return Err(format!("late: there is no cluster {late}, or a namespace begins there"));
     }
-    if let Some(home) = plan.namespaces.iter().find(|home| **home >= clusters) {
-        return Err(format!("namespaces: there is no cluster {home}"));
+    if let Some(active) = plan.namespaces.iter().find(|active| **active >= clusters) {
+        return Err(format!("namespaces: there is no cluster {active}"));
     }
     if plan.old_wire.len() != clusters {
         return Err(format!("old_wire: {} clusters, and there are {clusters}", plan.old_wire.len()));
@@ -52,21 +52,21 @@ fn check(plan: &Plan) -> Result<(), String> {
     if plan.store.page == 0 {
         return Err("store.page: nothing would ever be read".into());
     }
-    if !(1..=MOST_NAMESPACES).contains(&plan.namespaces.len()) {
-        return Err(format!("namespaces: there must be 1 to {MOST_NAMESPACES}"));
+    if !(1..=MAX_NAMESPACES).contains(&plan.namespaces.len()) {
+        return Err(format!("namespaces: there must be 1 to {MAX_NAMESPACES}"));
     }
     if plan.steps.windows(2).any(|pair| pair[0].at > pair[1].at) {
         return Err("steps: they must be in order".into());
     }
     for (number, step) in plan.steps.iter().enumerate() {
-        let (named, namespace) = names(&step.what);
+        let (named, namespace) = references(&step.what);
         if let Some(cluster) = named.iter().find(|cluster| **cluster >= clusters) {
             return Err(format!("step {number}: there is no cluster {cluster}"));
         }
         if namespace.is_some_and(|namespace| namespace >= plan.namespaces.len()) {
             return Err(format!("step {number}: there is no such namespace"));
         }
-        if let What::Move(cluster, shard, _) = step.what
+        if let StepKind::Move(cluster, shard, _) = step.what
             && !(1..=plan.shards[cluster]).contains(&shard)
         {
             return Err(format!("step {number}: there is no shard {shard}"));
@@ -76,32 +76,32 @@ fn check(plan: &Plan) -> Result<(), String> {
 }
 
 /// The clusters and the namespace to which a step refers.
-pub(crate) fn names(what: &What) -> (Vec<usize>, Option<usize>) {
+pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
     match what {
-        What::Register(namespace) | What::Remove(namespace) => (Vec::new(), Some(*namespace)),
-        What::Client(wish) => (vec![wish.from], Some(wish.namespace)),
-        What::FailOver { namespace, to, by } => (vec![*to, *by], Some(*namespace)),
-        What::HandOver { namespace, to } => (vec![*to], Some(*namespace)),
-        What::AbortHandover(namespace) | What::CutAtSwitch { namespace, .. } => (Vec::new(), Some(*namespace)),
-        What::Edit { namespace, by } => (vec![*by], Some(*namespace)),
-        What::Join(cluster)
-        | What::Leave(cluster)
-        | What::Crash(cluster, _)
-        | What::BackUp(cluster)
-        | What::Restore(cluster, _)
-        | What::Pause(cluster, _)
-        | What::Move(cluster, ..)
-        | What::Skew(cluster, _)
-        | What::Drift(cluster, ..)
-        | What::Stall(cluster, _)
-        | What::ForgetOffers(cluster)
-        | What::Doubt(cluster)
-        | What::Full(cluster, _) => (vec![*cluster], None),
-        What::Cut(from, to, _)
-        | What::Clog(from, to, _)
-        | What::Slow(from, to, ..)
-        | What::Break(from, to)
-        | What::Disconnect(from, to, _) => (vec![*from, *to], None),
+        StepKind::Register(namespace) | StepKind::Remove(namespace) => (Vec::new(), Some(*namespace)),
+        StepKind::Client(request) => (vec![request.from], Some(request.namespace)),
+        StepKind::FailOver { namespace, to, by } => (vec![*to, *by], Some(*namespace)),
+        StepKind::HandOver { namespace, to } => (vec![*to], Some(*namespace)),
+        StepKind::AbortHandover(namespace) | StepKind::CutAtSwitch { namespace, .. } => (Vec::new(), Some(*namespace)),
+        StepKind::Edit { namespace, by } => (vec![*by], Some(*namespace)),
+        StepKind::Join(cluster)
+        | StepKind::Leave(cluster)
+        | StepKind::Crash(cluster, _)
+        | StepKind::BackUp(cluster)
+        | StepKind::Restore(cluster, _)
+        | StepKind::Pause(cluster, _)
+        | StepKind::Move(cluster, ..)
+        | StepKind::Skew(cluster, _)
+        | StepKind::Drift(cluster, ..)
+        | StepKind::Stall(cluster, _)
+        | StepKind::ForgetOffers(cluster)
+        | StepKind::Doubt(cluster)
+        | StepKind::Full(cluster, _) => (vec![*cluster], None),
+        StepKind::Cut(from, to, _)
+        | StepKind::Clog(from, to, _)
+        | StepKind::Slow(from, to, ..)
+        | StepKind::Break(from, to)
+        | StepKind::Disconnect(from, to, _) => (vec![*from, *to], None),
     }
 }
 
@@ -161,11 +161,11 @@ pub(crate) mod time {
 }
 
 /// Clusters have one-letter names, and there are only this many.
-const MOST_CLUSTERS: usize = 5;
+const MAX_CLUSTERS: usize = 5;
 /// More shards than any plan needs.
-const MOST_SHARDS: u32 = 64;
+const MAX_SHARDS: u32 = 64;
 /// More namespaces than any plan needs.
-const MOST_NAMESPACES: usize = 16;
+const MAX_NAMESPACES: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_named() {
+    fn an_invalid_plan_is_rejected_with_its_field_name() {
         let refused = |change: fn(&mut Plan)| {
             let mut plan = swarm::plan(7);
             change(&mut plan);
@@ -199,9 +199,9 @@ mod tests {
         assert!(refused(|plan| plan.namespaces = vec![9]).starts_with("namespaces:"));
         assert!(refused(|plan| plan.late = plan.namespaces.clone()).starts_with("late:"));
         assert!(refused(|plan| plan.steps.reverse()).starts_with("steps:"));
-        assert!(refused(|plan| plan.steps[0].what = What::Break(0, 9)).starts_with("step 0:"));
-        assert!(refused(|plan| plan.steps[0].what = What::Register(99)).starts_with("step 0:"));
-        assert!(refused(|plan| plan.steps[0].what = What::Move(0, 99, Duration::ZERO)).starts_with("step 0:"));
+        assert!(refused(|plan| plan.steps[0].what = StepKind::Break(0, 9)).starts_with("step 0:"));
+        assert!(refused(|plan| plan.steps[0].what = StepKind::Register(99)).starts_with("step 0:"));
+        assert!(refused(|plan| plan.steps[0].what = StepKind::Move(0, 99, Duration::ZERO)).starts_with("step 0:"));
         assert!(read("{}").unwrap_err().contains("missing field"));
     }
 

@@ -15,7 +15,7 @@ use simulations::{
 };
 
 /// A script that writes into the page title how many of each expected element exist and take up space.
-const LOOK: &str = r##"<script>
+const INSPECT_SCRIPT: &str = r##"<script>
     const seen = (what) => [...document.querySelectorAll(what)].filter((element) => {
         const box = element.getBoundingClientRect();
         return box.width + box.height > 0;
@@ -37,27 +37,27 @@ const LOOK: &str = r##"<script>
 </script>"##;
 
 #[test]
-fn a_person_sees_lanes_messages_faults_failovers_branches_and_the_broken_promise() {
+fn the_page_shows_lanes_messages_faults_failovers_branches_and_the_violation() {
     let browser = browser().expect("cannot run: there is no Chromium (Debian: apt-get install chromium)");
     let conflict = scenario::named("conflict").unwrap();
-    let mut outcome = conflict.play();
+    let mut outcome = conflict.run();
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
-    let subject = outcome.endings[0].run.workflow.workflow.clone();
+    let subject = outcome.final_runs[0].run.workflow.workflow.clone();
     let last = outcome.lines.last().unwrap().clone();
     let text = "clusters agree: <its> events differ".to_owned();
     outcome.lines.push(simulations::trace::Line { kind: "VIOLATION", subject: Some(subject.clone()), text, ..last });
     outcome.violation = Some(Violation {
         at: Duration::from_secs(9),
-        promise: "clusters agree",
+        invariant: "clusters agree",
         finding: Finding { subject: Some(subject), text: "<its> events differ".into() },
     });
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("page.html");
     let page =
         page::page("Scenario conflict", "simulate replay --scenario conflict", (conflict.script)().plan(), &outcome);
-    fs::write(&file, page.replace("</body>", &format!("{LOOK}</body>"))).unwrap();
+    fs::write(&file, page.replace("</body>", &format!("{INSPECT_SCRIPT}</body>"))).unwrap();
 
-    let seen = look(&browser, &file, folder.path());
+    let seen = inspect(&browser, &file, folder.path());
 
     assert_eq!(seen["lanes"], serde_json::json!(["a", "b", "c"]));
     let count = |what: &str| seen[what].as_u64().unwrap();
@@ -73,7 +73,7 @@ fn a_person_sees_lanes_messages_faults_failovers_branches_and_the_broken_promise
 }
 
 /// Opens the page, and returns what the script reported.
-fn look(browser: &Path, file: &Path, profile: &Path) -> Value {
+fn inspect(browser: &Path, file: &Path, profile: &Path) -> Value {
     let mut command = Command::new(browser);
     command.args(["--headless", "--no-sandbox", "--disable-gpu", "--dump-dom", "--window-size=1600,1200"]);
     command.arg(format!("--user-data-dir={}", profile.join("profile").display()));

@@ -65,7 +65,7 @@ impl Apart {
         server: &scratch_postgres::Server,
         services: &[&'static str],
     ) -> [Self; 2] {
-        ["host", "a", "b"].iter().for_each(|shown| authority.vouch(shown, shown));
+        ["host", "a", "b"].iter().for_each(|shown| authority.issue(shown, shown));
         let folder = authority.folder().display();
         let count = u16::try_from(services.len()).expect("a few");
         let base = free_port(2 * count);
@@ -84,7 +84,7 @@ impl Apart {
             );
             let global = internode(authority) + &more + REFRESH;
             let name = format!("{name}-{cluster}");
-            let start = Start { global: &global, base, is_asked: false, ..Start::of(cluster, &name, services) };
+            let start = Start { global: &global, base, is_probed: false, ..Start::of(cluster, &name, services) };
             start.on(server, |_| {})
         })
     }
@@ -159,7 +159,7 @@ impl Apart {
     /// # Panics
     ///
     /// When a host never does.
-    pub fn until_settled(&self) {
+    pub fn until_shards_acquired(&self) {
         wait::until("every shard to be where it stays", || {
             let shards = cli::meridian(&["cluster", "shards", "--address", &self.addresses()[0], "-o", "json"]);
             let shards: Value = serde_json::from_str(&shards.out).map_err(|_| shards.err)?;
@@ -204,13 +204,13 @@ struct Start<'a> {
     /// The first port of the first process.
     base: u16,
     /// Whether frontends accept any client, so that their readiness can be probed.
-    is_asked: bool,
+    is_probed: bool,
 }
 
 impl<'a> Start<'a> {
     fn of(cluster: &'a str, name: &'a str, services: &'a [&'static str]) -> Self {
         let base = free_port(u16::try_from(services.len()).expect("a few"));
-        Self { cluster, name, services, global: "", base, is_asked: true }
+        Self { cluster, name, services, global: "", base, is_probed: true }
     }
 
     fn on(self, server: &scratch_postgres::Server, prepare: impl FnOnce(&str)) -> Apart {
@@ -229,10 +229,10 @@ impl<'a> Start<'a> {
     }
 
     fn each(self, database: &str, sql: impl Fn(u16) -> String, change: impl Fn(String) -> String) -> Apart {
-        let Self { cluster, name, services, global, base, is_asked } = self;
+        let Self { cluster, name, services, global, base, is_probed } = self;
         let hosts = services.iter().zip(0..).map(|(service, number)| {
             let config = change(config(cluster, service, &sql(number), base, base + PORTS * number) + global);
-            let port = (*service == "frontend" && is_asked).then_some(base + PORTS * number);
+            let port = (*service == "frontend" && is_probed).then_some(base + PORTS * number);
             (*service, Server::meridian_service(&format!("{name}-{number}-{service}"), &config, service, port))
         });
         Apart { hosts: hosts.collect(), database: database.to_owned(), base }

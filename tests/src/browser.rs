@@ -18,7 +18,7 @@ use crate::{process::Process, provision, wait};
 pub struct Browser {
     /// The pipe for DevTools protocol calls, each terminated by a zero byte.
     calls: File,
-    answers: BufReader<File>,
+    responses: BufReader<File>,
     number: u64,
     /// Identifies the page in calls.
     session: Value,
@@ -49,21 +49,21 @@ impl Browser {
     ///
     /// When it does not start.
     #[must_use]
-    pub fn start(program: &PathBuf, name: &str) -> Self {
+    pub fn start(binary: &PathBuf, name: &str) -> Self {
         let (folder, _interfaces) = (provision::scratch(name), scratch_ports::keep_interfaces());
-        let [calls, answers] = ["calls", "answers"].map(|pipe| folder.join(pipe));
-        let made = Command::new("mkfifo").args([&calls, &answers]).status().expect("run mkfifo");
+        let [calls, responses] = ["calls", "answers"].map(|pipe| folder.join(pipe));
+        let made = Command::new("mkfifo").args([&calls, &responses]).status().expect("run mkfifo");
         assert!(made.success(), "mkfifo: {made}");
         let mut command = Command::new("sh");
         // The browser uses descriptors 3 and 4 as its pipes, and exits when their other ends close. Both sides open
         // them in this order.
-        command.args(["-c", r#"exec "$0" "$@" 3<calls 4>answers"#]).arg(program).current_dir(&folder);
+        command.args(["-c", r#"exec "$0" "$@" 3<calls 4>answers"#]).arg(binary).current_dir(&folder);
         command.args(["--headless", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe"]);
         command.arg(format!("--user-data-dir={}", folder.join("profile").display()));
         let process = Process::start(command, &folder.join("log"), false);
         let calls = OpenOptions::new().write(true).open(calls).expect("a pipe");
-        let answers = BufReader::new(File::open(answers).expect("a pipe"));
-        let mut browser = Self { calls, answers, number: 0, session: Value::Null, _process: process, _interfaces };
+        let responses = BufReader::new(File::open(responses).expect("a pipe"));
+        let mut browser = Self { calls, responses, number: 0, session: Value::Null, _process: process, _interfaces };
         let page = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let page = json!({"targetId": page["targetId"], "flatten": true});
         browser.session = browser.call("Target.attachToTarget", page)["sessionId"].take();
@@ -84,8 +84,8 @@ impl Browser {
         let fields = "[...document.querySelectorAll('input')].map((field) => field.value)";
         let what = json!({"expression": format!("[document.body.innerText, ...{fields}].join(' ')")});
         wait::until(&format!("a page with {texts:?}"), || {
-            let answer = self.call("Runtime.evaluate", what.clone());
-            let seen = answer["result"]["value"].as_str().unwrap_or_default();
+            let response = self.call("Runtime.evaluate", what.clone());
+            let seen = response["result"]["value"].as_str().unwrap_or_default();
             let seen = seen.split_whitespace().collect::<Vec<_>>().join(" ");
             if texts.iter().all(|text| seen.contains(text)) { Ok(()) } else { Err(seen) }
         });
@@ -149,15 +149,15 @@ impl Browser {
         write!(self.calls, "{call}\0").expect("a browser that listens");
         loop {
             let mut text = Vec::new();
-            self.answers.read_until(0, &mut text).expect("a browser that answers");
+            self.responses.read_until(0, &mut text).expect("a browser that answers");
             let text = text.strip_suffix(b"\0").expect("a browser that lives");
-            let mut answer: Value = serde_json::from_slice(text).expect("JSON");
+            let mut response: Value = serde_json::from_slice(text).expect("JSON");
             // The browser also sends unrelated page events.
-            if answer["id"] == self.number {
+            if response["id"] == self.number {
                 // A call has no result if the page navigates away during it.
-                let is_left = answer["error"]["message"].as_str().is_some_and(|text| text.contains("navigated"));
-                assert!(answer["error"].is_null() || is_left, "{method}: {answer}");
-                return answer["result"].take();
+                let is_left = response["error"]["message"].as_str().is_some_and(|text| text.contains("navigated"));
+                assert!(response["error"].is_null() || is_left, "{method}: {response}");
+                return response["result"].take();
             }
         }
     }

@@ -58,12 +58,12 @@ impl Authority {
     }
 
     /// Issues `FILE.pem` and `FILE.key`, valid for `name` and for localhost.
-    pub fn vouch(&self, file: &str, name: &str) {
+    pub fn issue(&self, file: &str, name: &str) {
         self.write(file, name, |_| ());
     }
 
     /// Issues a certificate that expired long ago.
-    pub fn vouch_formerly(&self, file: &str, name: &str) {
+    pub fn issue_expired(&self, file: &str, name: &str) {
         self.write(file, name, |params| params.not_after = date_time_ymd(2020, 1, 1));
     }
 

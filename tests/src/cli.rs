@@ -43,15 +43,15 @@ pub fn meridian_with(environment: &Environment, arguments: &[&str]) -> Outcome {
     run(&provision::meridian(), arguments, environment)
 }
 
-fn run(program: &Path, arguments: &[&str], environment: &Environment) -> Outcome {
-    let output = Command::new(program)
+fn run(binary: &Path, arguments: &[&str], environment: &Environment) -> Outcome {
+    let output = Command::new(binary)
         .args(arguments)
         // Ignore the configuration file of the user who runs the tests.
         .env("TEMPORAL_CONFIG_FILE", "/dev/null")
         .env("NO_COLOR", "1")
         .envs(environment.0.iter().cloned())
         .output()
-        .unwrap_or_else(|error| panic!("run {}: {error}", program.display()));
+        .unwrap_or_else(|error| panic!("run {}: {error}", binary.display()));
     Outcome {
         success: output.status.success(),
         code: output.status.code(),

@@ -22,13 +22,13 @@ pub struct Posted {
 ///
 /// When there is no free port.
 #[must_use]
-pub fn start(mut answer: impl FnMut(Posted) -> (u16, String) + Send + 'static) -> String {
+pub fn start(mut respond: impl FnMut(Posted) -> (u16, String) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     thread::spawn(move || {
         for stream in listener.incoming() {
             let mut reader = BufReader::new(stream.expect("a caller"));
-            let (code, text) = answer(read(&mut reader));
+            let (code, text) = respond(read(&mut reader));
             let head =
                 format!("HTTP/1.1 {code} -\r\ncontent-type: application/json\r\ncontent-length: {}\r\n", text.len());
             write!(reader.get_mut(), "{head}\r\n{text}").expect("answer");

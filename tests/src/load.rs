@@ -28,7 +28,7 @@ use crate::{
 const CONCURRENCY: usize = 4;
 
 /// How long a driver pauses between two workflows while the load is throttled.
-const REST: Duration = Duration::from_secs(1);
+const THROTTLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// How many acknowledgements the load stays at full speed for, beyond those that a test has waited for.
 const AFTERWARDS: usize = 8;
@@ -54,7 +54,7 @@ pub struct Load {
     /// Acknowledgements so far; kills are spread over them.
     acknowledged: AtomicUsize,
     /// The load runs at full speed up to this number of acknowledgements.
-    wanted: AtomicUsize,
+    full_speed_until: AtomicUsize,
     /// Set to stop starting workflows.
     over: AtomicBool,
 }
@@ -65,7 +65,7 @@ impl Load {
     pub fn on(addresses: &[String]) -> Running {
         let load = Arc::new(Self::default());
         let (mut drivers, mut workers) = (JoinSet::new(), JoinSet::new());
-        let client = Stubborn::new(addresses.to_vec());
+        let client = RetryingClient::new(addresses.to_vec());
         for number in 0..CONCURRENCY {
             drivers.spawn(drive(number, client.starting_at(number), Arc::clone(&load)));
             workers.spawn(work(client.starting_at(number + 1), Arc::clone(&load)));
@@ -83,25 +83,25 @@ impl Load {
     }
 
     /// Pauses, unless a test is waiting for more acknowledgements or the load has been stopped.
-    async fn rest(&self) {
+    async fn throttle(&self) {
         let began = Instant::now();
-        let has_enough = || self.wanted.load(Ordering::Relaxed) <= self.acknowledged.load(Ordering::Relaxed);
-        while has_enough() && !self.is_over() && began.elapsed() < REST {
-            tokio::time::sleep(REST / 20).await;
+        let has_enough = || self.full_speed_until.load(Ordering::Relaxed) <= self.acknowledged.load(Ordering::Relaxed);
+        while has_enough() && !self.is_over() && began.elapsed() < THROTTLE_PAUSE {
+            tokio::time::sleep(THROTTLE_PAUSE / 20).await;
         }
     }
 }
 
 /// A client that survives server failures by switching to another server when the current one is unavailable.
 #[derive(Clone, Debug)]
-pub struct Stubborn {
+pub struct RetryingClient {
     addresses: Vec<String>,
     /// The index of the current server.
     at: usize,
     client: Option<Client>,
 }
 
-impl Stubborn {
+impl RetryingClient {
     /// A client of servers at these addresses.
     #[must_use]
     pub fn new(addresses: Vec<String>) -> Self {
@@ -175,7 +175,7 @@ impl Running {
     /// When they do not arrive by the deadline.
     pub async fn more(&self, count: usize) {
         let enough = self.acknowledged() + count;
-        self.load.wanted.store(enough + AFTERWARDS, Ordering::Relaxed);
+        self.load.full_speed_until.store(enough + AFTERWARDS, Ordering::Relaxed);
         // No backoff: the load must be at full speed when this returns.
         let began = Instant::now();
         while self.acknowledged() < enough {
@@ -203,7 +203,7 @@ impl Running {
 }
 
 /// Starts and signals workflows until the load is stopped.
-async fn drive(driver: usize, mut client: Stubborn, load: Arc<Load>) {
+async fn drive(driver: usize, mut client: RetryingClient, load: Arc<Load>) {
     for number in 0.. {
         if load.is_over() {
             return;
@@ -225,12 +225,12 @@ async fn drive(driver: usize, mut client: Stubborn, load: Arc<Load>) {
             }
             load.acknowledge(|ledger| ledger.signalled.insert(name));
         }
-        load.rest().await;
+        load.throttle().await;
     }
 }
 
 /// Complete workflows that have all their signals.
-async fn work(mut client: Stubborn, load: Arc<Load>) {
+async fn work(mut client: RetryingClient, load: Arc<Load>) {
     loop {
         let poll = json!({"namespace": "default", "taskQueue": {"name": "queue"}, "identity": "worker"});
         let Ok(task) = client.call("PollWorkflowTaskQueue", poll).await else { continue };

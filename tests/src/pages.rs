@@ -48,10 +48,10 @@ pub fn ask(address: &str, verb: &str, path: &str, headers: &[(&str, &str)], body
     }
     headers.iter().for_each(|(name, value)| request += &format!("{name}: {value}\r\n"));
     write!(stream, "{request}\r\n{body}").expect("ask");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    let code = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    let text = answer.split_once("\r\n\r\n").map(|(_, text)| text.to_owned());
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    let code = response.split(' ').nth(1).and_then(|code| code.parse().ok());
+    let text = response.split_once("\r\n\r\n").map(|(_, text)| text.to_owned());
     (code.expect("a code"), text.expect("a page"))
 }
 

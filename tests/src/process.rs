@@ -85,7 +85,7 @@ impl Process {
 
     /// The last lines of the log.
     #[must_use]
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let text = fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
         let lines: Vec<_> = text.lines().collect();
@@ -98,7 +98,7 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
         if thread::panicking() {
-            eprintln!("{}", self.last_words());
+            eprintln!("{}", self.log_tail());
         }
     }
 }

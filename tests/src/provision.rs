@@ -99,9 +99,9 @@ pub fn target() -> PathBuf {
 pub fn scratch(name: &str) -> PathBuf {
     static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
     let exe = std::env::current_exe().expect("path of the running program");
-    let program = exe.file_stem().expect("a file name").to_string_lossy();
-    let program = program.split('-').next().expect("at least one part");
-    let parent = target().join("tmp").join(program);
+    let binary = exe.file_stem().expect("a file name").to_string_lossy();
+    let binary = binary.split('-').next().expect("at least one part");
+    let parent = target().join("tmp").join(binary);
     fs::create_dir_all(&parent).unwrap_or_else(|error| panic!("create {}: {error}", parent.display()));
     let mut names = iter::once(name.to_owned()).chain((2..).map(|number| format!("{name}-{number}")));
     let free = names.find_map(|name| {

@@ -25,7 +25,7 @@ struct Link {
     /// Whether forwarding is stalled.
     is_clogged: AtomicBool,
     /// The one-way latency, in microseconds.
-    way: AtomicU64,
+    latency: AtomicU64,
     /// Both ends of every accepted connection.
     open: Mutex<Vec<TcpStream>>,
 }
@@ -53,7 +53,7 @@ impl Proxy {
         let link = Arc::new(Link {
             is_cut: AtomicBool::new(false),
             is_clogged: AtomicBool::new(false),
-            way: AtomicU64::new(0),
+            latency: AtomicU64::new(0),
             open: Mutex::new(Vec::new()),
         });
         let (mut targets, passes) = (addresses.to_vec(), Arc::clone(&link));
@@ -61,7 +61,7 @@ impl Proxy {
             for client in listener.incoming().map_while(Result::ok) {
                 targets.rotate_left(1);
                 // Drop the connection, like a router that has no route.
-                let _ = passes.pass(client, &targets);
+                let _ = passes.forward(client, &targets);
             }
         });
         Self { address: own, link }
@@ -96,8 +96,8 @@ impl Proxy {
     /// # Panics
     ///
     /// When the latency in microseconds overflows a `u64`.
-    pub fn lengthen(&self, way: Duration) {
-        self.link.way.store(way.as_micros().try_into().expect("a short time"), Ordering::SeqCst);
+    pub fn set_latency(&self, latency: Duration) {
+        self.link.latency.store(latency.as_micros().try_into().expect("a short time"), Ordering::SeqCst);
     }
 
     /// Accepts new connections again, and forwards the bytes that were held back.
@@ -108,7 +108,7 @@ impl Proxy {
 }
 
 impl Link {
-    fn pass(self: &Arc<Self>, client: TcpStream, targets: &[String]) -> io::Result<()> {
+    fn forward(self: &Arc<Self>, client: TcpStream, targets: &[String]) -> io::Result<()> {
         let mut open = self.open.lock().expect("no panic here");
         if self.is_cut.load(Ordering::SeqCst) {
             return client.shutdown(Shutdown::Both);
@@ -129,7 +129,7 @@ impl Link {
 
 /// Forwards bytes in one direction until either end closes, and then closes both.
 fn carry(mut from: TcpStream, mut to: TcpStream, link: &Link) {
-    let (under_way, arriving) = mpsc::channel::<(Instant, Vec<u8>)>();
+    let (in_flight, arriving) = mpsc::channel::<(Instant, Vec<u8>)>();
     let mut end = to.try_clone();
     let arrives = thread::spawn(move || {
         while let (Ok(end), Ok((due, bytes))) = (&mut end, arriving.recv()) {
@@ -144,17 +144,17 @@ fn carry(mut from: TcpStream, mut to: TcpStream, link: &Link) {
         while link.is_clogged.load(Ordering::SeqCst) {
             thread::sleep(Duration::from_millis(5));
         }
-        let way = Duration::from_micros(link.way.load(Ordering::SeqCst));
+        let latency = Duration::from_micros(link.latency.load(Ordering::SeqCst));
         // Without latency, a second thread would only add overhead.
-        let is_there = match way.is_zero() {
+        let is_sent = match latency.is_zero() {
             true => to.write_all(&buffer[..count]).is_ok(),
-            false => under_way.send((Instant::now() + way, buffer[..count].to_vec())).is_ok(),
+            false => in_flight.send((Instant::now() + latency, buffer[..count].to_vec())).is_ok(),
         };
-        if count == 0 || !is_there {
+        if count == 0 || !is_sent {
             break;
         }
     }
-    drop(under_way);
+    drop(in_flight);
     let _ = arrives.join();
     let _ = from.shutdown(Shutdown::Both);
     let _ = to.shutdown(Shutdown::Both);

@@ -32,7 +32,7 @@ const SERVICES: [&str; 2] =
     ["temporal.api.workflowservice.v1.WorkflowService", "temporal.api.operatorservice.v1.OperatorService"];
 
 /// The service name under which hosts forward public API calls to each other.
-const INSIDE: &str = "meridian.internal.v1.WorkflowService";
+const INTERNAL_SERVICE: &str = "meridian.internal.v1.WorkflowService";
 
 /// A connection to one cluster.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub struct Client {
     metadata: BTreeMap<&'static str, &'static str>,
     deadline: Duration,
     /// Whether to call as another host of the cluster that forwards calls.
-    is_inside: bool,
+    is_internal: bool,
 }
 
 /// An error as a client sees it.
@@ -63,7 +63,12 @@ impl Client {
     /// When nothing listens there.
     pub async fn connect(address: &str) -> Result<Self, Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(Duration::from_secs(5));
-        Ok(Self { channel: endpoint.connect().await?, metadata: BTreeMap::new(), deadline: DEADLINE, is_inside: false })
+        Ok(Self {
+            channel: endpoint.connect().await?,
+            metadata: BTreeMap::new(),
+            deadline: DEADLINE,
+            is_internal: false,
+        })
     }
 
     /// A client on the same connection whose calls the cluster must serve from its own store, without forwarding to the
@@ -90,8 +95,8 @@ impl Client {
     /// A client on the same connection, which must be to a host's internal port, for calls that this host must serve
     /// itself.
     #[must_use]
-    pub fn inside(&self) -> Self {
-        Self { is_inside: true, ..self.clone() }
+    pub fn internal(&self) -> Self {
+        Self { is_internal: true, ..self.clone() }
     }
 
     /// Calls an RPC by its bare name.
@@ -117,7 +122,7 @@ impl Client {
     /// # Panics
     ///
     /// As [`Client::call`].
-    pub async fn call_patiently(&self, rpc: &str, request: Value) -> Result<Value, Refusal> {
+    pub async fn call_with_retries(&self, rpc: &str, request: Value) -> Result<Value, Refusal> {
         let started = Instant::now();
         loop {
             match self.call(rpc, request.clone()).await {
@@ -171,8 +176,8 @@ impl Client {
             let field = method.input().get_field_by_name("namespace").expect("a method on a namespace names it");
             request.set_field(&field, prost_reflect::Value::String(namespace.to_owned()));
         }
-        let answer = self.send(method, request.encode_to_vec().into()).await;
-        answer.map(drop).map_err(|status| Refusal::of(&status))
+        let response = self.send(method, request.encode_to_vec().into()).await;
+        response.map(drop).map_err(|status| Refusal::of(&status))
     }
 
     async fn send(&self, method: &MethodDescriptor, message: Bytes) -> Result<Bytes, Status> {
@@ -182,12 +187,12 @@ impl Client {
             request.metadata_mut().insert(MetadataKey::from_static(key), MetadataValue::from_static(value));
         }
         let public = method.parent_service().full_name().to_owned();
-        let service = if self.is_inside { INSIDE.to_owned() } else { public };
+        let service = if self.is_internal { INTERNAL_SERVICE.to_owned() } else { public };
         let path = format!("/{service}/{}", method.name());
         let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let answer = grpc.unary(request, path.parse().expect("a path"), Verbatim).await?;
-        Ok(answer.into_inner())
+        let response = grpc.unary(request, path.parse().expect("a path"), Verbatim).await?;
+        Ok(response.into_inner())
     }
 }
 

@@ -4,7 +4,7 @@ use std::thread::{self, JoinHandle};
 
 use serde_json::{Value, json};
 
-use crate::{apart::Apart, cli, load::Stubborn, pair, proxy::Proxy, wait};
+use crate::{apart::Apart, cli, load::RetryingClient, pair, proxy::Proxy, wait};
 
 /// The clusters `a` and `b`.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct Regions {
 
 /// The result of a completed failover.
 #[derive(Debug)]
-pub struct Moved {
+pub struct CompletedFailover {
     /// How long writes were paused, as reported by the command that succeeded; `None` if unknown.
     pub paused: Option<f64>,
     /// The errors of the earlier attempts, without consecutive duplicates.
@@ -45,10 +45,10 @@ impl Regions {
             "clusters": [{"clusterName": "a"}, {"clusterName": "b"}],
         });
         let regions = Self { clusters, links };
-        let mut a = Stubborn::new(regions.clusters[0].addresses());
+        let mut a = RetryingClient::new(regions.clusters[0].addresses());
         a.call("RegisterNamespace", request).await.expect("registered");
         for address in regions.clusters[1].addresses() {
-            let mut b = Stubborn::new(vec![address]);
+            let mut b = RetryingClient::new(vec![address]);
             wait::until_async("the namespace on b", async || {
                 let described = b.call("DescribeNamespace", json!({"namespace": "default"})).await;
                 described.map_err(|refusal| refusal.to_string())
@@ -72,7 +72,7 @@ impl Regions {
     ///
     /// When a blocker persists.
     pub fn until_ready(&self, to: &str) {
-        self.clusters[usize::from(to == "b")].until_settled();
+        self.clusters[usize::from(to == "b")].until_shards_acquired();
         let address = &self.clusters[usize::from(to == "a")].addresses()[0];
         wait::until("nothing to be in the way", || {
             let plan = ["failover", "default", "--to", to, "--plan", "--address", address, "--output", "json"];
@@ -88,7 +88,7 @@ impl Regions {
     ///
     /// The thread panics if the handover never succeeds.
     #[must_use]
-    pub fn hand_over(&self, to: &'static str) -> JoinHandle<Moved> {
+    pub fn hand_over(&self, to: &'static str) -> JoinHandle<CompletedFailover> {
         let mut addresses = self.clusters[usize::from(to == "a")].addresses();
         thread::spawn(move || {
             let mut refusals = Vec::new();
@@ -104,7 +104,7 @@ impl Regions {
                 }
                 Ok(outcome.json()["writes_paused_seconds"].as_f64())
             });
-            Moved { paused, refusals }
+            CompletedFailover { paused, refusals }
         })
     }
 }

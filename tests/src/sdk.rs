@@ -24,7 +24,7 @@ use crate::{
     wait::{self, DEADLINE},
 };
 
-type Answer = Result<Value, String>;
+type Reply = Result<Value, String>;
 
 /// Which SDK.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -42,7 +42,7 @@ pub enum Language {
 pub struct Sdk {
     name: &'static str,
     input: Mutex<ChildStdin>,
-    waiting: Arc<Mutex<HashMap<u64, Sender<Answer>>>>,
+    waiting: Arc<Mutex<HashMap<u64, Sender<Reply>>>>,
     asked: AtomicU64,
     /// Declared after `input`: dropping `input` first lets the driver exit by itself.
     process: Process,
@@ -78,19 +78,19 @@ impl Sdk {
         let log = provision::scratch(&format!("{name}-{number}")).join("log");
         let mut process = Process::start(command, &log, true);
         let (input, output) = process.pipes();
-        let waiting = Arc::new(Mutex::new(HashMap::<u64, Sender<Answer>>::new()));
-        let answers = Arc::clone(&waiting);
+        let waiting = Arc::new(Mutex::new(HashMap::<u64, Sender<Reply>>::new()));
+        let pending = Arc::clone(&waiting);
         thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 // The SDK core prints warnings to standard output.
-                let Some((call, answer)) = parse(&line) else { continue };
-                if let Some(asker) = answers.lock().expect("no panic here").remove(&call) {
+                let Some((call, response)) = parse(&line) else { continue };
+                if let Some(asker) = pending.lock().expect("no panic here").remove(&call) {
                     // The caller may have given up.
-                    let _ = asker.send(answer);
+                    let _ = asker.send(response);
                 }
             }
             // Dropping the senders notifies waiting callers that no response will come.
-            answers.lock().expect("no panic here").clear();
+            pending.lock().expect("no panic here").clear();
         });
         Self { name, input: Mutex::new(input), waiting, asked: AtomicU64::new(0), process }
     }
@@ -105,16 +105,16 @@ impl Sdk {
     ///
     /// When the driver does not respond.
     #[track_caller]
-    pub fn ask(&self, operation: &str, arguments: Value) -> Answer {
+    pub fn ask(&self, operation: &str, arguments: Value) -> Reply {
         let mut request = arguments;
         let call = self.asked.fetch_add(1, Ordering::Relaxed);
         (request["call"], request["do"]) = (call.into(), operation.into());
-        let (asker, answer) = mpsc::channel();
+        let (asker, response) = mpsc::channel();
         self.waiting.lock().expect("no panic here").insert(call, asker);
         writeln!(self.input.lock().expect("no panic here"), "{request}").expect("write to the driver");
-        answer.recv_timeout(DEADLINE).unwrap_or_else(|error| {
+        response.recv_timeout(DEADLINE).unwrap_or_else(|error| {
             let what = format!("{operation} of {}", request["id"]);
-            panic!("{} did not answer {what}: {error}\n{}", self.name, self.process.last_words())
+            panic!("{} did not answer {what}: {error}\n{}", self.name, self.process.log_tail())
         })
     }
 
@@ -140,12 +140,12 @@ impl Sdk {
 }
 
 /// Parses a line as a response, if it is one.
-fn parse(line: &str) -> Option<(u64, Answer)> {
-    let mut answer: Value = serde_json::from_str(line).ok()?;
-    let call = answer["call"].as_u64()?;
-    match answer.get("error") {
+fn parse(line: &str) -> Option<(u64, Reply)> {
+    let mut response: Value = serde_json::from_str(line).ok()?;
+    let call = response["call"].as_u64()?;
+    match response.get("error") {
         Some(error) => Some((call, Err(error.as_str().unwrap_or_default().to_owned()))),
-        None => Some((call, Ok(answer["answer"].take()))),
+        None => Some((call, Ok(response["answer"].take()))),
     }
 }
 
@@ -171,7 +171,7 @@ impl<'a> Run<'a> {
     ///
     /// The error that the SDK raised, as text.
     #[track_caller]
-    pub fn ask(&self, operation: &str, arguments: Value) -> Answer {
+    pub fn ask(&self, operation: &str, arguments: Value) -> Reply {
         let mut arguments = arguments;
         (arguments["address"], arguments["id"]) = (self.address.into(), self.id.as_str().into());
         self.sdk.ask(operation, arguments)

@@ -47,7 +47,7 @@ pub fn pair(name: &str, authority: Option<&Authority>) -> [Secured; 2] {
 pub fn pair_with(name: &str, authority: Option<&Authority>, more: &str) -> [Secured; 2] {
     let certificates = match authority {
         Some(authority) => {
-            ["a", "b"].iter().for_each(|cluster| authority.vouch(cluster, cluster));
+            ["a", "b"].iter().for_each(|cluster| authority.issue(cluster, cluster));
             authority.folder().to_owned()
         }
         None => made_by_the_example(name),
@@ -94,8 +94,8 @@ pub fn alone_without_tls(name: &str, more: &str) -> Secured {
 /// Runs `deploy/tls/certificates.sh` and returns its output folder.
 fn made_by_the_example(name: &str) -> PathBuf {
     let folder = provision::scratch(&format!("{name}-certificates"));
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/tls/certificates.sh");
-    let made = Command::new(program).arg(&folder).output().expect("run certificates.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/tls/certificates.sh");
+    let made = Command::new(script).arg(&folder).output().expect("run certificates.sh");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     folder
 }
@@ -147,10 +147,10 @@ impl Secured {
     /// Starts a server with a configuration, with `more` added to its `global` section.
     fn start(name: &str, text: &str, more: &str, port: u16, certificates: PathBuf) -> Self {
         let text = text.replace("global:\n", &format!("global:\n  {more}\n"));
-        let server = Server::meridian_that_is_not_asked(name, &text);
+        let server = Server::meridian_without_probe(name, &text);
         let at = |port: u16| format!("127.0.0.1:{port}");
         let started = Self { server, address: at(port), metrics: at(port + 20), certificates };
-        started.says(r#""message":"started""#);
+        started.until_logged(r#""message":"started""#);
         started
     }
 
@@ -174,18 +174,18 @@ impl Secured {
     }
 
     /// Waits until the log contains a text.
-    pub fn says(&self, told: &str) {
-        wait::until(&format!("{told} in the log"), || match self.count(told) {
-            0 => Err(self.server.process().last_words()),
+    pub fn until_logged(&self, needle: &str) {
+        wait::until(&format!("{needle} in the log"), || match self.count(needle) {
+            0 => Err(self.server.process().log_tail()),
             _ => Ok(()),
         });
     }
 
     /// The number of log lines that contain a text.
     #[must_use]
-    pub fn count(&self, told: &str) -> usize {
+    pub fn count(&self, needle: &str) -> usize {
         let text = fs::read_to_string(self.server.folder().join("log")).unwrap_or_default();
-        text.lines().filter(|line| line.contains(told)).count()
+        text.lines().filter(|line| line.contains(needle)).count()
     }
 
     /// A metric from `/metrics`, summed over all labels.
@@ -200,7 +200,7 @@ impl Secured {
 
     /// Restarts the server, which loads the current certificates.
     pub fn restart(&mut self) {
-        assert!(self.server.stop().success(), "{}", self.server.process().last_words());
+        assert!(self.server.stop().success(), "{}", self.server.process().log_tail());
         let before = self.count(r#""message":"started""#);
         self.server.restart();
         wait::until_eq(&(before + 1), || self.count(r#""message":"started""#));

@@ -49,12 +49,12 @@ pub const ON_DISK: [&str; 3] =
 #[derive(Debug)]
 pub struct Server {
     command: Vec<String>,
-    program: PathBuf,
+    binary: PathBuf,
     folder: PathBuf,
     addresses: Vec<String>,
     namespaces: Namespaces,
     process: Process,
-    first_answer: Duration,
+    time_to_first_response: Duration,
 }
 
 /// The namespaces that exist at startup.
@@ -117,7 +117,7 @@ impl Server {
     ///
     /// When the file cannot be written.
     #[must_use]
-    pub fn meridian_that_is_not_asked(name: &str, config: &str) -> Self {
+    pub fn meridian_without_probe(name: &str, config: &str) -> Self {
         let folder = provision::scratch(name);
         fs::write(folder.join("cluster.yaml"), config).expect("write the configuration");
         let command = ["server", "--config", "cluster.yaml"].map(str::to_owned).into();
@@ -201,14 +201,14 @@ impl Server {
         if temporal_is_under_test() { Self::temporal(name, &ON_DISK) } else { Self::meridian_on_disk(name, 2) }
     }
 
-    fn start(program: &Path, folder: &Path, command: Vec<String>, ports: Vec<u16>, namespaces: Namespaces) -> Self {
+    fn start(binary: &Path, folder: &Path, command: Vec<String>, ports: Vec<u16>, namespaces: Namespaces) -> Self {
         let mut server = Self {
-            program: program.to_owned(),
+            binary: binary.to_owned(),
             folder: folder.to_owned(),
             addresses: ports.into_iter().map(|port| format!("127.0.0.1:{port}")).collect(),
             namespaces,
-            process: launch(program, folder, &command),
-            first_answer: Duration::ZERO,
+            process: launch(binary, folder, &command),
+            time_to_first_response: Duration::ZERO,
             command,
         };
         server.wait_until_ready();
@@ -217,15 +217,15 @@ impl Server {
 
     /// Restarts the server with the same arguments, ports and data.
     pub fn restart(&mut self) {
-        self.process = launch(&self.program, &self.folder, &self.command);
+        self.process = launch(&self.binary, &self.folder, &self.command);
         self.wait_until_ready();
     }
 
     /// Restarts the server with its clock shifted forward by `days`.
     pub fn restart_after(&mut self, days: u32) {
         let variables = provision::later(days).map(|(name, value)| format!("{name}={value}"));
-        let program = self.program.to_str().expect("a path in UTF-8").to_owned();
-        let command = variables.into_iter().chain([program]).chain(self.command.iter().cloned());
+        let binary = self.binary.to_str().expect("a path in UTF-8").to_owned();
+        let command = variables.into_iter().chain([binary]).chain(self.command.iter().cloned());
         let command: Vec<String> = command.collect();
         self.process = launch(Path::new("env"), &self.folder, &command);
         self.wait_until_ready();
@@ -242,9 +242,9 @@ impl Server {
     }
 
     /// Waits until the log contains a text.
-    pub fn says(&self, text: &str) {
+    pub fn until_logged(&self, text: &str) {
         let log = || std::fs::read_to_string(self.folder().join("log")).unwrap_or_default();
-        crate::wait::until(text, || log().contains(text).then_some(()).ok_or_else(|| self.process().last_words()));
+        crate::wait::until(text, || log().contains(text).then_some(()).ok_or_else(|| self.process().log_tail()));
     }
 
     /// `kill -9`.
@@ -260,28 +260,28 @@ impl Server {
     /// Waits until every cluster responds and knows its initial namespaces. Call this right after the launch.
     fn wait_until_ready(&mut self) {
         let launched = Instant::now();
-        self.wait_for_answers("GetSystemInfo", &json!({}));
-        self.first_answer = launched.elapsed();
+        self.wait_for_responses("GetSystemInfo", &json!({}));
+        self.time_to_first_response = launched.elapsed();
         if self.namespaces == Namespaces::Default {
-            self.wait_for_answers("CountWorkflowExecutions", &json!({"namespace": "default"}));
+            self.wait_for_responses("CountWorkflowExecutions", &json!({"namespace": "default"}));
         }
     }
 
-    fn wait_for_answers(&mut self, rpc: &'static str, request: &Value) {
+    fn wait_for_responses(&mut self, rpc: &'static str, request: &Value) {
         for address in self.addresses.clone() {
             wait::until(&format!("an answer to {rpc} from {address}"), || {
                 if let Some(status) = self.process.ended() {
-                    panic!("the server ended: {status}\n{}", self.process.last_words());
+                    panic!("the server ended: {status}\n{}", self.process.log_tail());
                 }
-                answers(&address, rpc, request)
+                probe(&address, rpc, request)
             });
         }
     }
 
     /// The time from the launch until every cluster responded to a first call.
     #[must_use]
-    pub fn first_answer(&self) -> Duration {
-        self.first_answer
+    pub fn time_to_first_response(&self) -> Duration {
+        self.time_to_first_response
     }
 
     /// The gRPC addresses of the server's clusters.
@@ -313,23 +313,23 @@ fn temporal_is_under_test() -> bool {
     env::var("TESTS_SERVER").is_ok_and(|server| server == "temporal")
 }
 
-fn launch(program: &Path, folder: &Path, arguments: &[String]) -> Process {
-    let mut command = Command::new(program);
+fn launch(binary: &Path, folder: &Path, arguments: &[String]) -> Process {
+    let mut command = Command::new(binary);
     // With these variables, no archive fetches credentials from a cloud provider.
     command.args(arguments).current_dir(folder).envs(scratch_servers::S3_KEYS).env("GOOGLE_SKIP_SIGNATURE", "true");
     Process::start(command, &folder.join("log"), false)
 }
 
 /// Probes the server at `address`. Uses its own thread, because the caller may be inside a runtime.
-fn answers(address: &str, rpc: &'static str, request: &Value) -> Result<(), String> {
+fn probe(address: &str, rpc: &'static str, request: &Value) -> Result<(), String> {
     let (address, request) = (address.to_owned(), request.clone());
-    let look = async move {
+    let check = async move {
         let client = Client::connect(&address).await.map_err(|error| error.to_string())?;
         client.call(rpc, request).await.map(drop).map_err(|refusal| refusal.to_string())
     };
-    let looking = thread::spawn(|| {
+    let checker = thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async { tokio::time::timeout(Duration::from_secs(5), look).await })
+        runtime.block_on(async { tokio::time::timeout(Duration::from_secs(5), check).await })
     });
-    looking.join().expect("looking does not panic").map_err(|elapsed| elapsed.to_string())?
+    checker.join().expect("looking does not panic").map_err(|elapsed| elapsed.to_string())?
 }

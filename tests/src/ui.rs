@@ -19,7 +19,7 @@ impl Ui {
     ///
     /// When there is no free port.
     #[must_use]
-    pub fn before(ui: &str, api: &str) -> Self {
+    pub fn in_front_of(ui: &str, api: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address").to_string();
         let (ui, api) = (ui.to_owned(), api.to_owned());
@@ -27,7 +27,7 @@ impl Ui {
             for client in listener.incoming().map_while(Result::ok) {
                 let (ui, api) = (ui.clone(), api.clone());
                 // Ignore browsers that disconnect.
-                thread::spawn(move || pass(client, &ui, &api));
+                thread::spawn(move || forward(client, &ui, &api));
             }
         });
         Self { address }
@@ -41,7 +41,7 @@ impl Ui {
 }
 
 /// Forwards one request and its response.
-fn pass(mut client: TcpStream, ui: &str, api: &str) -> io::Result<()> {
+fn forward(mut client: TcpStream, ui: &str, api: &str) -> io::Result<()> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
         client.read_exact(&mut byte)?;

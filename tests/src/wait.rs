@@ -19,16 +19,16 @@ pub fn pause(started: Instant) -> Duration {
     (started.elapsed() / 5).clamp(PAUSE, Duration::from_millis(100))
 }
 
-/// Polls until `look` succeeds.
+/// Polls until `check` succeeds.
 ///
 /// # Panics
 ///
 /// When it has not by the deadline. The message names `what` and the last error.
 #[track_caller]
-pub fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
+pub fn until<T, E: Debug>(what: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
     let started = Instant::now();
     loop {
-        match look() {
+        match check() {
             Ok(found) => return found,
             Err(seen) if DEADLINE < started.elapsed() => panic!("waited in vain for {what}; last: {seen:?}"),
             Err(_) => thread::sleep(pause(started)),
@@ -36,11 +36,11 @@ pub fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) ->
     }
 }
 
-/// Polls until `look` returns the expected value.
+/// Polls until `check` returns the expected value.
 #[track_caller]
-pub fn until_eq<T: Debug + PartialEq>(expected: &T, mut look: impl FnMut() -> T) {
+pub fn until_eq<T: Debug + PartialEq>(expected: &T, mut check: impl FnMut() -> T) {
     until(&format!("{expected:?}"), || {
-        let seen = look();
+        let seen = check();
         if seen == *expected { Ok(()) } else { Err(seen) }
     });
 }
@@ -50,10 +50,10 @@ pub fn until_eq<T: Debug + PartialEq>(expected: &T, mut look: impl FnMut() -> T)
 /// # Panics
 ///
 /// As [`until`].
-pub async fn until_async<T, E: Debug>(what: &str, mut look: impl AsyncFnMut() -> Result<T, E>) -> T {
+pub async fn until_async<T, E: Debug>(what: &str, mut check: impl AsyncFnMut() -> Result<T, E>) -> T {
     let started = Instant::now();
     loop {
-        match look().await {
+        match check().await {
             Ok(found) => return found,
             Err(seen) if DEADLINE < started.elapsed() => panic!("waited in vain for {what}; last: {seen:?}"),
             Err(_) => tokio::time::sleep(pause(started)).await,

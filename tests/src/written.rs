@@ -29,11 +29,11 @@ struct Note {
     /// The host's database user.
     host: String,
     shard: u32,
-    what: What,
+    kind: WriteKind,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-enum What {
+enum WriteKind {
     /// The host acquired the shard under this range id.
     Taken(u64),
     /// A row of this table.
@@ -140,9 +140,9 @@ impl Written {
             Note {
                 host: host.to_owned(),
                 shard: shard.unwrap_or_else(|| panic!("{line} is of no shard")),
-                what: match what {
-                    "taken" => What::Taken(range.parse().expect("a range is a number")),
-                    table => What::Row(table.to_owned()),
+                kind: match what {
+                    "taken" => WriteKind::Taken(range.parse().expect("a range is a number")),
+                    table => WriteKind::Row(table.to_owned()),
                 },
             }
         });
@@ -154,10 +154,10 @@ impl Written {
     pub fn foreign(&self) -> Vec<Foreign> {
         let mut owners = BTreeMap::new();
         let mut foreign = Vec::new();
-        for Note { host, shard, what } in &self.notes {
-            match what {
-                What::Taken(range) => _ = owners.insert(*shard, (host.clone(), *range)),
-                What::Row(table) => {
+        for Note { host, shard, kind } in &self.notes {
+            match kind {
+                WriteKind::Taken(range) => _ = owners.insert(*shard, (host.clone(), *range)),
+                WriteKind::Row(table) => {
                     let owner = owners.get(shard).cloned();
                     if owner.as_ref().is_none_or(|(owner, _)| owner != host) {
                         foreign.push(Foreign { host: host.clone(), shard: *shard, table: table.clone(), owner });
@@ -171,7 +171,7 @@ impl Written {
     /// How many rows a host wrote.
     #[must_use]
     pub fn rows(&self, host: &str) -> usize {
-        let rows = self.notes.iter().filter(|note| note.host == host && matches!(note.what, What::Row(_)));
+        let rows = self.notes.iter().filter(|note| note.host == host && matches!(note.kind, WriteKind::Row(_)));
         rows.count()
     }
 }
@@ -184,8 +184,8 @@ mod tests {
     fn written(notes: &str) -> Written {
         let read = |note: &str| {
             let words: Vec<_> = note.split(' ').collect();
-            let what = words[2].parse().map_or_else(|_| What::Row(words[2].to_owned()), What::Taken);
-            Note { host: words[0].to_owned(), shard: words[1].parse().expect("a shard"), what }
+            let kind = words[2].parse().map_or_else(|_| WriteKind::Row(words[2].to_owned()), WriteKind::Taken);
+            Note { host: words[0].to_owned(), shard: words[1].parse().expect("a shard"), kind }
         };
         Written { notes: notes.split(", ").map(read).collect() }
     }
@@ -197,12 +197,12 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_a_shard_writes_there() {
+    fn the_owner_of_a_shard_may_write() {
         check("a 1 1, a 1 task, b 2 1, b 2 run, b 1 2, b 1 task, a 1 3, a 1 task", "");
     }
 
     #[test]
-    fn whoever_has_lost_it_does_not() {
+    fn a_write_by_a_former_owner_is_foreign() {
         check("a 1 1, a 1 task, b 1 2, a 1 node", "a wrote to node in shard 1, which b had under range 2");
         check("a 1 task", "a wrote to task in shard 1, which nobody had");
     }

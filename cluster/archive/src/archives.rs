@@ -19,86 +19,96 @@ use store::{
 use tokio::sync::Semaphore;
 
 use crate::{
-    histories::{self, Events, Text, Wanted},
-    json::{self, trouble},
+    histories::{self, EventPage, EventSelection, HistoryWriter},
+    json::{self, archive_error},
     layout,
-    places::{Place, Places},
+    providers::{Location, Providers},
     records,
 };
 
 /// Writes runs from a store to the archives, and reads them back.
 pub struct Archives {
     store: Arc<dyn Store>,
-    history: Option<Places>,
-    visibility: Option<Places>,
+    history: Option<Providers>,
+    visibility: Option<Providers>,
     /// Limits the history held in memory, in kilobytes.
-    room: Semaphore,
+    memory_budget: Semaphore,
 }
 
-const ROOM: u32 = 128 << 10;
+const MEMORY_BUDGET_KB: u32 = 128 << 10;
 
 impl Archives {
     /// Creates the archives without contacting any provider.
     #[must_use]
     pub fn new(config: config::Archival, store: Arc<dyn Store>) -> Self {
-        let (history, visibility) = (config.history.map(Places::new), config.visibility.map(Places::new));
-        Self { store, history, visibility, room: Semaphore::new(ROOM as usize) }
+        let (history, visibility) = (config.history.map(Providers::new), config.visibility.map(Providers::new));
+        Self { store, history, visibility, memory_budget: Semaphore::new(MEMORY_BUDGET_KB as usize) }
     }
 
     /// Ensures that a run is in each archive that both the cluster and its namespace enable. Does nothing for a deleted
-    /// or open run. With `looks_first`, objects that already exist are not uploaded. Returns whether any object was
+    /// or open run. With `skip_existing`, objects that already exist are not uploaded. Returns whether any object was
     /// created.
     ///
     /// # Errors
     ///
     /// [`Unavailable`]: the caller should retry.
-    pub async fn keep(
+    pub async fn archive(
         &self,
         namespace: &Namespace,
         shard: ShardId,
         run: &RunKey,
-        looks_first: bool,
+        skip_existing: bool,
     ) -> Result<bool, Unavailable> {
-        let place = |places: &Option<Places>, archival: &Archival| {
-            places.as_ref().zip(archival.place()).map(|(places, uri)| places.of(uri, &namespace.name)).transpose()
+        let location = |providers: &Option<Providers>, archival: &Archival| {
+            providers
+                .as_ref()
+                .zip(archival.enabled_uri())
+                .map(|(providers, uri)| providers.resolve(uri, &namespace.name))
+                .transpose()
         };
         let state = match self.store.load(shard, Load::Run(run.clone())).await {
-            Loaded::Run(Some(stored)) => MutableState::decode(stored).map_err(trouble)?,
+            Loaded::Run(Some(stored)) => MutableState::decode(stored).map_err(archive_error)?,
             Loaded::Failed(why) => return Err(Unavailable(why)),
             _ => return Ok(false),
         };
         let Some(close) = state.execution.close() else { return Ok(false) };
         let mut is_new = false;
         // Write the history first, so that every listed run has one.
-        if let Some(place) = place(&self.history, &namespace.carried.history_archival)? {
+        if let Some(location) = location(&self.history, &namespace.extra_config.history_archival)? {
             let name = format!("{}/{}.json", layout::histories(run), state.last_write_version().0);
-            if !(looks_first && place.has(&name).await?) {
-                let _room = self
-                    .room
-                    .acquire_many(u32::try_from(state.local.history_size >> 10).unwrap_or(ROOM).min(ROOM))
+            if !(skip_existing && location.exists(&name).await?) {
+                let _permit = self
+                    .memory_budget
+                    .acquire_many(
+                        u32::try_from(state.local.history_size >> 10).unwrap_or(MEMORY_BUDGET_KB).min(MEMORY_BUDGET_KB),
+                    )
                     .await;
-                is_new |= place.add(&name, self.text(shard, &state).await?).await?;
+                is_new |= location.put_if_absent(&name, self.history_json(shard, &state).await?).await?;
             }
         }
-        if let Some(place) = place(&self.visibility, &namespace.carried.visibility_archival)? {
+        if let Some(location) = location(&self.visibility, &namespace.extra_config.visibility_archival)? {
             let name = layout::record(run, close.time);
-            if !(looks_first && place.has(&name).await?) {
+            if !(skip_existing && location.exists(&name).await?) {
                 let (VisibilityWrite::Put(record), mut text) = (state.visibility(), Vec::new());
                 json::write(&visibility::info(*record), &mut text)?;
-                is_new |= place.add(&name, text).await?;
+                is_new |= location.put_if_absent(&name, text).await?;
             }
-            self.remove_lost_ends(&place, shard, &state, &name).await?;
+            self.remove_losing_records(&location, shard, &state, &name).await?;
         }
         Ok(is_new)
     }
 
-    async fn text(&self, shard: ShardId, state: &MutableState) -> Result<Vec<u8>, Unavailable> {
+    async fn history_json(&self, shard: ShardId, state: &MutableState) -> Result<Vec<u8>, Unavailable> {
         let (branch, end) = (&state.histories.current().branch, state.next_event_id());
-        let (mut text, mut first) = (Text::default(), EventId::FIRST);
+        let (mut text, mut first) = (HistoryWriter::default(), EventId::FIRST);
         while first < end {
-            let page = self.store.read_history(shard, &state.run.workflow, branch, first, end, PAGE).await;
-            for batch in page.map_err(unread)?.batches {
-                History::decode(batch.events).map_err(trouble)?.events.iter().try_for_each(|event| text.add(event))?;
+            let page = self.store.read_history(shard, &state.run.workflow, branch, first, end, PAGE_SIZE).await;
+            for batch in page.map_err(read_error)?.batches {
+                History::decode(batch.events)
+                    .map_err(archive_error)?
+                    .events
+                    .iter()
+                    .try_for_each(|event| text.add(event))?;
                 first = batch.node.next;
             }
         }
@@ -107,9 +117,9 @@ impl Archives {
 
     /// Removes visibility records of losing branches. The run may have closed on such a branch and been archived from
     /// it, and would then be listed twice.
-    async fn remove_lost_ends(
+    async fn remove_losing_records(
         &self,
-        place: &Place,
+        location: &Location,
         shard: ShardId,
         state: &MutableState,
         kept: &str,
@@ -118,16 +128,16 @@ impl Archives {
             let end = lost.versions.last().event_id.next();
             let page =
                 self.store.read_history_reverse(shard, &state.run.workflow, &lost.branch, EventId::FIRST, end, 0).await;
-            let batch = page.map_err(unread)?.batches.pop().and_then(|batch| History::decode(batch.events).ok());
+            let batch = page.map_err(read_error)?.batches.pop().and_then(|batch| History::decode(batch.events).ok());
             let Some(time) = batch.and_then(|batch| batch.events.last()?.event_time) else { continue };
             let name = layout::record(&state.run, Timestamp::from(&time));
-            if name != kept && place.has(&name).await? {
-                match place.objects.delete(&place.path(&name)).await {
+            if name != kept && location.exists(&name).await? {
+                match location.objects.delete(&location.path(&name)).await {
                     Err(cause @ object_store::Error::PermissionDenied { .. }) => {
                         tracing::warn!(%cause, "the archive lists a run twice, because the record of its losing branch cannot be \
                              deleted");
                     }
-                    deleted => deleted.map_err(trouble)?,
+                    deleted => deleted.map_err(archive_error)?,
                 }
             }
         }
@@ -143,11 +153,11 @@ impl Archives {
         &self,
         namespace: &Namespace,
         run: &RunKey,
-        wanted: Wanted,
-    ) -> Result<Option<Events>, Unavailable> {
-        let uri = &namespace.carried.history_archival.uri;
-        match self.history.as_ref().filter(|places| places.config.is_readable && !uri.is_empty()) {
-            Some(places) => histories::read(&places.of(uri, &namespace.name)?, run, wanted).await,
+        selection: EventSelection,
+    ) -> Result<Option<EventPage>, Unavailable> {
+        let uri = &namespace.extra_config.history_archival.uri;
+        match self.history.as_ref().filter(|providers| providers.config.is_readable && !uri.is_empty()) {
+            Some(providers) => histories::read(&providers.resolve(uri, &namespace.name)?, run, selection).await,
             None => Ok(None),
         }
     }
@@ -165,10 +175,10 @@ impl Archives {
         token: &[u8],
     ) -> Result<Page, VisibilityError> {
         let invalid = |text: &str| VisibilityError::InvalidArgument(text.into());
-        let places = self.visibility.as_ref().filter(|places| places.config.is_readable);
-        let places =
-            places.ok_or_else(|| invalid("Cluster is not configured for reading archived visibility records."))?;
-        let uri = namespace.carried.visibility_archival.place();
+        let providers = self.visibility.as_ref().filter(|providers| providers.config.is_readable);
+        let providers =
+            providers.ok_or_else(|| invalid("Cluster is not configured for reading archived visibility records."))?;
+        let uri = namespace.extra_config.visibility_archival.enabled_uri();
         let uri = uri.ok_or_else(|| invalid("Namespace is not configured for visibility archival."))?;
         if query.group_by.is_some() || !query.order_by.is_empty() {
             return Err(invalid(
@@ -178,20 +188,20 @@ impl Archives {
         let token = str::from_utf8(token).ok().filter(|token| token.is_empty() || token.starts_with(layout::RECORDS));
         let token =
             token.ok_or_else(|| invalid("invalid page token: it does not belong to a listing of archived runs"))?;
-        let place = places.of(uri, &namespace.name).map_err(VisibilityError::Unavailable)?;
+        let location = providers.resolve(uri, &namespace.name).map_err(VisibilityError::Unavailable)?;
         let page =
-            records::list(&place, namespace.id, query.condition.as_ref(), visibility::page_size(size), token).await;
+            records::list(&location, namespace.id, query.condition.as_ref(), visibility::page_size(size), token).await;
         page.map_err(VisibilityError::Unavailable)
     }
 }
 
-fn unread(error: HistoryError) -> Unavailable {
+fn read_error(error: HistoryError) -> Unavailable {
     match error {
-        HistoryError::NotFound => trouble("the run's history events no longer exist"),
-        HistoryError::DataLoss(text) => trouble(text),
+        HistoryError::NotFound => archive_error("the run's history events no longer exist"),
+        HistoryError::DataLoss(text) => archive_error(text),
         HistoryError::Unavailable(cause) => cause,
     }
 }
 
 /// Number of events read from the store at a time.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;

@@ -27,18 +27,18 @@ pub(crate) fn histories(run: &RunKey) -> String {
 pub(crate) const RECORDS: &str = "visibility";
 
 /// The name prefix of records of runs that closed at `time`: `visibility/2026-01-31/2359/59.000000000`.
-pub(crate) fn moment(time: Timestamp) -> String {
+pub(crate) fn time_prefix(time: Timestamp) -> String {
     let time = prost_types::Timestamp::from(time.max(Timestamp::ZERO));
     let text = time.to_string();
     format!("{RECORDS}/{}/{}{}/{}.{:09}", &text[..10], &text[11..13], &text[14..16], &text[17..19], time.nanos)
 }
 
 /// The name suffix of a workflow's records.
-pub(crate) fn ending(workflow: &str) -> String {
+pub(crate) fn workflow_suffix(workflow: &str) -> String {
     format!("_{}.json", &hash(workflow)[..8])
 }
 
 /// The name of a run's visibility record.
 pub(crate) fn record(run: &RunKey, closed: Timestamp) -> String {
-    format!("{}_{}{}", moment(closed), run.run, ending(run.workflow.workflow.as_str()))
+    format!("{}_{}{}", time_prefix(closed), run.run, workflow_suffix(run.workflow.workflow.as_str()))
 }

@@ -7,7 +7,7 @@
 
 mod json;
 mod layout;
-mod places;
+mod providers;
 
 mod histories;
 mod records;
@@ -16,7 +16,7 @@ mod archives;
 
 pub use crate::{
     archives::Archives,
-    histories::{Events, Wanted},
+    histories::{EventPage, EventSelection},
 };
 
 #[cfg(test)]

@@ -19,44 +19,45 @@ use store::{
 };
 
 use crate::{
-    json::{self, trouble},
+    json::{self, archive_error},
     layout,
-    places::Place,
+    providers::Location,
 };
 
 /// Lists matching runs, most recently closed first. The remaining records have names below the token. A page ends
 /// early, and may be empty, once it has cost many requests.
 pub(crate) async fn list(
-    place: &Place,
+    location: &Location,
     namespace: NamespaceId,
     condition: Option<&Condition>,
     size: usize,
     token: &str,
 ) -> Result<Page, Unavailable> {
     let (earliest, latest) = condition.map_or((0, i64::MAX), close_times);
-    let from = layout::moment(Timestamp(earliest));
-    let before = if token.is_empty() { layout::moment(Timestamp(latest)) + "~" } else { token.to_owned() };
-    let ending = condition.and_then(Condition::workflow_id).map_or(".json".into(), layout::ending);
+    let from = layout::time_prefix(Timestamp(earliest));
+    let before = if token.is_empty() { layout::time_prefix(Timestamp(latest)) + "~" } else { token.to_owned() };
+    let ending = condition.and_then(Condition::workflow_id).map_or(".json".into(), layout::workflow_suffix);
     // Stack of entries still to visit, latest on top: objects with their sizes, and folders.
     let mut left: Vec<(_, Option<u64>)> = vec![(layout::RECORDS.to_owned(), None)];
     let (mut page, mut rounds, mut bytes) = (Page::default(), 0, 0);
     while let Some((name, _)) = left.last() {
-        if page.records.len() == size || rounds == ROUNDS || bytes > PAGE_BYTES {
+        if page.records.len() == size || rounds == MAX_ROUND_TRIPS || bytes > MAX_PAGE_BYTES {
             page.next = format!("{name}~").min(before).into();
             break;
         }
         rounds += 1;
         if let Some((folder, _)) = left.pop_if(|(_, size)| size.is_none()) {
             let children =
-                place.children(&folder).await?.into_iter().map(|(name, size)| (format!("{folder}/{name}"), size));
+                location.children(&folder).await?.into_iter().map(|(name, size)| (format!("{folder}/{name}"), size));
             let is_within = |name: &String| *name < before && (from <= *name || from.starts_with(name));
             left.extend(children.filter(|(name, size)| is_within(name) && (size.is_none() || name.ends_with(&ending))));
             continue;
         }
-        let first = left.len() - left.iter().rev().take(TOGETHER).take_while(|(_, size)| size.is_some()).count();
-        let records = try_join_all(left[first..].iter().rev().map(|(name, _)| read(place, namespace, name))).await?;
+        let first =
+            left.len() - left.iter().rev().take(MAX_CONCURRENT_READS).take_while(|(_, size)| size.is_some()).count();
+        let records = try_join_all(left[first..].iter().rev().map(|(name, _)| read(location, namespace, name))).await?;
         for record in records {
-            if page.records.len() < size && bytes <= PAGE_BYTES {
+            if page.records.len() < size && bytes <= MAX_PAGE_BYTES {
                 let length = left.pop().and_then(|(_, length)| length).unwrap_or(0);
                 let record = record.filter(|record| condition.is_none_or(|condition| condition.matches(record)));
                 page.records.extend(record.inspect(|_| bytes += length));
@@ -83,13 +84,17 @@ fn close_times(condition: &Condition) -> (i64, i64) {
 }
 
 /// Returns `None` if the record was removed in the meantime.
-async fn read(place: &Place, namespace: NamespaceId, name: &str) -> Result<Option<VisibilityRecord>, Unavailable> {
-    let bytes = match place.objects.get(&place.path(name)).await {
+async fn read(
+    location: &Location,
+    namespace: NamespaceId,
+    name: &str,
+) -> Result<Option<VisibilityRecord>, Unavailable> {
+    let bytes = match location.objects.get(&location.path(name)).await {
         Err(Error::NotFound { .. }) => return Ok(None),
-        found => found.map_err(trouble)?.bytes().await.map_err(trouble)?,
+        found => found.map_err(archive_error)?.bytes().await.map_err(archive_error)?,
     };
     let record = json::read(&bytes).ok().and_then(|info| record(namespace, info));
-    record.map(Some).ok_or_else(|| trouble(format!("{} is not a visibility record", place.path(name))))
+    record.map(Some).ok_or_else(|| archive_error(format!("{} is not a visibility record", location.path(name))))
 }
 
 fn record(namespace: NamespaceId, info: WorkflowExecutionInfo) -> Option<VisibilityRecord> {
@@ -114,10 +119,10 @@ fn record(namespace: NamespaceId, info: WorkflowExecutionInfo) -> Option<Visibil
 }
 
 /// Maximum round trips per page.
-const ROUNDS: usize = 64;
+const MAX_ROUND_TRIPS: usize = 64;
 
 /// Maximum number of objects read concurrently.
-const TOGETHER: usize = 32;
+const MAX_CONCURRENT_READS: usize = 32;
 
 /// A page ends once it exceeds this size.
-const PAGE_BYTES: u64 = 1 << 20;
+const MAX_PAGE_BYTES: u64 = 1 << 20;

@@ -20,11 +20,11 @@ impl Role {
         [("worker", Self::WORKER), ("read", Self::READER), ("write", Self::WRITER), ("admin", Self::ADMIN)];
 
     /// Parses the role name of a permission. Returns `None` for an unknown role.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Self::NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, role)| role)
     }
 
-    fn and(self, other: Self) -> Self {
+    fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 }
@@ -67,25 +67,25 @@ pub struct Claims {
 
 impl Claims {
     /// Creates claims without any role.
-    pub(crate) fn of(subject: String) -> Self {
+    pub(crate) fn new(subject: String) -> Self {
         Self { subject, ..Self::default() }
     }
 
     /// Grants a role in a namespace, or cluster-wide if the namespace is [`CLUSTER`].
-    pub(crate) fn give(&mut self, namespace: &str, role: Role) {
+    pub(crate) fn grant(&mut self, namespace: &str, role: Role) {
         let has = if namespace == CLUSTER {
             &mut self.cluster
         } else {
             self.namespaces.entry(namespace.to_owned()).or_default()
         };
-        *has = has.and(role);
+        *has = has.union(role);
     }
 
     /// Whether the caller has the required role, in a namespace or cluster-wide.
     #[must_use]
     pub fn may(&self, needed: Role, namespace: Option<&str>) -> bool {
         let there = namespace.and_then(|namespace| self.namespaces.get(namespace)).copied().unwrap_or_default();
-        needed <= self.cluster.and(there)
+        needed <= self.cluster.union(there)
     }
 }
 
@@ -97,11 +97,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_count_where_they_were_given() {
-        let mut claims = Claims::of("somebody".into());
-        claims.give("orders", Role::WRITER);
-        claims.give("bills", Role::WORKER);
-        claims.give("bills", Role::READER);
+    fn roles_apply_only_where_granted() {
+        let mut claims = Claims::new("somebody".into());
+        claims.grant("orders", Role::WRITER);
+        claims.grant("bills", Role::WORKER);
+        claims.grant("bills", Role::READER);
         let check = |needed, namespace, expected| assert_eq!(claims.may(needed, namespace), expected, "{namespace:?}");
         check(Role::READER, Some("orders"), true);
         check(Role::WRITER, Some("orders"), true);
@@ -113,18 +113,18 @@ mod tests {
     }
 
     #[test]
-    fn a_role_in_the_cluster_counts_everywhere() {
-        let mut claims = Claims::of("somebody".into());
-        claims.give(CLUSTER, Role::READER);
-        claims.give("orders", Role::WRITER);
+    fn a_cluster_role_applies_in_every_namespace() {
+        let mut claims = Claims::new("somebody".into());
+        claims.grant(CLUSTER, Role::READER);
+        claims.grant("orders", Role::WRITER);
         assert!(claims.may(Role::READER, None) && claims.may(Role::READER, Some("bills")));
         assert!(claims.may(Role::WRITER, Some("orders")) && !claims.may(Role::WRITER, Some("bills")));
     }
 
     #[test]
-    fn a_worker_alone_may_nothing() {
-        let mut claims = Claims::of("somebody".into());
-        claims.give("orders", Role::WORKER);
+    fn the_worker_role_alone_allows_nothing() {
+        let mut claims = Claims::new("somebody".into());
+        claims.grant("orders", Role::WORKER);
         assert!(!claims.may(Role::READER, Some("orders")));
     }
 }

@@ -31,7 +31,10 @@ impl ClusterTokens {
             return Err("has no secret; write one per line".into());
         }
         if let Some(at) = secrets.iter().position(|secret| !is_secret(secret)) {
-            return Err(format!("secret {} has to be {SHORTEST} or more visible characters, without spaces", at + 1));
+            return Err(format!(
+                "secret {} has to be {MIN_SECRET_LEN} or more visible characters, without spaces",
+                at + 1
+            ));
         }
         let mut all = self.secrets.write().unwrap_or_else(PoisonError::into_inner);
         all.insert(cluster.to_owned(), secrets.into());
@@ -46,23 +49,23 @@ impl ClusterTokens {
 
     /// The header value that the cluster `own` sends to the cluster `to`.
     #[must_use]
-    pub fn shown(&self, own: &str, to: &str) -> Option<String> {
-        Some(format!("{own} {}", self.of(to)?.first()?))
+    pub fn header_value(&self, own: &str, to: &str) -> Option<String> {
+        Some(format!("{own} {}", self.secrets_for(to)?.first()?))
     }
 
     /// The cluster that sent a header, if the secret in it is valid.
     #[must_use]
     pub fn caller<'a>(&self, header: &'a str) -> Option<&'a str> {
-        let (name, shown) = header.trim().split_once(' ')?;
+        let (name, presented) = header.trim().split_once(' ')?;
         // Compare hashes, so that timing reveals nothing about the secrets.
         let hash = |secret: &str| digest(&SHA256, secret.as_bytes());
-        let shown = hash(shown);
-        let secrets = self.of(name)?;
-        let counts = secrets.iter().filter(|secret| hash(secret).as_ref() == shown.as_ref()).count();
-        (counts > 0).then_some(name)
+        let presented = hash(presented);
+        let secrets = self.secrets_for(name)?;
+        let matches = secrets.iter().filter(|secret| hash(secret).as_ref() == presented.as_ref()).count();
+        (matches > 0).then_some(name)
     }
 
-    fn of(&self, cluster: &str) -> Option<Arc<[String]>> {
+    fn secrets_for(&self, cluster: &str) -> Option<Arc<[String]>> {
         self.secrets.read().unwrap_or_else(PoisonError::into_inner).get(cluster).cloned()
     }
 }
@@ -75,11 +78,11 @@ impl fmt::Debug for ClusterTokens {
 }
 
 fn is_secret(text: &str) -> bool {
-    SHORTEST <= text.len() && text.bytes().all(|byte| byte.is_ascii_graphic())
+    MIN_SECRET_LEN <= text.len() && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 /// Minimum length of a secret, in characters.
-const SHORTEST: usize = 16;
+const MIN_SECRET_LEN: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -90,16 +93,16 @@ mod tests {
         let (here, there) = (ClusterTokens::default(), ClusterTokens::default());
         here.set("b", "first-secret-of-both\n\n# the next one\nsecond-secret-of-both\n").unwrap();
         there.set("a", "second-secret-of-both").unwrap();
-        let shown = there.shown("b", "a").unwrap();
+        let shown = there.header_value("b", "a").unwrap();
         assert_eq!(here.caller(&shown), Some("b"));
-        let shown = here.shown("a", "b").unwrap();
+        let shown = here.header_value("a", "b").unwrap();
         assert_eq!(there.caller(&shown), None, "b does not have the first one yet");
         there.set("a", "first-secret-of-both\nsecond-secret-of-both").unwrap();
         assert_eq!(there.caller(&shown), Some("a"));
         for wrong in ["", "a", "a ", "b first-secret-of-both", "first-secret-of-both"] {
             assert_eq!(there.caller(wrong), None, "{wrong:?}");
         }
-        assert_eq!(there.shown("b", "c"), None);
+        assert_eq!(there.header_value("b", "c"), None);
     }
 
     #[test]
@@ -111,7 +114,7 @@ mod tests {
         check("# nothing\n", "has no secret; write one per line");
         check("first-secret-of-both\nshort", wrong);
         check("first-secret-of-both\nwith a space inside", wrong);
-        assert_eq!(tokens.shown("a", "b").unwrap(), "a first-secret-of-both");
+        assert_eq!(tokens.header_value("a", "b").unwrap(), "a first-secret-of-both");
         assert_eq!(format!("{tokens:?}"), r#"{"b"}"#);
     }
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 /// A request to the external authorizer.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Question {
+pub struct DecisionRequest {
     /// The subject of the caller's token; empty without a token.
     pub subject: String,
     /// The names in the caller's certificate.
@@ -29,7 +29,7 @@ pub struct Question {
     pub allowed_by_roles: bool,
 }
 
-impl Question {
+impl DecisionRequest {
     /// The request body: a JSON object with this request as its `input`.
     #[must_use]
     pub fn body(&self) -> Vec<u8> {
@@ -47,7 +47,7 @@ pub enum Decision {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct DecisionResponse {
     #[serde(default)]
     result: Verdict,
 }
@@ -76,8 +76,8 @@ impl Decision {
     /// # Errors
     ///
     /// What is wrong with the body.
-    pub fn read(body: &[u8]) -> Result<Self, String> {
-        let Answer { result } =
+    pub fn parse(body: &[u8]) -> Result<Self, String> {
+        let DecisionResponse { result } =
             serde_json::from_slice(body).map_err(|error| format!("did not return a decision: {error}"))?;
         let (is_allowed, reason) = match result {
             Verdict::Alone(is_allowed) => (is_allowed, String::new()),
@@ -90,48 +90,48 @@ impl Decision {
 
 /// A cache of decisions. Clones share state.
 #[derive(Clone, Debug)]
-pub struct Decisions {
-    known: Arc<Mutex<BTreeMap<Question, (Decision, i64)>>>,
+pub struct DecisionCache {
+    entries: Arc<Mutex<BTreeMap<DecisionRequest, (Decision, i64)>>>,
     /// How long a decision is cached, in nanoseconds.
-    remembered: i64,
+    ttl: i64,
 }
 
-impl Decisions {
+impl DecisionCache {
     /// Creates an empty cache in which each decision is valid for the given time.
     #[must_use]
-    pub fn new(remembered: Duration) -> Self {
-        Self { known: Arc::default(), remembered: i64::try_from(remembered.as_nanos()).unwrap_or(i64::MAX) }
+    pub fn new(ttl: Duration) -> Self {
+        Self { entries: Arc::default(), ttl: i64::try_from(ttl.as_nanos()).unwrap_or(i64::MAX) }
     }
 
     /// The cached decision for a request, if it is still valid at `now` (nanoseconds since the Unix epoch).
     #[must_use]
-    pub fn find(&self, question: &Question, now: i64) -> Option<Decision> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(question).filter(|(_, until)| now < *until).map(|(decision, _)| decision.clone())
+    pub fn find(&self, request: &DecisionRequest, now: i64) -> Option<Decision> {
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.get(request).filter(|(_, until)| now < *until).map(|(decision, _)| decision.clone())
     }
 
     /// Caches a decision received at `now`.
-    pub fn remember(&self, question: Question, decision: Decision, now: i64) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if MOST_KNOWN <= known.len() {
-            known.retain(|_, (_, until)| now < *until);
+    pub fn insert(&self, request: DecisionRequest, decision: Decision, now: i64) {
+        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        if MAX_CACHED_DECISIONS <= entries.len() {
+            entries.retain(|_, (_, until)| now < *until);
         }
-        if MOST_KNOWN <= known.len() {
-            known.clear();
+        if MAX_CACHED_DECISIONS <= entries.len() {
+            entries.clear();
         }
-        known.insert(question, (decision, now.saturating_add(self.remembered)));
+        entries.insert(request, (decision, now.saturating_add(self.ttl)));
     }
 }
 
 /// Maximum number of cached decisions.
-const MOST_KNOWN: usize = 10_000;
+const MAX_CACHED_DECISIONS: usize = 10_000;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn question() -> Question {
-        Question {
+    fn request() -> DecisionRequest {
+        DecisionRequest {
             subject: "billing".into(),
             certificate: vec!["billing.example".into()],
             address: "10.0.0.7".into(),
@@ -143,8 +143,8 @@ mod tests {
     }
 
     #[test]
-    fn how_it_is_asked() {
-        let body: serde_json::Value = serde_json::from_slice(&question().body()).unwrap();
+    fn request_body_format() {
+        let body: serde_json::Value = serde_json::from_slice(&request().body()).unwrap();
         let expected = json!({"input": {
             "subject": "billing",
             "certificate": ["billing.example"],
@@ -158,9 +158,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_answered() {
+    fn response_body_parsing() {
         let check = |body: &str, expected: Result<Decision, ()>| {
-            assert_eq!(Decision::read(body.as_bytes()).map_err(drop), expected, "{body}");
+            assert_eq!(Decision::parse(body.as_bytes()).map_err(drop), expected, "{body}");
         };
         let denied = |reason: &str| Ok(Decision::Denied(reason.into()));
         check(r#"{"result": true}"#, Ok(Decision::Allowed));
@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_for_a_while() {
-        let decisions = Decisions::new(Duration::from_nanos(10));
-        assert_eq!(decisions.find(&question(), 0), None);
-        decisions.remember(question(), Decision::Allowed, 0);
-        assert_eq!(decisions.find(&question(), 9), Some(Decision::Allowed));
-        assert_eq!(decisions.find(&question(), 10), None);
-        let other = Question { namespace: None, ..question() };
+    fn a_cached_decision_expires() {
+        let decisions = DecisionCache::new(Duration::from_nanos(10));
+        assert_eq!(decisions.find(&request(), 0), None);
+        decisions.insert(request(), Decision::Allowed, 0);
+        assert_eq!(decisions.find(&request(), 9), Some(Decision::Allowed));
+        assert_eq!(decisions.find(&request(), 10), None);
+        let other = DecisionRequest { namespace: None, ..request() };
         assert_eq!(decisions.find(&other, 1), None);
     }
 }

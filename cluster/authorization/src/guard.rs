@@ -11,9 +11,9 @@ use config::{Authorization, Problem};
 use crate::{
     claims::{Caller, Claims},
     keys::Keys,
-    permissions::Form,
+    permissions::PermissionFormat,
     signatures,
-    token::{Read, Refusal, Rules},
+    token::{Refusal, Rules, VerifiedToken},
 };
 
 /// Authenticates callers by their tokens and certificates. Clones share state.
@@ -30,19 +30,19 @@ pub struct Guard {
 #[derive(Debug, Default)]
 struct State {
     /// The keys last fetched from each source, and when.
-    answers: Vec<(Keys, i64)>,
+    fetched: Vec<(Keys, i64)>,
     keys: Arc<Keys>,
     /// Cache of verified tokens, with their expiry times.
-    known: BTreeMap<Box<str>, (Arc<Claims>, i64)>,
+    token_cache: BTreeMap<Box<str>, (Arc<Claims>, i64)>,
     /// When the keys were last requested from the sources.
-    asked: i64,
+    last_fetch: i64,
     /// Whether a token has named an unknown key.
-    wants_keys: bool,
+    needs_refresh: bool,
 }
 
 /// A key source that is due to be fetched.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Wanted {
+pub struct KeyFetch {
     /// The index of the source.
     pub source: usize,
     /// A path, or a URL that begins with `file://`, `http://` or `https://`.
@@ -57,12 +57,14 @@ impl Guard {
     /// [`Problem`], if the permissions pattern or a certificate's permission is invalid.
     pub fn new(config: &Authorization) -> Result<Self, Problem> {
         signatures::install();
-        let form = Form::new(&config.permissions_pattern);
-        let form = form.map_err(|text| Problem::new("global.authorization.permissionsRegex", text))?;
+        let permission_format = PermissionFormat::new(&config.permissions_pattern);
+        let permission_format =
+            permission_format.map_err(|text| Problem::new("global.authorization.permissionsRegex", text))?;
         let mut certificates = BTreeMap::new();
         for (name, permissions) in &config.certificates {
-            let mut claims = Claims::of(name.clone());
-            if let Some(wrong) = permissions.iter().find(|permission| !form.grant(permission, &mut claims)) {
+            let mut claims = Claims::new(name.clone());
+            if let Some(wrong) = permissions.iter().find(|permission| !permission_format.grant(permission, &mut claims))
+            {
                 let path = format!("global.authorization.certificatePermissions.{name}");
                 return Err(Problem::new(&path, format!("{wrong:?} is not a permission; write one as orders:read")));
             }
@@ -72,9 +74,9 @@ impl Guard {
             audience: config.audience.clone(),
             issuer: config.issuer.clone(),
             permissions: config.permissions_claim.clone(),
-            form,
+            permission_format,
         };
-        let state = State { answers: vec![Default::default(); config.key_sources.len()], ..State::default() };
+        let state = State { fetched: vec![Default::default(); config.key_sources.len()], ..State::default() };
         Ok(Self {
             rules: Arc::new(rules),
             state: Arc::new(Mutex::new(state)),
@@ -91,75 +93,75 @@ impl Guard {
     ///
     /// The token is invalid, whatever the certificate allows, or the caller presented neither.
     pub fn caller(&self, header: Option<&str>, names: &[String], now: i64) -> Result<Caller, Refusal> {
-        let mut shown: Vec<_> = names.iter().filter_map(|name| self.certificates.get(name)).cloned().collect();
+        let mut presented: Vec<_> = names.iter().filter_map(|name| self.certificates.get(name)).cloned().collect();
         match self.claims(header, now) {
-            Ok(claims) => shown.insert(0, claims),
-            Err(Refusal::Missing) if !shown.is_empty() => {}
+            Ok(claims) => presented.insert(0, claims),
+            Err(Refusal::Missing) if !presented.is_empty() => {}
             Err(refusal) => return Err(refusal),
         }
-        Ok(Caller(shown))
+        Ok(Caller(presented))
     }
 
     /// Returns the claims of a bearer token.
     fn claims(&self, header: Option<&str>, now: i64) -> Result<Arc<Claims>, Refusal> {
         let token = bearer(header.unwrap_or_default()).ok_or(Refusal::Missing)?;
         let mut state = self.lock();
-        if let Some((claims, until)) = state.known.get(token) {
-            if now < *until {
+        if let Some((claims, expires_at)) = state.token_cache.get(token) {
+            if now < *expires_at {
                 return Ok(claims.clone());
             }
-            state.known.remove(token);
+            state.token_cache.remove(token);
         }
         let keys = state.keys.clone();
         // Release the lock while the signature is verified.
         drop(state);
-        match self.rules.read(token, &keys, now) {
-            Ok(Read { claims, until }) => {
+        match self.rules.verify(token, &keys, now) {
+            Ok(VerifiedToken { claims, expires_at }) => {
                 let claims = Arc::new(claims);
-                self.lock().remember(token, claims.clone(), until, now);
+                self.lock().cache_token(token, claims.clone(), expires_at, now);
                 Ok(claims)
             }
-            Err(Refusal::UnknownKey) => Err(self.lock().want_keys(now)),
+            Err(Refusal::UnknownKey) => Err(self.lock().request_refresh(now)),
             Err(refusal) => Err(refusal),
         }
     }
 
     /// Returns the key sources to fetch now.
     #[must_use]
-    pub fn wanted(&self, now: i64) -> Vec<Wanted> {
+    pub fn due_fetches(&self, now: i64) -> Vec<KeyFetch> {
         let mut state = self.lock();
-        if !state.wants_keys && now < state.asked.saturating_add(seconds(self.refresh)) {
+        if !state.needs_refresh && now < state.last_fetch.saturating_add(seconds(self.refresh)) {
             return Vec::new();
         }
-        (state.asked, state.wants_keys) = (now, false);
-        let wanted = |(source, address): (usize, &String)| Wanted { source, address: address.clone() };
-        self.sources.iter().enumerate().map(wanted).collect()
+        (state.last_fetch, state.needs_refresh) = (now, false);
+        let to_fetch = |(source, address): (usize, &String)| KeyFetch { source, address: address.clone() };
+        self.sources.iter().enumerate().map(to_fetch).collect()
     }
 
-    /// Handles the result of fetching a source. If fetches fail, its last good keys stay valid for [`KEPT`].
+    /// Handles the result of fetching a source. If fetches fail, its last good keys stay valid for [`MAX_KEY_STALENESS`].
     ///
     /// # Errors
     ///
     /// What is wrong with the source or its response.
-    pub fn on_answer(&self, source: usize, answer: Result<Vec<u8>, String>, now: i64) -> Result<(), String> {
-        let read = answer.and_then(|text| Keys::parse(&text));
+    pub fn on_fetched(&self, source: usize, response: Result<Vec<u8>, String>, now: i64) -> Result<(), String> {
+        let read = response.and_then(|text| Keys::parse(&text));
         let mut state = self.lock();
-        let (result, news) = match read {
+        let (result, update) = match read {
             // The source's keys were withdrawn. That takes effect, and deserves a warning.
             Ok(keys) if keys.is_empty() => (Err(NO_KEYS.to_owned()), Some((keys, now))),
             Ok(keys) => (Ok(()), Some((keys, now))),
             Err(problem) => (Err(problem), None),
         };
-        if let Some(last) = state.answers.get_mut(source) {
-            match news {
-                Some(news) => *last = news,
-                None if last.1 + seconds(KEPT) <= now => *last = (Keys::default(), last.1),
+        if let Some(last) = state.fetched.get_mut(source) {
+            match update {
+                Some(update) => *last = update,
+                None if last.1 + seconds(MAX_KEY_STALENESS) <= now => *last = (Keys::default(), last.1),
                 None => {}
             }
         }
-        state.keys = Arc::new(Keys::joined(state.answers.iter().map(|(keys, _)| keys)));
+        state.keys = Arc::new(Keys::merged(state.fetched.iter().map(|(keys, _)| keys)));
         // A cached token may be signed by a key that was withdrawn.
-        state.known.clear();
+        state.token_cache.clear();
         result
     }
 
@@ -171,23 +173,23 @@ impl Guard {
 const NO_KEYS: &str = "has no RSA, EC or Ed25519 signing key with a kid, so all of its earlier keys are withdrawn";
 
 impl State {
-    fn remember(&mut self, token: &str, claims: Arc<Claims>, until: i64, now: i64) {
-        if MOST_KNOWN <= self.known.len() {
-            self.known.retain(|_, (_, until)| now < *until);
+    fn cache_token(&mut self, token: &str, claims: Arc<Claims>, until: i64, now: i64) {
+        if MAX_CACHED_TOKENS <= self.token_cache.len() {
+            self.token_cache.retain(|_, (_, until)| now < *until);
         }
-        if MOST_KNOWN <= self.known.len() {
-            self.known.clear();
+        if MAX_CACHED_TOKENS <= self.token_cache.len() {
+            self.token_cache.clear();
         }
-        self.known.insert(token.into(), (claims, until));
+        self.token_cache.insert(token.into(), (claims, until));
     }
 
     /// Requests a refresh because a token names an unknown key, which may be new. Rate-limited, so that made-up key ids
     /// cannot cause constant fetching.
-    fn want_keys(&mut self, now: i64) -> Refusal {
-        if now < self.asked + seconds(PAUSE) {
+    fn request_refresh(&mut self, now: i64) -> Refusal {
+        if now < self.last_fetch + seconds(MIN_REFRESH_INTERVAL) {
             return Refusal::UnknownKey;
         }
-        self.wants_keys = true;
+        self.needs_refresh = true;
         Refusal::KeyIsAwaited
     }
 }
@@ -203,13 +205,13 @@ fn seconds(time: Duration) -> i64 {
 }
 
 /// How long the keys of an unavailable source stay valid.
-const KEPT: Duration = Duration::from_secs(24 * 3600);
+const MAX_KEY_STALENESS: Duration = Duration::from_secs(24 * 3600);
 
 /// Minimum interval between fetches caused by unknown keys.
-const PAUSE: Duration = Duration::from_secs(10);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum number of cached tokens.
-const MOST_KNOWN: usize = 10_000;
+const MAX_CACHED_TOKENS: usize = 10_000;
 
 #[cfg(test)]
 #[path = "guard_tests.rs"]

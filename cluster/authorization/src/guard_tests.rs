@@ -12,8 +12,8 @@ use crate::Role;
 #[test]
 fn a_signed_token_says_what_its_bearer_may_do() {
     let (signer, guard) = (Signer::ed25519("one"), guard(""));
-    answer(&guard, &[&signer], NOW);
-    let claims = ask(&guard, &signer.sign(&body(&["orders:write"])), NOW).unwrap();
+    publish_keys(&guard, &[&signer], NOW);
+    let claims = verify(&guard, &signer.sign(&body(&["orders:write"])), NOW).unwrap();
     assert_eq!(claims.subject, "somebody");
     assert!(claims.may(Role::WRITER, Some("orders")) && !claims.may(Role::READER, Some("bills")));
     assert!(guard.claims(Some(&format!("bEaReR  {}", signer.sign(&body(&[])))), NOW).is_ok(), "as headers are written");
@@ -23,8 +23,8 @@ fn a_signed_token_says_what_its_bearer_may_do() {
 fn each_kind_of_key_signs() {
     for signer in [Signer::ed25519("one"), Signer::p256("one")] {
         let guard = guard("");
-        answer(&guard, &[&signer], NOW);
-        assert!(ask(&guard, &signer.sign(&body(&[])), NOW).is_ok());
+        publish_keys(&guard, &[&signer], NOW);
+        assert!(verify(&guard, &signer.sign(&body(&[])), NOW).is_ok());
     }
 }
 
@@ -32,18 +32,18 @@ fn each_kind_of_key_signs() {
 fn rsa_signs_too() {
     let guard = guard("");
     let keys = json!({ "keys": [{ "kty": "RSA", "kid": "rsa", "e": "AQAB", "n": RSA_MODULUS }] });
-    guard.on_answer(0, Ok(keys.to_string().into_bytes()), NOW).unwrap();
-    assert_eq!(ask(&guard, RSA_TOKEN, NOW).unwrap().subject, "somebody");
+    guard.on_fetched(0, Ok(keys.to_string().into_bytes()), NOW).unwrap();
+    assert_eq!(verify(&guard, RSA_TOKEN, NOW).unwrap().subject, "somebody");
     let forged = RSA_TOKEN.replacen(".eyJzdWIi", ".eyJzdWIj", 1);
-    assert_eq!(ask(&guard, &forged, NOW).unwrap_err(), Refusal::Signature);
+    assert_eq!(verify(&guard, &forged, NOW).unwrap_err(), Refusal::Signature);
 }
 
 #[test]
 fn a_key_set_is_read_as_providers_publish_it() {
-    let counts = |keys: &[Value]| {
+    let is_accepted = |keys: &[Value]| {
         let guard = guard("");
-        let _ = guard.on_answer(0, Ok(json!({ "keys": keys }).to_string().into_bytes()), NOW);
-        ask(&guard, RSA_TOKEN, NOW).is_ok()
+        let _ = guard.on_fetched(0, Ok(json!({ "keys": keys }).to_string().into_bytes()), NOW);
+        verify(&guard, RSA_TOKEN, NOW).is_ok()
     };
     let key = |name: &str, value: Value| {
         let mut key = json!({ "kty": "RSA", "kid": "rsa", "e": "AQAB", "n": RSA_MODULUS });
@@ -51,32 +51,32 @@ fn a_key_set_is_read_as_providers_publish_it() {
         key
     };
     let padded = [&[0], &BASE64_URL_SAFE_NO_PAD.decode(RSA_MODULUS).unwrap()[..]].concat();
-    assert!(counts(&[key("n", BASE64_URL_SAFE_NO_PAD.encode(padded).into())]));
-    assert!(counts(&[key("use", "sig".into()), key("use", "enc".into())]), "it displaces no key for signatures");
+    assert!(is_accepted(&[key("n", BASE64_URL_SAFE_NO_PAD.encode(padded).into())]));
+    assert!(is_accepted(&[key("use", "sig".into()), key("use", "enc".into())]), "it displaces no key for signatures");
     for (name, value) in
         [("use", json!("enc")), ("alg", json!("RSA-OAEP")), ("alg", json!("PS512")), ("key_ops", json!(["wrapKey"]))]
     {
-        assert!(!counts(&[key(name, value)]), "{name}");
+        assert!(!is_accepted(&[key(name, value)]), "{name}");
     }
 }
 
 #[test]
 fn an_empty_set_withdraws_every_key() {
     let (signer, guard) = (Signer::ed25519("one"), guard(""));
-    answer(&guard, &[&signer], NOW);
-    assert!(guard.on_answer(0, Ok(br#"{"keys": []}"#.into()), NOW).is_err());
-    assert!(ask(&guard, &signer.sign(&body(&[])), NOW).is_err());
+    publish_keys(&guard, &[&signer], NOW);
+    assert!(guard.on_fetched(0, Ok(br#"{"keys": []}"#.into()), NOW).is_err());
+    assert!(verify(&guard, &signer.sign(&body(&[])), NOW).is_err());
 }
 
 #[test]
-fn a_token_of_another_issuer_does_not_count() {
+fn a_token_of_another_issuer_is_rejected() {
     let (signer, mut guard) = (Signer::ed25519("one"), guard(""));
     Arc::make_mut(&mut guard.rules).issuer = "https://id.example/ours".into();
-    answer(&guard, &[&signer], NOW);
+    publish_keys(&guard, &[&signer], NOW);
     let from = |issuer: Value| {
         let mut body = body(&[]);
         body["iss"] = issuer;
-        ask(&guard, &signer.sign(&body), NOW).map(drop)
+        verify(&guard, &signer.sign(&body), NOW).map(drop)
     };
     assert_eq!(from("https://id.example/ours".into()), Ok(()));
     assert_eq!(
@@ -86,10 +86,10 @@ fn a_token_of_another_issuer_does_not_count() {
 }
 
 #[test]
-fn tokens_that_do_not_count() {
+fn invalid_tokens_are_rejected() {
     let (signer, other, guard) = (Signer::ed25519("one"), Signer::ed25519("one"), guard("meridian"));
-    answer(&guard, &[&signer], NOW);
-    let check = |token: &str, expected| assert_eq!(ask(&guard, token, NOW).unwrap_err(), expected, "{token}");
+    publish_keys(&guard, &[&signer], NOW);
+    let check = |token: &str, expected| assert_eq!(verify(&guard, token, NOW).unwrap_err(), expected, "{token}");
     let with = |name: &str, value: Value| {
         let mut body = body(&["orders:write"]);
         body[name] = value;
@@ -116,57 +116,57 @@ fn tokens_that_do_not_count() {
 #[test]
 fn clocks_may_differ_a_little() {
     let (signer, guard) = (Signer::ed25519("one"), guard(""));
-    answer(&guard, &[&signer], NOW);
+    publish_keys(&guard, &[&signer], NOW);
     let mut body = body(&[]);
     (body["exp"], body["nbf"]) = (json!(NOW + 100), json!(NOW + 9));
     let token = signer.sign(&body);
-    assert!(ask(&guard, &token, NOW).is_ok());
-    assert!(ask(&guard, &token, NOW + 109).is_ok());
-    assert_eq!(ask(&guard, &token, NOW + 110).unwrap_err(), Refusal::Expired);
+    assert!(verify(&guard, &token, NOW).is_ok());
+    assert!(verify(&guard, &token, NOW + 109).is_ok());
+    assert_eq!(verify(&guard, &token, NOW + 110).unwrap_err(), Refusal::Expired);
 }
 
 #[test]
 fn a_new_key_is_fetched_when_a_token_names_it() {
     let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard(""));
-    assert_eq!(guard.wanted(NOW).len(), 1, "at the start");
-    answer(&guard, &[&old], NOW);
+    assert_eq!(guard.due_fetches(NOW).len(), 1, "at the start");
+    publish_keys(&guard, &[&old], NOW);
     let token = new.sign(&body(&[]));
-    assert_eq!(ask(&guard, &token, NOW + 5).unwrap_err(), Refusal::UnknownKey, "they were just asked");
-    assert_eq!(guard.wanted(NOW + 10), []);
-    assert_eq!(ask(&guard, &token, NOW + 10).unwrap_err(), Refusal::KeyIsAwaited);
-    assert_eq!(guard.wanted(NOW + 10), [Wanted { source: 0, address: "keys.json".into() }]);
-    answer(&guard, &[&old, &new], NOW + 10);
-    assert!(ask(&guard, &token, NOW + 10).is_ok());
+    assert_eq!(verify(&guard, &token, NOW + 5).unwrap_err(), Refusal::UnknownKey, "they were just asked");
+    assert_eq!(guard.due_fetches(NOW + 10), []);
+    assert_eq!(verify(&guard, &token, NOW + 10).unwrap_err(), Refusal::KeyIsAwaited);
+    assert_eq!(guard.due_fetches(NOW + 10), [KeyFetch { source: 0, address: "keys.json".into() }]);
+    publish_keys(&guard, &[&old, &new], NOW + 10);
+    assert!(verify(&guard, &token, NOW + 10).is_ok());
 }
 
 #[test]
-fn a_key_that_is_withdrawn_counts_no_more_and_neither_do_its_tokens() {
+fn withdrawing_a_key_invalidates_its_tokens() {
     let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard(""));
-    answer(&guard, &[&old, &new], NOW);
+    publish_keys(&guard, &[&old, &new], NOW);
     let token = old.sign(&body(&[]));
-    assert!(ask(&guard, &token, NOW).is_ok());
-    answer(&guard, &[&new], NOW + 60);
-    assert!(ask(&guard, &token, NOW + 60).is_err());
+    assert!(verify(&guard, &token, NOW).is_ok());
+    publish_keys(&guard, &[&new], NOW + 60);
+    assert!(verify(&guard, &token, NOW + 60).is_err());
 }
 
 #[test]
-fn known_keys_go_on_for_a_day_without_their_source() {
+fn keys_stay_valid_for_a_day_without_their_source() {
     let (signer, guard) = (Signer::ed25519("one"), guard(""));
-    answer(&guard, &[&signer], NOW);
+    publish_keys(&guard, &[&signer], NOW);
     let day = 24 * 3600;
     let mut body = body(&[]);
     body["exp"] = json!(NOW + 2 * day);
     let token = signer.sign(&body);
-    assert_eq!(guard.on_answer(0, Err("is gone".into()), NOW + day - 1).unwrap_err(), "is gone");
-    assert!(ask(&guard, &token, NOW + day - 1).is_ok());
-    assert!(guard.on_answer(0, Ok(b"rubbish".to_vec()), NOW + day).is_err());
-    assert!(ask(&guard, &token, NOW + day).is_err());
+    assert_eq!(guard.on_fetched(0, Err("is gone".into()), NOW + day - 1).unwrap_err(), "is gone");
+    assert!(verify(&guard, &token, NOW + day - 1).is_ok());
+    assert!(guard.on_fetched(0, Ok(b"rubbish".to_vec()), NOW + day).is_err());
+    assert!(verify(&guard, &token, NOW + day).is_err());
 }
 
 #[test]
 fn a_certificate_and_a_token_add_up() {
     let (guard, signer) = (guard(""), Signer::ed25519("one"));
-    answer(&guard, &[&signer], NOW);
+    publish_keys(&guard, &[&signer], NOW);
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     let (known, unknown) = (names(&["mail.example", "billing.example"]), names(&["other"]));
     let by_certificate = guard.caller(None, &known, NOW).unwrap();
@@ -194,7 +194,7 @@ fn a_permission_of_a_certificate_that_cannot_be_read() {
         permissions_pattern: String::new(),
         audience: String::new(),
         certificates: [("ops".to_owned(), vec!["orders:owner".to_owned()])].into(),
-        decider: None,
+        external_authorizer: None,
     };
     assert_eq!(
         Guard::new(&config).unwrap_err().to_string(),
@@ -206,9 +206,9 @@ proptest! {
     #[test]
     fn no_text_makes_it_panic(text in "\\PC{0,200}", dots in "[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,40}") {
         let guard = guard("");
-        prop_assert!(ask(&guard, &text, NOW).is_err());
-        prop_assert!(ask(&guard, &dots, NOW).is_err());
-        prop_assert!(guard.on_answer(0, Ok(text.into_bytes()), NOW).is_err());
+        prop_assert!(verify(&guard, &text, NOW).is_err());
+        prop_assert!(verify(&guard, &dots, NOW).is_err());
+        prop_assert!(guard.on_fetched(0, Ok(text.into_bytes()), NOW).is_err());
     }
 }
 
@@ -221,19 +221,19 @@ fn guard(audience: &str) -> Guard {
         permissions_pattern: String::new(),
         audience: audience.into(),
         certificates: [("billing.example".to_owned(), vec!["orders:write".to_owned()])].into(),
-        decider: None,
+        external_authorizer: None,
     };
     Guard::new(&config).unwrap()
 }
 
 /// Completes a key fetch with the public keys of `signers`.
-fn answer(guard: &Guard, signers: &[&Signer], now: i64) {
-    let _ = guard.wanted(now);
+fn publish_keys(guard: &Guard, signers: &[&Signer], now: i64) {
+    let _ = guard.due_fetches(now);
     let keys: Vec<_> = signers.iter().map(|signer| signer.public.clone()).collect();
-    guard.on_answer(0, Ok(json!({ "keys": keys }).to_string().into_bytes()), now).unwrap();
+    guard.on_fetched(0, Ok(json!({ "keys": keys }).to_string().into_bytes()), now).unwrap();
 }
 
-fn ask(guard: &Guard, token: &str, now: i64) -> Result<Arc<Claims>, Refusal> {
+fn verify(guard: &Guard, token: &str, now: i64) -> Result<Arc<Claims>, Refusal> {
     guard.claims(Some(&format!("Bearer {token}")), now)
 }
 

@@ -46,7 +46,7 @@ impl Keys {
     }
 
     /// Merges the keys of several sources. If two have the same id, the first wins.
-    pub(crate) fn joined<'a>(sources: impl IntoIterator<Item = &'a Self>) -> Self {
+    pub(crate) fn merged<'a>(sources: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut all = BTreeMap::new();
         for (id, key) in sources.into_iter().flat_map(|keys| &keys.0) {
             all.entry(id.clone()).or_insert_with(|| key.clone());
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_named() {
+    fn invalid_input_is_reported() {
         assert!(Keys::parse(b"<html>").unwrap_err().starts_with("is no set of keys (JWKS): "));
     }
 }

@@ -3,7 +3,7 @@
 //! A caller sends a signed token (a JWT). The signing keys come from sources that the operator configures, and are
 //! refreshed periodically. The token lists [`permissions`]: a role in a namespace, or cluster-wide. Names in
 //! certificates may have permissions, too. A [`Guard`] combines all of this. An operator may have an external
-//! authorizer decide instead of the roles ([`Decisions`]). Clusters may authenticate each other with shared secrets
+//! authorizer decide instead of the roles ([`DecisionCache`]). Clusters may authenticate each other with shared secrets
 //! ([`ClusterTokens`]). The time and the responses of other services are passed in as arguments.
 //!
 //! The modules are in reading order.
@@ -24,7 +24,7 @@ mod cluster_tokens;
 pub use crate::{
     claims::{Caller, Claims, Role},
     cluster_tokens::ClusterTokens,
-    decisions::{Decision, Decisions, Question},
-    guard::{Guard, Wanted},
+    decisions::{Decision, DecisionCache, DecisionRequest},
+    guard::{Guard, KeyFetch},
     token::Refusal,
 };

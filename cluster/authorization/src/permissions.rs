@@ -6,9 +6,9 @@ use crate::claims::{Claims, Role};
 
 /// The format of a permission string.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Form(Option<Regex>);
+pub(crate) struct PermissionFormat(Option<Regex>);
 
-impl Form {
+impl PermissionFormat {
     /// Creates a format from a regular expression with the groups `namespace` and `role`. An empty pattern means
     /// `namespace:role`.
     ///
@@ -37,8 +37,8 @@ impl Form {
             None => permission.split_once(':'),
         };
         let Some((namespace, role)) = parts else { return false };
-        let Some(role) = Role::named(role) else { return false };
-        claims.give(namespace, role);
+        let Some(role) = Role::from_name(role) else { return false };
+        claims.grant(namespace, role);
         true
     }
 }
@@ -51,7 +51,7 @@ mod tests {
 
     fn granted(pattern: &str, permission: &str) -> Option<Claims> {
         let mut claims = Claims::default();
-        Form::new(pattern).unwrap().grant(permission, &mut claims).then_some(claims)
+        PermissionFormat::new(pattern).unwrap().grant(permission, &mut claims).then_some(claims)
     }
 
     #[test]
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn patterns_that_cannot_work() {
-        assert_eq!(Form::new(r"(?P<role>\w+)").unwrap_err(), "has no group (?P<namespace>...)");
-        assert!(Form::new("(").unwrap_err().contains("unclosed group"));
+        assert_eq!(PermissionFormat::new(r"(?P<role>\w+)").unwrap_err(), "has no group (?P<namespace>...)");
+        assert!(PermissionFormat::new("(").unwrap_err().contains("unclosed group"));
     }
 }

@@ -4,7 +4,7 @@ use jsonwebtoken::{Validation, decode, decode_header};
 use serde::Deserialize;
 use serde_json::{Map, Number, Value};
 
-use crate::{claims::Claims, keys::Keys, permissions::Form};
+use crate::{claims::Claims, keys::Keys, permissions::PermissionFormat};
 
 /// Why a token is rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -56,13 +56,13 @@ pub(crate) struct Rules {
     pub(crate) issuer: String,
     /// The claim with the permissions.
     pub(crate) permissions: String,
-    pub(crate) form: Form,
+    pub(crate) permission_format: PermissionFormat,
 }
 
 /// The claims of a verified token, and its expiry in seconds since the Unix epoch.
-pub(crate) struct Read {
+pub(crate) struct VerifiedToken {
     pub(crate) claims: Claims,
-    pub(crate) until: i64,
+    pub(crate) expires_at: i64,
 }
 
 #[derive(Deserialize)]
@@ -79,8 +79,8 @@ struct Body {
 
 impl Rules {
     /// Verifies a token at the time `now`.
-    pub(crate) fn read(&self, token: &str, keys: &Keys, now: i64) -> Result<Read, Refusal> {
-        if LONGEST < token.len() {
+    pub(crate) fn verify(&self, token: &str, keys: &Keys, now: i64) -> Result<VerifiedToken, Refusal> {
+        if MAX_TOKEN_LEN < token.len() {
             return Err(Refusal::TooLong);
         }
         let header = decode_header(token).map_err(|_| Refusal::Malformed)?;
@@ -93,9 +93,9 @@ impl Rules {
         (signed.validate_exp, signed.validate_nbf, signed.validate_aud) = (false, false, false);
         signed.required_spec_claims.clear();
         let body = decode::<Body>(token, &key.key, &signed).map_err(|_| Refusal::Signature)?.claims;
-        let until = self.check(&body, now)?;
+        let expires_at = self.check(&body, now)?;
         let Some(Value::String(subject)) = body.sub else { return Err(Refusal::NoSubject) };
-        Ok(Read { claims: self.claims(subject, &body.rest), until })
+        Ok(VerifiedToken { claims: self.claims(subject, &body.rest), expires_at })
     }
 
     /// Checks the token's validity period, issuer and audience. Returns its expiry.
@@ -122,10 +122,10 @@ impl Rules {
     }
 
     fn claims(&self, subject: String, rest: &Map<String, Value>) -> Claims {
-        let mut claims = Claims::of(subject);
+        let mut claims = Claims::new(subject);
         let permissions = rest.get(&self.permissions).and_then(Value::as_array);
         for permission in permissions.into_iter().flatten() {
-            let is_read = permission.as_str().is_some_and(|text| self.form.grant(text, &mut claims));
+            let is_read = permission.as_str().is_some_and(|text| self.permission_format.grant(text, &mut claims));
             if !is_read {
                 tracing::debug!(subject = claims.subject, %permission, "ignoring a permission that cannot be parsed");
             }
@@ -144,4 +144,4 @@ fn seconds(time: &Number) -> Result<i64, Refusal> {
 const LEEWAY: i64 = 10;
 
 /// Maximum length of a token, in bytes.
-const LONGEST: usize = 32 << 10;
+const MAX_TOKEN_LEN: usize = 32 << 10;

@@ -9,7 +9,7 @@ use proto::meridian::quorum::v1::{
 use replicator_types::time::proto_duration;
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, answer::write_note, connection::Address, policy::name, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, output::write_note, policy::name, text::Text};
 
 /// Apply failover policies from a file. Namespaces that the file does not name keep their policies.
 #[derive(Debug, clap::Args)]
@@ -50,7 +50,7 @@ impl Apply {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let file = self.file.display();
         let text = fs::read(&self.file).map_err(|error| Failed(format!("cannot read {file}: {error}")))?;
-        let text = config::text(text).map_err(|problem| Failed(format!("{file} {problem}")))?;
+        let text = config::decode_text(text).map_err(|problem| Failed(format!("{file} {problem}")))?;
         let (policies, notices) = config::parse_policies(&text).map_err(|problems| {
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
             Failed(format!("{file} is invalid{}", lines.concat()))
@@ -62,21 +62,21 @@ impl Apply {
         let known = known.decisions.unwrap_or_default().namespaces;
         let mut applied = Applied { dry_run: self.dry_run, policies: Vec::new() };
         for policy in policies {
-            let wanted = on_wire(&policy);
-            let mode = wanted.mode();
-            let before = known.iter().find(|governed| governed.name == policy.namespace);
-            let is_same = match before.and_then(|governed| governed.policy.as_ref()) {
+            let desired = to_proto(&policy);
+            let mode = desired.mode();
+            let before = known.iter().find(|managed| managed.name == policy.namespace);
+            let is_same = match before.and_then(|managed| managed.policy.as_ref()) {
                 // An omitted order keeps its current value.
                 Some(before) => {
-                    let order = if wanted.order.is_empty() { before.order.clone() } else { wanted.order.clone() };
-                    *before == wire::Policy { order, ..wanted.clone() }
+                    let order = if desired.order.is_empty() { before.order.clone() } else { desired.order.clone() };
+                    *before == wire::Policy { order, ..desired.clone() }
                 }
                 None => policy.mode == Mode::Manual,
             };
             if !is_same && !self.dry_run {
                 let (namespace, reason) = (policy.namespace.clone(), self.reason.clone());
-                let keep = if wanted.order.is_empty() { vec!["order".to_owned()] } else { Vec::new() };
-                let request = SetPolicyRequest { namespace, policy: Some(wanted), reason, keep };
+                let keep = if desired.order.is_empty() { vec!["order".to_owned()] } else { Vec::new() };
+                let request = SetPolicyRequest { namespace, policy: Some(desired), reason, keep };
                 let doing = format!("set the policy of namespace {}", policy.namespace);
                 client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
             }
@@ -86,7 +86,7 @@ impl Apply {
     }
 }
 
-fn on_wire(policy: &config::Policy) -> wire::Policy {
+fn to_proto(policy: &config::Policy) -> wire::Policy {
     wire::Policy {
         mode: match policy.mode {
             Mode::Manual => wire::Mode::Unspecified,

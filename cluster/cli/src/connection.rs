@@ -10,13 +10,13 @@ use tonic::{
     transport::Channel,
 };
 
-use super::{Failed, encryption::Encryption, spoken::trouble_at};
+use super::{Failed, encryption::Encryption, tls_probe::diagnose};
 
 /// Options for connecting to a server.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Address {
     /// The cluster's gRPC address, as host:port.
-    #[arg(long, env = VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
+    #[arg(long, env = ADDRESS_VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
     pub(crate) address: String,
     /// Authentication token, for servers that require one.
     #[arg(long, env = "TEMPORAL_API_KEY", hide_env_values = true, value_name = "TOKEN")]
@@ -33,10 +33,10 @@ impl From<&str> for Address {
 }
 
 impl Address {
-    /// Connect to the server. Times out after [`PATIENCE`].
+    /// Connect to the server. Times out after [`REQUEST_TIMEOUT`].
     pub(crate) async fn connect(&self) -> Result<Connection, Failed> {
         let Self { address, api_key, encryption } = self;
-        let operator = Operator::new(api_key.as_deref())?;
+        let operator = OperatorInterceptor::new(api_key.as_deref())?;
         let client = encryption.client()?;
         // With TLS, an address without a port defaults to the HTTPS port.
         let is_bare = client.is_some() && !address.contains(':');
@@ -45,12 +45,12 @@ impl Address {
             let origin = self.origin();
             Failed(format!("{origin} {address:?} is not host:port, with a port from 1 to 65535"))
         })?;
-        let endpoint = endpoint.timeout(PATIENCE).connect_timeout(PATIENCE);
+        let endpoint = endpoint.timeout(REQUEST_TIMEOUT).connect_timeout(REQUEST_TIMEOUT);
         let uri = endpoint.uri().clone();
         let connected = dial::connect_now(endpoint, &whole, client.clone()).await;
         // Some servers reject a client only after its first message, so a successful connect proves nothing.
-        match trouble_at(&uri, client.as_ref()).await {
-            Some(trouble) => Err(Failed(format!("{address} {}", encryption.explain(&trouble)))),
+        match diagnose(&uri, client.as_ref()).await {
+            Some(problem) => Err(Failed(format!("{address} {}", encryption.explain(&problem)))),
             None => {
                 let channel = connected.map_err(|error| {
                     let cause = root_cause(&error);
@@ -65,8 +65,8 @@ impl Address {
 
     /// The source of the address: the option or its environment variable.
     fn origin(&self) -> &'static str {
-        let is_variable = env::var(VARIABLE).is_ok_and(|value| value == self.address);
-        if is_variable { VARIABLE } else { "--address" }
+        let is_variable = env::var(ADDRESS_VARIABLE).is_ok_and(|value| value == self.address);
+        if is_variable { ADDRESS_VARIABLE } else { "--address" }
     }
 
     /// Convert an RPC error to a command failure. `doing` completes the phrase "cannot ...".
@@ -75,7 +75,7 @@ impl Address {
         let message = status.message();
         Failed(match status.code() {
             Code::DeadlineExceeded | Code::Cancelled => {
-                format!("cannot {doing}: {address} did not respond within {} s; try again", PATIENCE.as_secs())
+                format!("cannot {doing}: {address} did not respond within {} s; try again", REQUEST_TIMEOUT.as_secs())
             }
             Code::Unavailable => format!("cannot {doing}: {address} is unavailable ({message}); try again"),
             Code::Unimplemented => format!("cannot {doing}: the server at {address} does not support this ({message})"),
@@ -89,16 +89,16 @@ impl Address {
 }
 
 /// A channel to a server that marks every request as an operator request.
-pub(crate) type Connection = InterceptedService<Channel, Operator>;
+pub(crate) type Connection = InterceptedService<Channel, OperatorInterceptor>;
 
 /// Marks requests as operator requests, which the server serves even when applications have exhausted their rate limit.
 #[derive(Clone)]
-pub(crate) struct Operator {
+pub(crate) struct OperatorInterceptor {
     /// The operator's authorization header.
     token: Option<MetadataValue<Ascii>>,
 }
 
-impl Operator {
+impl OperatorInterceptor {
     fn new(token: Option<&str>) -> Result<Self, Failed> {
         let header = token.map(|token| format!("Bearer {token}").parse()).transpose();
         let token = header.map_err(|_| Failed("--api-key contains characters that are invalid in a token".into()))?;
@@ -106,7 +106,7 @@ impl Operator {
     }
 }
 
-impl Interceptor for Operator {
+impl Interceptor for OperatorInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert("caller-type", MetadataValue::from_static("operator"));
         if let Some(token) = &self.token {
@@ -126,17 +126,17 @@ fn root_cause(error: &dyn std::error::Error) -> String {
 }
 
 /// The environment variable for `--address`.
-const VARIABLE: &str = "TEMPORAL_ADDRESS";
+const ADDRESS_VARIABLE: &str = "TEMPORAL_ADDRESS";
 
 /// Timeout for connecting and for each request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_server_that_is_not_there() {
+    async fn unreachable_server() {
         let nobody = Address::from("127.0.0.1:1");
         let failed = nobody.connect().await.unwrap_err().to_string();
         assert!(failed.starts_with("nobody answers at 127.0.0.1:1 (Connection refused"), "{failed}");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_say_what_to_do() {
+    fn errors_say_what_to_do() {
         let address = Address::from("h:1");
         let line = |status| address.failed("look", &status).to_string();
         assert_eq!(line(Status::not_found("Namespace x is not found.")), "cannot look: Namespace x is not found.");

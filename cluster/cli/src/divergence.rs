@@ -8,7 +8,7 @@ use proto::meridian::divergence::v1::{
 };
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, connection::Address, table::Table, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
 
 /// Show which events of a run were kept, reapplied to the winning branch, or discarded, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
@@ -115,9 +115,9 @@ impl WorkflowDivergence {
             workflow_id: self.workflow_id.clone(),
             run_id: self.run_id.clone().unwrap_or_default(),
         };
-        let answer = client.describe_divergence(request).await;
-        let answer = answer.map_err(|status| self.address.failed("show the divergence", &status))?.into_inner();
-        Divergences { runs: answer.run.into_iter().map(Run::from).collect() }.write(output)
+        let response = client.describe_divergence(request).await;
+        let response = response.map_err(|status| self.address.failed("show the divergence", &status))?.into_inner();
+        Divergences { runs: response.run.into_iter().map(Run::from).collect() }.write(output)
     }
 }
 
@@ -245,14 +245,14 @@ impl fmt::Display for Conflict {
         )?;
         let mut table = Table::new(&["EVENT", "TYPE", "FATE", "WHY"]);
         for event in &self.listed {
-            table.row([event.event.clone(), event.kind.clone(), event.fate.to_owned(), event.why()]);
+            table.row([event.event.clone(), event.kind.clone(), event.fate.to_owned(), event.explanation()]);
         }
         table.fmt(f)
     }
 }
 
 impl Event {
-    fn why(&self) -> String {
+    fn explanation(&self) -> String {
         let mut why = self.reason.to_string();
         if let Some(run) = &self.into_run {
             why += &format!(" (run {run})");
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn every_event_that_lost_has_its_fate() {
+    fn every_losing_event_has_an_outcome() {
         let expected = "\
 Workflow order-7, run r: [3@1 6@2] is current.
 

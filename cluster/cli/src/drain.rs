@@ -7,15 +7,15 @@ use proto::meridian::membership::v1::{
 };
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, connection::Address, shards::ranges, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, shards::ranges, text::Text};
 
 /// Drain or resume a process, and print its resulting state.
 pub(super) async fn set(address: &Address, process: &str, is_draining: bool, output: Output) -> Result<(), Failed> {
     let mut client = MembershipServiceClient::new(address.connect().await?);
-    let answer = client.set_draining(SetDrainingRequest { process: process.to_owned(), is_draining }).await;
+    let response = client.set_draining(SetDrainingRequest { process: process.to_owned(), is_draining }).await;
     let doing = if is_draining { "drain" } else { "resume" };
-    let answer = answer.map_err(|status| address.failed(&format!("{doing} {process}"), &status))?.into_inner();
-    let drained = Drained::of(answer);
+    let response = response.map_err(|status| address.failed(&format!("{doing} {process}"), &status))?.into_inner();
+    let drained = Drained::of(response);
     let is_stuck = is_draining && !drained.shards.is_empty();
     drained.write(output)?;
     match is_stuck {
@@ -37,10 +37,10 @@ struct Drained {
 }
 
 impl Drained {
-    fn of(answer: SetDrainingResponse) -> Self {
-        let member = answer.member.unwrap_or_default();
+    fn of(response: SetDrainingResponse) -> Self {
+        let member = response.member.unwrap_or_default();
         let (address, host) = (member.address.into(), member.host.into());
-        Self { address, host, draining: member.is_draining, shards: answer.shard_ids }
+        Self { address, host, draining: member.is_draining, shards: response.shard_ids }
     }
 }
 

@@ -6,7 +6,7 @@ use clap::builder::FalseyValueParser;
 use config::{Pem, PemSource, TlsClient, TlsIdentity};
 use tls::{Client, Reason};
 
-use super::{Failed, spoken::Trouble};
+use super::{Failed, tls_probe::TlsProblem};
 
 /// TLS options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -33,41 +33,41 @@ pub(crate) struct Encryption {
 
 impl Encryption {
     /// Settings that accept any certificate, for probing whether a server uses TLS.
-    pub(super) fn with_anybody() -> Self {
+    pub(super) fn accept_any_certificate() -> Self {
         Self { tls_disable_host_verification: true, ..Self::default() }
     }
 
     /// Describe a TLS problem and its fix. The text follows the server's address in the message.
-    pub(super) fn explain(&self, trouble: &Trouble) -> String {
-        let (reason, help) = match trouble {
-            Trouble::WantsTls => {
+    pub(super) fn explain(&self, problem: &TlsProblem) -> String {
+        let (reason, help) = match problem {
+            TlsProblem::RequiresTls => {
                 return "requires TLS; use --tls, and --tls-ca-path FILE if this machine does not trust its certificate".into();
             }
-            Trouble::WantsPlainText => {
+            TlsProblem::RequiresPlaintext => {
                 return "does not use TLS; remove all --tls options, and unset the TEMPORAL_TLS* variables".into();
             }
-            Trouble::Refused(Reason::NotBelieved(_)) if self.tls_cert_path.is_none() => {
+            TlsProblem::Refused(Reason::RejectedByPeer(_)) if self.tls_cert_path.is_none() => {
                 return "requires a client certificate (mTLS); use --tls-cert-path and --tls-key-path".into();
             }
-            Trouble::Refused(reason @ Reason::UnknownAuthority) => (reason, "; specify the CA with --tls-ca-path"),
-            Trouble::Refused(reason @ Reason::WrongName) => {
+            TlsProblem::Refused(reason @ Reason::UnknownAuthority) => (reason, "; specify the CA with --tls-ca-path"),
+            TlsProblem::Refused(reason @ Reason::WrongName) => {
                 (reason, "; specify the certificate's name with --tls-server-name")
             }
-            Trouble::Refused(reason) => (reason, ""),
+            TlsProblem::Refused(reason) => (reason, ""),
         };
         format!("failed the TLS handshake: {reason}{help}")
     }
 
     /// A hint for when the server closes the connection.
     pub(crate) fn advice(&self) -> &'static str {
-        match (self.is_asked(), &self.tls_cert_path) {
+        match (self.is_enabled(), &self.tls_cert_path) {
             (false, _) => "if the server requires TLS, use --tls-ca-path",
             (true, None) => "if the server requires a client certificate (mTLS), use --tls-cert-path",
             (true, Some(_)) => "if the server rejected the client certificate (mTLS), its log says why",
         }
     }
 
-    fn is_asked(&self) -> bool {
+    fn is_enabled(&self) -> bool {
         self.tls
             || self.tls_cert_path.is_some()
             || self.tls_ca_path.is_some()
@@ -78,7 +78,7 @@ impl Encryption {
     /// The TLS client; `None` if TLS is not enabled.
     pub(crate) fn client(&self) -> Result<Option<Client>, Failed> {
         let identity = self.tls_cert_path.as_ref().zip(self.tls_key_path.as_ref());
-        if !self.is_asked() {
+        if !self.is_enabled() {
             return Ok(None);
         }
         let client = TlsClient {
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tls_where_it_is_asked_for() {
+    fn tls_is_used_only_when_enabled() {
         assert!(Encryption::default().client().expect("nothing is asked for").is_none());
         let blind = Encryption { tls_disable_host_verification: true, ..Encryption::default() };
         assert!(blind.client().expect("no file is needed").is_some());

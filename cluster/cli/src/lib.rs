@@ -17,17 +17,17 @@ pub mod verify;
 pub mod visibility;
 pub mod workflow_tree;
 
-mod answer;
 mod connection;
 mod drain;
 mod encryption;
-mod quarantine_answer;
+mod output;
+mod quarantine_output;
 mod shards;
-mod spoken;
-mod standstill;
+mod stall;
 mod table;
 mod text;
 pub mod time;
+mod tls_probe;
 pub mod tree;
 
 use std::process::ExitCode;
@@ -36,7 +36,7 @@ use futures_util::future::LocalBoxFuture;
 use system::Failed;
 
 pub use self::{
-    answer::{Answer, Output, write_all, write_failure, write_help, write_note, write_usage},
+    output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage},
     table::Table,
     text::Text,
 };
@@ -63,7 +63,7 @@ pub enum Remote {
     Drill(drill::Drill),
     /// Manage the quorum that decides automatic failovers.
     #[command(subcommand)]
-    Quorum(quorum::Members),
+    Quorum(quorum::QuorumCommand),
     /// Inspect and repair replication.
     #[command(subcommand)]
     Replication(replication::Replication),

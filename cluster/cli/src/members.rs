@@ -9,31 +9,31 @@ use replicator_types::time::Timestamp;
 use serde::Serialize;
 use system::wall_clock;
 
-use super::{Answer, Failed, Output, connection::Address, table::Table, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
 
 /// Commands for the processes of one cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Processes {
     /// List the cluster's processes, as seen by the queried process.
-    Members(Asked),
+    Members(QueryArgs),
     /// Show the owner of each shard, as seen by the queried process.
-    Shards(Asked),
+    Shards(QueryArgs),
     /// Move a process's work to the other processes before stopping it. It keeps running and forwards requests.
-    Drain(Named),
+    Drain(ProcessArgs),
     /// Return a draining process to service.
-    Resume(Named),
+    Resume(ProcessArgs),
 }
 
 /// Selects the process to query.
 #[derive(Debug, clap::Args)]
-pub struct Asked {
+pub struct QueryArgs {
     #[command(flatten)]
     address: Address,
 }
 
 /// Selects the process to query and the process to act on.
 #[derive(Debug, clap::Args)]
-pub struct Named {
+pub struct ProcessArgs {
     /// Process to act on: its address as shown by `cluster members`, its host name if that is unique, or its ID.
     process: String,
     #[command(flatten)]
@@ -42,13 +42,13 @@ pub struct Named {
 
 /// The output of `cluster members`.
 #[derive(Debug, Serialize)]
-struct Listed {
-    members: Vec<Shown>,
+struct MemberList {
+    members: Vec<MemberRow>,
 }
 
 /// A process.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct MemberRow {
     host: Text,
     address: Text,
     services: Vec<String>,
@@ -70,24 +70,24 @@ impl Processes {
         match self {
             Self::Members(asked) => asked.members(output).await,
             Self::Shards(asked) => super::shards::show(&asked.address, output).await,
-            Self::Drain(Named { process, address }) => super::drain::set(address, process, true, output).await,
-            Self::Resume(Named { process, address }) => super::drain::set(address, process, false, output).await,
+            Self::Drain(ProcessArgs { process, address }) => super::drain::set(address, process, true, output).await,
+            Self::Resume(ProcessArgs { process, address }) => super::drain::set(address, process, false, output).await,
         }
     }
 }
 
-impl Asked {
+impl QueryArgs {
     async fn members(&self, output: Output) -> Result<(), Failed> {
         let Self { address } = self;
         let mut client = MembershipServiceClient::new(address.connect().await?);
-        let answer = client.list_members(ListMembersRequest {}).await;
-        let members = answer.map_err(|status| address.failed("list the members", &status))?.into_inner().members;
+        let response = client.list_members(ListMembersRequest {}).await;
+        let members = response.map_err(|status| address.failed("list the members", &status))?.into_inner().members;
         let now = wall_clock();
-        Listed { members: members.into_iter().map(|member| Shown::new(member, now)).collect() }.write(output)
+        MemberList { members: members.into_iter().map(|member| MemberRow::new(member, now)).collect() }.write(output)
     }
 }
 
-impl Shown {
+impl MemberRow {
     fn new(member: MemberInfo, now: Timestamp) -> Self {
         let started = member.started.map_or(now, Timestamp::from);
         Self {
@@ -102,7 +102,7 @@ impl Shown {
     }
 }
 
-impl fmt::Display for Listed {
+impl fmt::Display for MemberList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut table = Table::new(&["ADDRESS", "HOST", "SERVICES", "AGE", "STATE", ""]);
         for member in &self.members {
@@ -123,7 +123,7 @@ impl fmt::Display for Listed {
 mod tests {
     use super::*;
 
-    fn listed() -> Listed {
+    fn listed() -> MemberList {
         let member = |host: &str, services: &str, started: i64, is_draining, is_me| MemberInfo {
             id: "3d3a2c5e-0000-4000-8000-000000000000".into(),
             host: host.into(),
@@ -136,7 +136,7 @@ mod tests {
         let now = Timestamp::from_millis(90_000);
         let members =
             [member("h1", "frontend,history", 500, false, true), member("h2", "matching", 80_000, true, false)];
-        Listed { members: members.map(|member| Shown::new(member, now)).into() }
+        MemberList { members: members.map(|member| MemberRow::new(member, now)).into() }
     }
 
     #[test]

@@ -8,7 +8,9 @@ use proto::meridian::quorum::v1::{
 use replicator_types::time::{duration, proto_duration};
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, answer::write_note, connection::Address, quorum, table::Table, text::Text, time};
+use super::{
+    CommandResult, Failed, Output, connection::Address, output::write_note, quorum, table::Table, text::Text, time,
+};
 
 /// Show failover policies, or set the policy of one namespace. Omitted options keep their current values.
 #[derive(Debug, clap::Args)]
@@ -18,7 +20,7 @@ pub struct SetPolicy {
     namespace: Option<String>,
     /// Who initiates failovers: operators, operators acting on a recommendation, or the quorum.
     #[arg(long, value_enum)]
-    mode: Option<Who>,
+    mode: Option<FailoverMode>,
     /// Clusters that may be active, in order of preference. For a new policy: the active cluster, then the others.
     #[arg(long, value_delimiter = ',', value_name = "CLUSTERS", requires = "mode")]
     order: Vec<String>,
@@ -50,7 +52,7 @@ pub struct SetPolicy {
 
 /// Who initiates the failovers of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub enum Who {
+pub enum FailoverMode {
     /// Operators initiate failovers.
     Manual,
     /// Operators initiate failovers, and the quorum recommends when.
@@ -94,7 +96,7 @@ impl SetPolicy {
         for governed in known {
             if self.namespace.as_ref().is_none_or(|only| *only == governed.name) {
                 let policy = governed.policy.unwrap_or_default();
-                policies.policies.push(Shown {
+                policies.policies.push(PolicyRow {
                     namespace: governed.name.into(),
                     mode: name(policy.mode()),
                     active: governed.holder.into(),
@@ -116,11 +118,11 @@ impl SetPolicy {
     }
 
     async fn all(&self) -> Result<Vec<Governed>, Failed> {
-        Ok(quorum::ask(&self.address, "show policies").await?.decisions.unwrap_or_default().namespaces)
+        Ok(quorum::fetch_state(&self.address, "show policies").await?.decisions.unwrap_or_default().namespaces)
     }
 
     /// Set the policy. Returns the resulting policies.
-    async fn set(&self, namespace: &str, mode: Who) -> Result<Vec<Governed>, Failed> {
+    async fn set(&self, namespace: &str, mode: FailoverMode) -> Result<Vec<Governed>, Failed> {
         let is_kept = [
             ("order", self.order.is_empty()),
             ("is_fast", self.detection.is_none()),
@@ -134,23 +136,23 @@ impl SetPolicy {
             reason: self.reason.clone(),
             keep: is_kept.into_iter().filter(|(_, is_kept)| *is_kept).map(|(field, _)| field.to_owned()).collect(),
         };
-        let answer = QuorumServiceClient::new(self.address.connect().await?).set_policy(request).await;
-        let answer = answer.map_err(|status| self.address.failed("set the policy", &status))?.into_inner();
-        if !answer.notice.is_empty() {
-            write_note(&format!("meridian: namespace {namespace}: {}", answer.notice));
+        let response = QuorumServiceClient::new(self.address.connect().await?).set_policy(request).await;
+        let response = response.map_err(|status| self.address.failed("set the policy", &status))?.into_inner();
+        if !response.notice.is_empty() {
+            write_note(&format!("meridian: namespace {namespace}: {}", response.notice));
         }
-        match answer.governed {
+        match response.governed {
             Some(governed) => Ok(vec![governed]),
-            None if mode == Who::Manual => Ok(self.all().await.unwrap_or_default()),
+            None if mode == FailoverMode::Manual => Ok(self.all().await.unwrap_or_default()),
             None => self.all().await,
         }
     }
 
-    fn policy(&self, mode: Who) -> Policy {
+    fn policy(&self, mode: FailoverMode) -> Policy {
         let mode = match mode {
-            Who::Manual => Mode::Unspecified,
-            Who::Recommend => Mode::Recommend,
-            Who::Automatic => Mode::Automatic,
+            FailoverMode::Manual => Mode::Unspecified,
+            FailoverMode::Recommend => Mode::Recommend,
+            FailoverMode::Automatic => Mode::Automatic,
         };
         Policy {
             mode: mode.into(),
@@ -180,11 +182,11 @@ pub fn name(mode: Mode) -> &'static str {
 /// The policies that are not `manual`, or once were not.
 #[derive(Debug, Serialize)]
 struct Policies {
-    policies: Vec<Shown>,
+    policies: Vec<PolicyRow>,
 }
 
 #[derive(Debug, Serialize)]
-struct Shown {
+struct PolicyRow {
     namespace: Text,
     mode: &'static str,
     active: Text,
@@ -213,7 +215,7 @@ impl fmt::Display for Policies {
                 shown.active.cell(),
                 Text::cells(&shown.order, " "),
                 shown.detection.to_owned(),
-                time::option(Duration::from_secs(shown.minimum_stay_seconds)),
+                time::format_option(Duration::from_secs(shown.minimum_stay_seconds)),
                 if shown.returns { "yes" } else { "no" }.to_owned(),
                 match (&shown.confirmed_by, shown.durability) {
                     (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),

@@ -9,9 +9,9 @@ use proto::meridian::quarantine::v1::{
 use serde::Deserialize;
 
 use super::{
-    Answer, Failed, Output,
+    CommandResult, Failed, Output,
     connection::{Address, Connection},
-    quarantine_answer::{Done, Listing, Outcome, Task},
+    quarantine_output::{ActionResult, Listing, Outcome, Task},
 };
 
 /// Replication tasks that could not be applied are quarantined. Later tasks for the same run wait behind them.
@@ -20,11 +20,11 @@ pub enum Quarantine {
     /// List quarantined tasks with the reason, the time of quarantine and the number of attempts.
     List(List),
     /// Show tasks and the events that they carry.
-    Show(Act),
+    Show(TaskSelection),
     /// Retry tasks now.
-    Retry(Act),
+    Retry(TaskSelection),
     /// Discard tasks without applying them. Their events are lost unless they are requested from the peer again.
-    Skip(Act),
+    Skip(TaskSelection),
 }
 
 /// Options for listing quarantined tasks.
@@ -55,7 +55,7 @@ struct Filter {
 
 /// Selects the tasks to act on.
 #[derive(Debug, clap::Args)]
-pub struct Act {
+pub struct TaskSelection {
     /// Tasks to act on, as shown in a listing: SHARD-TASK.
     #[arg(long = "task", value_name = "SHARD-TASK", value_parser = parse)]
     named: Vec<TaskName>,
@@ -95,8 +95,8 @@ impl Quarantine {
                 let tasks = client.list(&act.filter, &act.names()?).await?;
                 Listing { tasks, details: true }.write(output)
             }
-            Self::Retry(act) => act.carry_out(Verb::Retry).await?.write(output),
-            Self::Skip(act) => act.carry_out(Verb::Skip).await?.write(output),
+            Self::Retry(act) => act.execute(Verb::Retry).await?.write(output),
+            Self::Skip(act) => act.execute(Verb::Skip).await?.write(output),
         }
     }
 }
@@ -107,7 +107,7 @@ enum Verb {
     Skip,
 }
 
-impl Act {
+impl TaskSelection {
     /// The explicitly named tasks, without duplicates.
     fn names(&self) -> Result<Vec<TaskName>, Failed> {
         let mut names = [self.named.as_slice(), &self.tasks].concat();
@@ -120,7 +120,7 @@ impl Act {
     }
 
     /// Act on the named tasks. Filters alone need `--yes`, and then select exactly the tasks that currently match.
-    async fn carry_out(&self, verb: Verb) -> Result<Done, Failed> {
+    async fn execute(&self, verb: Verb) -> Result<ActionResult, Failed> {
         let named = self.names()?;
         let mut client = Client::connect(&self.address).await?;
         let is_filtered = self.filter.is_some();
@@ -137,12 +137,12 @@ impl Act {
             names = matching;
         }
         if names.is_empty() {
-            return Ok(Done { dry_run: self.dry_run, outcomes: Vec::new() });
+            return Ok(ActionResult { dry_run: self.dry_run, outcomes: Vec::new() });
         }
         // Tasks that the operator has neither named nor confirmed are only shown.
         let dry_run = self.dry_run || named.is_empty() && !self.yes;
         let outcomes = client.act(verb, names, dry_run).await?;
-        Ok(Done { dry_run, outcomes })
+        Ok(ActionResult { dry_run, outcomes })
     }
 }
 
@@ -188,12 +188,12 @@ impl<'a> Client<'a> {
         let failed = |doing, status| self.address.failed(doing, &status);
         let outcomes = match verb {
             Verb::Retry => {
-                let answer = self.service.retry_quarantined(RetryQuarantinedRequest { tasks, dry_run }).await;
-                answer.map_err(|status| failed("retry tasks", status))?.into_inner().outcomes
+                let response = self.service.retry_quarantined(RetryQuarantinedRequest { tasks, dry_run }).await;
+                response.map_err(|status| failed("retry tasks", status))?.into_inner().outcomes
             }
             Verb::Skip => {
-                let answer = self.service.skip_quarantined(SkipQuarantinedRequest { tasks, dry_run }).await;
-                answer.map_err(|status| failed("skip tasks", status))?.into_inner().outcomes
+                let response = self.service.skip_quarantined(SkipQuarantinedRequest { tasks, dry_run }).await;
+                response.map_err(|status| failed("skip tasks", status))?.into_inner().outcomes
             }
         };
         Ok(outcomes.into_iter().map(Outcome::from).collect())
@@ -213,12 +213,12 @@ fn parse(text: &str) -> Result<TaskName, String> {
 
 /// The part of a JSON listing that `--from` reads.
 #[derive(Deserialize)]
-struct Named {
-    tasks: Vec<NamedTask>,
+struct SavedListing {
+    tasks: Vec<SavedTask>,
 }
 
 #[derive(Deserialize)]
-struct NamedTask {
+struct SavedTask {
     task: String,
 }
 
@@ -232,9 +232,9 @@ fn read(file: &PathBuf) -> Result<Vec<TaskName>, Failed> {
         }
         _ => fs::read(file),
     };
-    let text = config::text(bytes.map_err(|error| unreadable(&error))?);
+    let text = config::decode_text(bytes.map_err(|error| unreadable(&error))?);
     let text = text.map_err(|problem| Failed(format!("cannot read {named}: it {problem}")))?;
-    let listing: Named = serde_json::from_str(&text).map_err(|error| unreadable(&error))?;
+    let listing: SavedListing = serde_json::from_str(&text).map_err(|error| unreadable(&error))?;
     listing.tasks.iter().map(|task| parse(&task.task).map_err(Failed)).collect()
 }
 
@@ -274,7 +274,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("listing.json");
         fs::write(&file, r#"{"tasks": [{"task": "1-5", "cause": "x"}, {"task": "2-7"}]}"#).unwrap();
-        let act = Act {
+        let act = TaskSelection {
             named: vec![TaskName { shard_id: 2, task_id: 7 }],
             tasks: Vec::new(),
             from: Some(file.clone()),

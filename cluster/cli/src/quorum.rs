@@ -10,19 +10,19 @@ use replicator_types::time::{Timestamp, duration};
 use serde::Serialize;
 
 use super::{
-    Answer, Failed, Output,
-    answer::write_note,
+    CommandResult, Failed, Output,
     connection::{Address, Connection},
+    output::write_note,
     table::Table,
     text::Text,
-    time::seconds,
+    time::format_duration,
 };
 
 /// Commands for managing the quorum.
 #[derive(Debug, clap::Subcommand)]
-pub enum Members {
+pub enum QuorumCommand {
     /// Show the members, and whether a majority is available.
-    Status(At),
+    Status(QueryArgs),
     /// Add a connected cluster or a witness. The first addition creates the quorum, together with the queried cluster.
     Add(Add),
     /// Remove a member.
@@ -32,12 +32,12 @@ pub enum Members {
     /// Resume automatic failover.
     Resume(Pause),
     /// Show the journal of the quorum's decisions.
-    Journal(At),
+    Journal(QueryArgs),
 }
 
 /// Selects the cluster to query.
 #[derive(Debug, clap::Args)]
-pub struct At {
+pub struct QueryArgs {
     #[command(flatten)]
     address: Address,
 }
@@ -77,7 +77,7 @@ pub struct Pause {
     address: Address,
 }
 
-impl Members {
+impl QuorumCommand {
     /// Run the subcommand.
     ///
     /// # Errors
@@ -85,8 +85,8 @@ impl Members {
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         match self {
-            Self::Status(at) => Group::of(ask(&at.address, "show the quorum").await?).write(output),
-            Self::Journal(at) => Journal::of(ask(&at.address, "show the journal").await?).write(output),
+            Self::Status(at) => QuorumStatus::of(fetch_state(&at.address, "show the quorum").await?).write(output),
+            Self::Journal(at) => Journal::of(fetch_state(&at.address, "show the journal").await?).write(output),
             Self::Add(add) => {
                 let doing = "add the member";
                 let (cluster, address) =
@@ -96,13 +96,13 @@ impl Members {
                 let added = added.map_err(|status| add.address.failed(doing, &status))?.into_inner();
                 let name = Text::from(added.member.unwrap_or_default().name);
                 write_note(&format!("meridian: {name} is a member of the quorum"));
-                Group::of(ask(&add.address, "show the quorum").await?).write(output)
+                QuorumStatus::of(fetch_state(&add.address, "show the quorum").await?).write(output)
             }
             Self::Remove(remove) => {
                 let request = RemoveMemberRequest { name: remove.name.clone() };
                 let removed = client(&remove.address).await?.remove_member(request).await;
                 removed.map_err(|status| remove.address.failed("remove the member", &status))?;
-                Group::of(ask(&remove.address, "show the quorum").await?).write(output)
+                QuorumStatus::of(fetch_state(&remove.address, "show the quorum").await?).write(output)
             }
             Self::Pause(pause) => pause.set(true, output).await,
             Self::Resume(pause) => pause.set(false, output).await,
@@ -117,7 +117,7 @@ impl Pause {
         let set = client(&self.address).await?.set_paused(request).await;
         let doing = if is_paused { "pause" } else { "resume" };
         set.map_err(|status| self.address.failed(doing, &status))?;
-        Group::of(ask(&self.address, "show the quorum").await?).write(output)
+        QuorumStatus::of(fetch_state(&self.address, "show the quorum").await?).write(output)
     }
 }
 
@@ -126,14 +126,14 @@ async fn client(address: &Address) -> Result<QuorumServiceClient<Connection>, Fa
 }
 
 /// Fetch the quorum's state from a cluster.
-pub(super) async fn ask(address: &Address, doing: &str) -> Result<GetQuorumResponse, Failed> {
-    let answer = client(address).await?.get_quorum(GetQuorumRequest {}).await;
-    Ok(answer.map_err(|status| address.failed(doing, &status))?.into_inner())
+pub(super) async fn fetch_state(address: &Address, doing: &str) -> Result<GetQuorumResponse, Failed> {
+    let response = client(address).await?.get_quorum(GetQuorumRequest {}).await;
+    Ok(response.map_err(|status| address.failed(doing, &status))?.into_inner())
 }
 
 /// The quorum as one cluster sees it.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Group {
+pub(super) struct QuorumStatus {
     members: Vec<Member>,
     /// `None` if there is no leader, in which case the quorum can make no decisions.
     leader: Option<Text>,
@@ -155,31 +155,32 @@ struct Member {
     trouble: Option<Text>,
 }
 
-impl Group {
-    pub(super) fn of(answer: GetQuorumResponse) -> Self {
-        let decisions = answer.decisions.unwrap_or_default();
-        let members = answer.members.into_iter().map(|status| {
+impl QuorumStatus {
+    pub(super) fn of(response: GetQuorumResponse) -> Self {
+        let decisions = response.decisions.unwrap_or_default();
+        let members = response.members.into_iter().map(|status| {
             let member = decisions.members.iter().find(|member| member.name == status.name);
-            let heard = status.heard.as_ref().map(|heard| duration(Some(heard)).as_secs_f64());
+            let last_contact = status.heard.as_ref().map(|last_contact| duration(Some(last_contact)).as_secs_f64());
             Member {
                 name: status.name.clone().into(),
                 address: member.map(|member| member.address.clone()).unwrap_or_default().into(),
                 witness: member.is_some_and(|member| member.is_witness),
                 votes: status.is_voter,
-                last_heard_seconds: heard,
+                last_heard_seconds: last_contact,
                 trouble: (!status.trouble.is_empty()).then(|| status.trouble.into()),
             }
         });
         let members: Vec<_> = members.collect();
-        let is_there = |member: &&Member| member.last_heard_seconds.is_some_and(|ago| ago < HEARD);
+        let is_available =
+            |member: &&Member| member.last_heard_seconds.is_some_and(|ago| ago < MAX_CONTACT_AGE_SECONDS);
         let voters = members.iter().filter(|member| member.votes);
-        let (present, needed) = (voters.clone().filter(is_there).count(), voters.count() / 2 + 1);
+        let (present, needed) = (voters.clone().filter(is_available).count(), voters.count() / 2 + 1);
         Self {
-            leader: (!answer.leader.is_empty()).then(|| answer.leader.into()),
+            leader: (!response.leader.is_empty()).then(|| response.leader.into()),
             paused: decisions.is_paused,
-            lease_seconds: answer.lease.as_ref().map(|lease| duration(Some(lease)).as_secs_f64()),
+            lease_seconds: response.lease.as_ref().map(|lease| duration(Some(lease)).as_secs_f64()),
             spare: present.saturating_sub(needed),
-            findings: answer.findings.into_iter().map(Text::from).collect(),
+            findings: response.findings.into_iter().map(Text::from).collect(),
             members,
         }
     }
@@ -189,7 +190,7 @@ impl Group {
     }
 
     /// Describe whether the quorum is available, and how many more failures it tolerates.
-    pub(super) fn strength(&self) -> String {
+    pub(super) fn availability(&self) -> String {
         let more = match (&self.leader, self.spare) {
             (None, _) => "no majority, so no decisions can be made.".to_owned(),
             (Some(leader), 0) => format!("{leader} is the leader. No further member failure can be tolerated."),
@@ -199,7 +200,7 @@ impl Group {
     }
 }
 
-impl fmt::Display for Group {
+impl fmt::Display for QuorumStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.members.is_empty() {
             return writeln!(f, "No quorum is configured. Create one with `meridian quorum add`.");
@@ -211,16 +212,17 @@ impl fmt::Display for Group {
                 (true, true) => "witness",
                 (false, true) => "cluster",
             };
-            let heard = member.last_heard_seconds.map(|ago| Duration::try_from_secs_f64(ago).unwrap_or_default());
+            let last_contact =
+                member.last_heard_seconds.map(|ago| Duration::try_from_secs_f64(ago).unwrap_or_default());
             table.row([
                 member.name.cell(),
                 kind.to_owned(),
                 member.address.cell(),
-                heard.map_or_else(|| "never".to_owned(), |ago| format!("{} ago", seconds(ago))),
+                last_contact.map_or_else(|| "never".to_owned(), |ago| format!("{} ago", format_duration(ago))),
                 member.trouble.as_ref().map_or_else(|| "-".to_owned(), Text::cell),
             ]);
         }
-        write!(f, "{table}\n{}", self.strength())?;
+        write!(f, "{table}\n{}", self.availability())?;
         self.findings.iter().try_for_each(|finding| writeln!(f, "Finding: {finding}"))
     }
 }
@@ -260,19 +262,19 @@ impl Entry {
 
     /// What happened to the subject.
     pub fn sentence(&self) -> String {
-        let way = match (&self.from, &self.to) {
+        let clusters = match (&self.from, &self.to) {
             (Some(from), Some(to)) => format!(" from {} to {}", from.cell(), to.cell()),
             (None, Some(by)) if self.deed == CONFIRMED => format!(" by {}", by.cell()),
             (None, Some(to)) => format!(" to {}", to.cell()),
             _ => String::new(),
         };
-        format!("{}{way}", self.deed)
+        format!("{}{clusters}", self.deed)
     }
 }
 
 impl Journal {
     /// Extract the journal from the quorum's state.
-    pub fn of(answer: GetQuorumResponse) -> Self {
+    pub fn of(response: GetQuorumResponse) -> Self {
         let entry = |deed: Deed| {
             let given = |text: &String| (!text.is_empty()).then(|| Text::from(text.as_str()));
             let name = match deed.kind() {
@@ -291,7 +293,7 @@ impl Journal {
             Entry {
                 index: deed.index,
                 at: at.seconds(),
-                time: super::time::moment(at),
+                time: super::time::format_timestamp(at),
                 deed: name,
                 from: given(&deed.from),
                 to: given(&deed.to),
@@ -301,7 +303,7 @@ impl Journal {
                 why: deed.why.into(),
             }
         };
-        Self { deeds: answer.decisions.unwrap_or_default().journal.into_iter().map(entry).collect() }
+        Self { deeds: response.decisions.unwrap_or_default().journal.into_iter().map(entry).collect() }
     }
 }
 
@@ -319,4 +321,4 @@ impl fmt::Display for Journal {
 const CONFIRMED: &str = "is confirmed";
 
 /// A member counts as available if its last contact was within this many seconds.
-const HEARD: f64 = 2.0;
+const MAX_CONTACT_AGE_SECONDS: f64 = 2.0;

@@ -20,10 +20,10 @@ use system::wall_clock;
 use tonic::{Code, Response, Status};
 
 use super::{
-    Answer, Failed, Output,
-    answer::{ask, write_all},
+    CommandResult, Failed, Output,
     connection::{Address, Connection},
-    standstill::{Reading, Standstill},
+    output::{confirm, write_all},
+    stall::{Stall, StallDetector},
     table::Table,
     text::Text,
     time,
@@ -57,7 +57,7 @@ pub struct Returned {
 
 /// The result of the search.
 #[derive(Debug, Serialize)]
-pub(crate) struct Found {
+pub(crate) struct StaleRuns {
     namespace: Text,
     gap_seconds: f64,
     runs: Vec<Run>,
@@ -92,7 +92,7 @@ impl Returned {
         }
         // A page of history may be large.
         let client = Client::new(self.address.connect().await?).max_decoding_message_size(usize::MAX);
-        let mut found = self.look(&client).await?;
+        let mut found = self.search(&client).await?;
         let is_closing = self.close && !found.runs.is_empty();
         if output == Output::Text || !is_closing {
             found.write(output)?;
@@ -101,17 +101,17 @@ impl Returned {
             return Ok(());
         }
         let count = found.runs.len();
-        if !self.yes && !ask(&format!("Close {count} of namespace {name}?", count = runs(count))) {
+        if !self.yes && !confirm(&format!("Close {count} of namespace {name}?", count = runs(count))) {
             return Err(Failed("no run was closed (use --yes to skip the prompt)".to_owned()));
         }
         self.close(&client, &mut found.runs).await?;
         match output {
-            Output::Text => write_all(&told(closed(&found.runs), count)),
+            Output::Text => write_all(&close_summary(closed(&found.runs), count)),
             Output::Json => found.write(output),
         }
     }
 
-    async fn look(&self, client: &Client) -> Result<Found, Failed> {
+    async fn search(&self, client: &Client) -> Result<StaleRuns, Failed> {
         let doing = format!("check the runs of namespace {}", self.namespace);
         let gap = match self.gap {
             Some(gap) => gap,
@@ -126,11 +126,11 @@ impl Returned {
         };
         let mut runs = Vec::new();
         loop {
-            let page = patiently(async || client.clone().list_workflow_executions(request.clone()).await).await;
+            let page = with_retries(async || client.clone().list_workflow_executions(request.clone()).await).await;
             let page = page.map_err(|status| self.address.failed(&doing, &status))?;
-            let looks = page.executions.into_iter().map(|run| self.look_at(client.clone(), run, gap, now));
-            let mut looks = stream::iter(looks).buffered(AT_ONCE);
-            while let Some(run) = looks.next().await {
+            let inspections = page.executions.into_iter().map(|run| self.inspect_run(client.clone(), run, gap, now));
+            let mut inspections = stream::iter(inspections).buffered(CONCURRENT_READS);
+            while let Some(run) = inspections.next().await {
                 runs.extend(run.map_err(|status| self.address.failed(&doing, &status))?);
             }
             request.next_page_token = page.next_page_token;
@@ -138,7 +138,7 @@ impl Returned {
                 break;
             }
         }
-        Ok(Found { namespace: self.namespace.as_str().into(), gap_seconds: gap.as_secs_f64(), runs })
+        Ok(StaleRuns { namespace: self.namespace.as_str().into(), gap_seconds: gap.as_secs_f64(), runs })
     }
 
     /// The namespace's retention period.
@@ -162,7 +162,7 @@ impl Returned {
     }
 
     /// Check the history of a run. Returns `None` if the run never stalled, or has since closed or been removed.
-    async fn look_at(
+    async fn inspect_run(
         &self,
         client: Client,
         run: WorkflowExecutionInfo,
@@ -174,17 +174,18 @@ impl Returned {
             execution: run.execution.clone(),
             ..Default::default()
         };
-        let mut reading = Reading::new(gap);
+        let mut detector = StallDetector::new(gap);
         loop {
-            let page = patiently(async || client.clone().get_workflow_execution_history(request.clone()).await).await;
+            let page =
+                with_retries(async || client.clone().get_workflow_execution_history(request.clone()).await).await;
             let page = match page {
                 Err(status) if status.code() == Code::NotFound => return Ok(None),
                 page => page?,
             };
-            page.history.iter().flat_map(|history| &history.events).for_each(|event| reading.read(event));
+            page.history.iter().flat_map(|history| &history.events).for_each(|event| detector.read(event));
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
-                return Ok(reading.longest(now).map(|standstill| Run::new(run, standstill, now)));
+                return Ok(detector.longest(now).map(|stall| Run::new(run, stall, now)));
             }
         }
     }
@@ -204,12 +205,12 @@ impl Returned {
                 identity: "meridian".to_owned(),
                 ..Default::default()
             };
-            match patiently(async || client.clone().terminate_workflow_execution(request.clone()).await).await {
+            match with_retries(async || client.clone().terminate_workflow_execution(request.clone()).await).await {
                 Ok(_) => runs[index].closed = true,
                 // The run has closed in the meantime.
                 Err(status) if status.code() == Code::NotFound => {}
                 Err(status) => {
-                    let (failed, closed) = (self.unclosed(&status), closed(runs));
+                    let (failed, closed) = (self.close_error(&status), closed(runs));
                     return Err(Failed(format!("{failed} ({closed} of {} closed)", self::runs(runs.len()))));
                 }
             }
@@ -218,7 +219,7 @@ impl Returned {
     }
 
     /// The failure to report when a run cannot be terminated.
-    fn unclosed(&self, status: &Status) -> Failed {
+    fn close_error(&self, status: &Status) -> Failed {
         let (name, address) = (&self.namespace, &self.address.address);
         match active_cluster_in(status.code().into(), status.details()) {
             Some(active) => Failed(format!(
@@ -231,25 +232,25 @@ impl Returned {
 }
 
 impl Run {
-    fn new(run: WorkflowExecutionInfo, standstill: Standstill, now: Timestamp) -> Self {
+    fn new(run: WorkflowExecutionInfo, stall: Stall, now: Timestamp) -> Self {
         let WorkflowExecution { workflow_id, run_id } = run.execution.unwrap_or_default();
-        let Standstill { from, until, owed } = standstill;
+        let Stall { from, until, pending: owed } = stall;
         Self {
             workflow_id: workflow_id.into(),
             run_id: run_id.into(),
-            started: run.start_time.map(|time| shown(time.into())).unwrap_or_default(),
-            stood_still_from: shown(from),
-            stood_still_until: Some(until).filter(|until| *until < now).map(shown),
+            started: run.start_time.map(|time| format_timestamp(time.into())).unwrap_or_default(),
+            stood_still_from: format_timestamp(from),
+            stood_still_until: Some(until).filter(|until| *until < now).map(format_timestamp),
             owed,
             closed: false,
         }
     }
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for StaleRuns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { namespace, gap_seconds, runs } = self;
-        let gap = time::option(Duration::try_from_secs_f64(*gap_seconds).unwrap_or(Duration::MAX));
+        let gap = time::format_option(Duration::try_from_secs_f64(*gap_seconds).unwrap_or(Duration::MAX));
         if runs.is_empty() {
             return write!(f, "No open run in namespace {namespace} stalled for more than {gap} while work was due.");
         }
@@ -278,7 +279,7 @@ fn closed(runs: &[Run]) -> usize {
 }
 
 /// Summarize how many of the runs were closed.
-fn told(closed: usize, found: usize) -> String {
+fn close_summary(closed: usize, found: usize) -> String {
     match found - closed {
         0 => format!("{} closed.\n", runs(found)),
         _ => format!("{closed} of {} closed. The others had already ended.\n", runs(found)),
@@ -290,7 +291,7 @@ fn runs(count: usize) -> String {
 }
 
 /// Format a timestamp, truncated to seconds.
-fn shown(time: Timestamp) -> String {
+fn format_timestamp(time: Timestamp) -> String {
     prost_types::Timestamp { nanos: 0, ..time.into() }.to_string()
 }
 
@@ -303,11 +304,11 @@ fn parse(text: &str) -> Result<Duration, String> {
 }
 
 /// Retry a few times if the server is busy: a search makes many calls, and one transient error should not end it.
-async fn patiently<T>(mut call: impl AsyncFnMut() -> Result<Response<T>, Status>) -> Result<T, Status> {
+async fn with_retries<T>(mut call: impl AsyncFnMut() -> Result<Response<T>, Status>) -> Result<T, Status> {
     for _ in 0..RETRIES {
         match call().await {
             Err(status) if matches!(status.code(), Code::Unavailable | Code::ResourceExhausted) => {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             outcome => return outcome.map(Response::into_inner),
         }
@@ -320,11 +321,11 @@ const REASON: &str = "it was over already, and came back";
 /// Page size for listing runs.
 const PAGE: i32 = 200;
 /// Number of histories read concurrently.
-const AT_ONCE: usize = 4;
+const CONCURRENT_READS: usize = 4;
 /// Maximum number of retries of a call.
 const RETRIES: usize = 5;
 /// Delay between two attempts.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -337,16 +338,16 @@ mod tests {
 
     const DAY: i64 = 24 * 3_600_000;
 
-    fn found() -> Found {
+    fn found() -> StaleRuns {
         let run = |workflow_id: &str, until, owed: &str| {
             let execution = WorkflowExecution { workflow_id: workflow_id.into(), run_id: "r".into() };
             let start_time = Some(Timestamp::from_millis(DAY).into());
             let info = WorkflowExecutionInfo { execution: Some(execution), start_time, ..Default::default() };
             let [from, until, now] = [2 * DAY + 7, until, 9 * DAY].map(Timestamp::from_millis);
-            Run::new(info, Standstill { from, until, owed: owed.into() }, now)
+            Run::new(info, Stall { from, until, pending: owed.into() }, now)
         };
         let runs = vec![run("order-7", 8 * DAY, "workflow task"), run("order-8", 9 * DAY, "activity charge")];
-        Found { namespace: "shop".into(), gap_seconds: 72.0 * 3600.0, runs }
+        StaleRuns { namespace: "shop".into(), gap_seconds: 72.0 * 3600.0, runs }
     }
 
     fn command(workflow_id: Option<&str>) -> Returned {
@@ -384,8 +385,8 @@ A healthy run looks the same after a long outage without a failover, after a lon
         });
         assert_eq!((&value["runs"][1], &value["gap_seconds"]), (&expected, &serde_json::json!(259_200.0)));
         found.runs[0].closed = true;
-        assert_eq!(told(1, 1), "1 run closed.\n");
-        assert_eq!(told(closed(&found.runs), 2), "1 of 2 runs closed. The others were over by then.\n");
+        assert_eq!(close_summary(1, 1), "1 run closed.\n");
+        assert_eq!(close_summary(closed(&found.runs), 2), "1 of 2 runs closed. The others were over by then.\n");
         found.runs.clear();
         let nothing = "In namespace shop no open run stood still for more than 72h while something was due.\n";
         assert_eq!(found.render(Output::Text), nothing);
@@ -399,7 +400,7 @@ A healthy run looks the same after a long outage without a failover, after a lon
     }
 
     #[test]
-    fn open_runs_that_are_old_enough_are_asked_for() {
+    fn query_selects_old_open_runs() {
         let query = |id| command(id).query(Timestamp::from_millis(DAY));
         let all = "ExecutionStatus = 'Running' AND StartTime < '1970-01-02T00:00:00Z'";
         assert_eq!(query(None), all);
@@ -407,8 +408,8 @@ A healthy run looks the same after a long outage without a failover, after a lon
     }
 
     #[test]
-    fn a_refusal_says_what_to_do() {
-        let line = |status| command(None).unclosed(&status).to_string();
+    fn a_rejection_says_what_to_do() {
+        let line = |status| command(None).close_error(&status).to_string();
         let elsewhere = NamespaceNotActiveFailure { active_cluster: "b".into(), ..Default::default() };
         let details = rpc::Status { details: vec![Any::from_msg(&elsewhere).unwrap()], ..Default::default() };
         assert_eq!(

@@ -7,13 +7,13 @@ use proto::meridian::membership::v1::{
 };
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, connection::Address, table::Table, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
 
 /// Fetch and print the shard owners.
 pub(super) async fn show(address: &Address, output: Output) -> Result<(), Failed> {
     let mut client = MembershipServiceClient::new(address.connect().await?);
-    let answer = client.list_shards(ListShardsRequest {}).await;
-    let shards = answer.map_err(|status| address.failed("list the shards", &status))?.into_inner().shards;
+    let response = client.list_shards(ListShardsRequest {}).await;
+    let shards = response.map_err(|status| address.failed("list the shards", &status))?.into_inner().shards;
     Owners::new(shards).write(output)
 }
 

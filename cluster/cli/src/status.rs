@@ -26,7 +26,10 @@ use proto::{
 use serde::Serialize;
 use tonic::{Code, Response};
 
-use super::{Answer, Failed, Output, connection::Address, quorum::Group, table::Table, text::Text, time::seconds};
+use super::{
+    CommandResult, Failed, Output, connection::Address, quorum::QuorumStatus, table::Table, text::Text,
+    time::format_duration,
+};
 
 /// Show clusters, namespaces and replication lag, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
@@ -37,7 +40,7 @@ pub struct Status {
 
 /// The status as seen by one cluster.
 #[derive(Debug, Serialize)]
-pub(crate) struct Known {
+pub(crate) struct ClusterStatus {
     /// The queried cluster.
     cluster: Text,
     clusters: Vec<Cluster>,
@@ -49,7 +52,7 @@ pub(crate) struct Known {
     /// Deleted namespaces that still have runs.
     removals: Vec<Removal>,
     /// The quorum that decides automatic failovers.
-    quorum: Group,
+    quorum: QuorumStatus,
 }
 
 /// A replicated namespace whose name belongs to a different namespace in one of its clusters.
@@ -149,16 +152,16 @@ impl Status {
         let info = workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner();
         let peers =
             StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
-        let (peers, mut answer) = match peers.map(Response::into_inner) {
-            Ok(mut answer) => (Some(std::mem::take(&mut answer.peers)), answer),
+        let (peers, mut response) = match peers.map(Response::into_inner) {
+            Ok(mut response) => (Some(std::mem::take(&mut response.peers)), response),
             // A different server that implements only the public API.
             Err(status) if status.code() == Code::Unimplemented => {
                 (None, wire::GetReplicationStatusResponse::default())
             }
             Err(status) => return Err(failed(status)),
         };
-        let clusters = std::mem::take(&mut answer.clusters);
-        let mut known = Known::of(info.cluster_name.into(), answer);
+        let clusters = std::mem::take(&mut response.clusters);
+        let mut known = ClusterStatus::of(info.cluster_name.into(), response);
         // If the status response lists no clusters, fall back to the operator service.
         let mut has_more = clusters.is_empty();
         known.add_clusters(clusters, peers.as_deref());
@@ -180,10 +183,10 @@ impl Status {
                 break;
             }
         }
-        known.note_unknown();
+        known.mark_unknown_lag();
         // A different server, or an earlier release, has no quorum service.
-        if let Ok(answer) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
-            known.note_policies(answer.into_inner());
+        if let Ok(response) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
+            known.add_policies(response.into_inner());
         }
         known.write(output)
     }
@@ -202,48 +205,48 @@ impl Collision {
     }
 }
 
-impl Known {
+impl ClusterStatus {
     /// Build the status from a response, except for its clusters and namespaces.
-    fn of(cluster: Text, said: wire::GetReplicationStatusResponse) -> Self {
-        let resting = |resting: wire::CatchingUp| CatchingUp {
-            namespace: resting.namespace.into(),
-            waits_for: resting.waits_for.into_iter().map(Text::from).collect(),
+    fn of(cluster: Text, response: wire::GetReplicationStatusResponse) -> Self {
+        let suspended = |suspended: wire::CatchingUp| CatchingUp {
+            namespace: suspended.namespace.into(),
+            waits_for: suspended.waits_for.into_iter().map(Text::from).collect(),
         };
         let removal = |left: wire::Removal| Removal { namespace: left.namespace.into(), runs: left.runs };
         Self {
             cluster,
             clusters: Vec::new(),
             namespaces: Vec::new(),
-            collisions: said.collisions.into_iter().map(Collision::of).collect(),
-            catching_up: said.catching_up.into_iter().map(resting).collect(),
-            removals: said.removals.into_iter().map(removal).collect(),
-            quorum: Group::default(),
+            collisions: response.collisions.into_iter().map(Collision::of).collect(),
+            catching_up: response.catching_up.into_iter().map(suspended).collect(),
+            removals: response.removals.into_iter().map(removal).collect(),
+            quorum: QuorumStatus::default(),
         }
     }
 
     /// Mark the lag of unreachable clusters with active namespaces as unknown: they may have unreplicated writes.
-    fn note_unknown(&mut self) {
+    fn mark_unknown_lag(&mut self) {
         let active: BTreeSet<&str> = (self.namespaces.iter())
             .filter(|namespace| namespace.global && namespace.clusters.contains(&self.cluster))
             .map(|namespace| namespace.active.as_str())
             .collect();
         for cluster in &mut self.clusters {
-            let is_away = matches!(cluster.link, Link::Unreachable | Link::Gap | Link::Disabled);
-            cluster.is_lag_unknown = is_away && active.contains(cluster.name.as_str());
+            let is_unreachable = matches!(cluster.link, Link::Unreachable | Link::Gap | Link::Disabled);
+            cluster.is_lag_unknown = is_unreachable && active.contains(cluster.name.as_str());
             if let Some(lag) = cluster.lag.as_mut().filter(|_| cluster.is_lag_unknown) {
                 lag.at_least = true;
             }
         }
     }
 
-    fn note_policies(&mut self, answer: GetQuorumResponse) {
-        for governed in answer.decisions.iter().flat_map(|decisions| &decisions.namespaces) {
+    fn add_policies(&mut self, response: GetQuorumResponse) {
+        for governed in response.decisions.iter().flat_map(|decisions| &decisions.namespaces) {
             let policy = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
             for namespace in self.namespaces.iter_mut().filter(|known| known.name.as_str() == governed.name) {
                 namespace.policy = super::policy::name(policy);
             }
         }
-        self.quorum = Group::of(answer);
+        self.quorum = QuorumStatus::of(response);
     }
 
     fn add_clusters(&mut self, clusters: Vec<ClusterMetadata>, peers: Option<&[PeerStatus]>) {
@@ -305,7 +308,7 @@ impl Known {
     }
 }
 
-impl fmt::Display for Known {
+impl fmt::Display for ClusterStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let header = ["CLUSTER", "VERSION", "ADDRESS", "LINK", "LAG (EVENTS)", "LAG (BYTES)", "LAG (TIME)"];
         let mut table = Table::new(&header);
@@ -315,9 +318,9 @@ impl fmt::Display for Known {
                 cluster.initial_failover_version.to_string(),
                 cluster.address.cell(),
                 cluster.link.to_string(),
-                cluster.counted(|lag| lag.events),
-                cluster.counted(|lag| lag.bytes),
-                cluster.age(),
+                cluster.format_count(|lag| lag.events),
+                cluster.format_count(|lag| lag.bytes),
+                cluster.format_lag_time(),
             ]);
         }
         writeln!(f, "Status as seen by cluster {}:\n\n{table}", self.cluster)?;
@@ -345,11 +348,11 @@ impl fmt::Display for Known {
         }
         table.fmt(f)?;
         if self.quorum.exists() {
-            write!(f, "\nQuorum: {}", self.quorum.strength())?;
-            let moved = self.namespaces.iter().filter(|namespace| namespace.policy == "automatic");
-            let moved: Vec<_> = moved.map(|namespace| namespace.name.clone()).collect();
-            if !moved.is_empty() {
-                writeln!(f, "Namespaces with automatic failover: {}.", Text::cells(&moved, ", "))?;
+            write!(f, "\nQuorum: {}", self.quorum.availability())?;
+            let automatic = self.namespaces.iter().filter(|namespace| namespace.policy == "automatic");
+            let automatic: Vec<_> = automatic.map(|namespace| namespace.name.clone()).collect();
+            if !automatic.is_empty() {
+                writeln!(f, "Namespaces with automatic failover: {}.", Text::cells(&automatic, ", "))?;
             }
         }
         self.collisions.iter().try_for_each(|collision| write!(f, "\nWrong: {}\n", collision.text))
@@ -358,17 +361,17 @@ impl fmt::Display for Known {
 
 impl Cluster {
     /// Format one of the lag counts.
-    fn counted(&self, count: impl Fn(Lag) -> i64) -> String {
+    fn format_count(&self, count: impl Fn(Lag) -> i64) -> String {
         match self.lag {
-            Some(lag) if count(lag) > 0 || !self.is_lag_unknown => lag.counted(count(lag)),
+            Some(lag) if count(lag) > 0 || !self.is_lag_unknown => lag.format_count(count(lag)),
             _ if self.is_lag_unknown => "unknown".to_owned(),
             _ => "-".to_owned(),
         }
     }
 
     /// Format the lag time or, if the lag is unknown, the time since the last contact.
-    fn age(&self) -> String {
-        let written = |time| seconds(Duration::try_from_secs_f64(time).unwrap_or_default());
+    fn format_lag_time(&self) -> String {
+        let written = |time| format_duration(Duration::try_from_secs_f64(time).unwrap_or_default());
         match (self.is_lag_unknown, self.last_heard_seconds) {
             (true, Some(ago)) => format!("unknown, last contact {} ago", written(ago)),
             (true, None) => "unknown, no contact since startup".to_owned(),
@@ -379,7 +382,7 @@ impl Cluster {
 
 impl Lag {
     /// Format a count, with `+` if it is a lower bound.
-    fn counted(self, count: i64) -> String {
+    fn format_count(self, count: i64) -> String {
         let more = if self.at_least { "+" } else { "" };
         format!("{count}{more}")
     }
@@ -439,13 +442,13 @@ mod tests {
         }
     }
 
-    fn known(peers: Option<&[PeerStatus]>) -> Known {
-        let mut known = Known::of("a".into(), wire::GetReplicationStatusResponse::default());
+    fn known(peers: Option<&[PeerStatus]>) -> ClusterStatus {
+        let mut known = ClusterStatus::of("a".into(), wire::GetReplicationStatusResponse::default());
         let clusters =
             vec![cluster("c", 3, false), cluster("b", 2, true), cluster("a", 1, true), cluster("d", 4, true)];
         known.add_clusters(clusters, peers);
         known.add_namespaces(vec![namespace("orders", &["b", "a"], 12), namespace("mine", &["a"], 0)]);
-        known.note_unknown();
+        known.mark_unknown_lag();
         known
     }
 
@@ -484,7 +487,7 @@ orders     b       b a       12       registered
     }
 
     #[test]
-    fn a_name_that_stands_for_two_namespaces_is_shown() {
+    fn a_name_collision_is_shown() {
         let mut known = known(Some(&peers()));
         known.collisions.push(Collision::of(NameCollision { text: "one name, two".into(), ..Default::default() }));
         let text = known.render(Output::Text);
@@ -511,7 +514,7 @@ orders     b       b a       12       registered
     }
 
     #[test]
-    fn what_an_active_cluster_that_is_away_has_not_told_is_not_known() {
+    fn lag_of_an_unreachable_active_cluster_is_unknown() {
         let line = |connected, lag_events, last_heard: Option<i64>| {
             let last_heard = last_heard.map(|seconds| prost_types::Duration { seconds, nanos: 0 });
             let peer = PeerStatus { connected, lag_events, last_heard, lag_tasks: Some(0), ..peers().remove(0) };
@@ -525,16 +528,16 @@ orders     b       b a       12       registered
     }
 
     #[test]
-    fn who_is_waited_for_after_a_restore_is_said() {
-        let resting = wire::CatchingUp { namespace: "orders".into(), waits_for: vec!["b".into(), "c".into()] };
-        let said = wire::GetReplicationStatusResponse { catching_up: vec![resting], ..Default::default() };
-        let known = Known::of("a".into(), said);
+    fn peers_awaited_after_a_restore_are_shown() {
+        let suspended = wire::CatchingUp { namespace: "orders".into(), waits_for: vec!["b".into(), "c".into()] };
+        let response = wire::GetReplicationStatusResponse { catching_up: vec![suspended], ..Default::default() };
+        let known = ClusterStatus::of("a".into(), response);
         let text = known.render(Output::Text);
         assert!(text.contains("\nCatching up after a restore: namespace orders, waits for b, c.\n"), "{text}");
     }
 
     #[test]
-    fn a_peer_that_missed_too_much_is_shown_so() {
+    fn resync_states_are_shown() {
         let link = |peer: PeerStatus| known(Some(&[peer])).clusters[1].link.to_string();
         let peer = PeerStatus { cluster_name: "b".into(), has_gap: true, ..Default::default() };
         assert_eq!(link(peer.clone()), "needs resync");
@@ -542,7 +545,7 @@ orders     b       b a       12       registered
     }
 
     #[test]
-    fn a_server_that_does_not_tell_lags_is_shown_nonetheless() {
+    fn a_server_that_reports_no_lag_is_still_shown() {
         let known = known(None);
         assert_eq!(known.clusters[1].link, Link::Unknown);
         assert_eq!(known.clusters[1].lag, None);

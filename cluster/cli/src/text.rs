@@ -20,11 +20,11 @@ impl Text {
     pub fn cell(&self) -> String {
         let text = line(&self.0);
         let count = text.chars().count();
-        if count <= WIDEST {
+        if count <= MAX_CELL_WIDTH {
             return text;
         }
-        let begin: String = text.chars().take(WIDEST / 2).collect();
-        let end: String = text.chars().skip(count + 1 - WIDEST / 2).collect();
+        let begin: String = text.chars().take(MAX_CELL_WIDTH / 2).collect();
+        let end: String = text.chars().skip(count + 1 - MAX_CELL_WIDTH / 2).collect();
         format!("{begin}…{end}")
     }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Text {
 pub(super) fn line(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        if is_obeyed(character) {
+        if needs_escaping(character) {
             shown.extend(character.escape_default());
         } else {
             shown.push(character);
@@ -75,7 +75,7 @@ pub(super) fn lines(text: &str) -> String {
 pub(super) fn json(document: &str) -> String {
     let mut shown = String::with_capacity(document.len());
     for character in document.chars() {
-        if character != '\n' && is_obeyed(character) {
+        if character != '\n' && needs_escaping(character) {
             shown.push_str(&format!("\\u{:04x}", u32::from(character)));
         } else {
             shown.push(character);
@@ -85,38 +85,38 @@ pub(super) fn json(document: &str) -> String {
 }
 
 /// Whether a terminal interprets a character instead of displaying it. No such character is above U+FFFF.
-fn is_obeyed(character: char) -> bool {
-    let turns = ['\u{61c}', '\u{200e}', '\u{200f}'].contains(&character)
+fn needs_escaping(character: char) -> bool {
+    let is_directional = ['\u{61c}', '\u{200e}', '\u{200f}'].contains(&character)
         || ('\u{2028}'..='\u{202e}').contains(&character)
         || ('\u{2066}'..='\u{2069}').contains(&character);
-    character.is_control() || turns
+    character.is_control() || is_directional
 }
 
 /// Maximum width of a name in a table, in characters. Run IDs and most names are shorter.
-const WIDEST: usize = 48;
+const MAX_CELL_WIDTH: usize = 48;
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::{Answer, Output};
+    use crate::{CommandResult, Output};
 
     /// Clears the screen, starts a new line and reverses the remaining text.
     pub(crate) const HOSTILE: &str = "or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
     pub(crate) const SHOWN: &str = r"or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
 
     #[test]
-    fn what_a_terminal_would_obey_is_written_out() {
+    fn control_characters_are_escaped() {
         assert_eq!(Text::from(HOSTILE).to_string(), SHOWN);
         assert_eq!(lines(&format!("größer {HOSTILE}\n")), format!("größer {}\n", SHOWN.replace(r"\n", "\n")));
         assert_eq!(line(SHOWN), SHOWN, "once is enough");
     }
 
     #[test]
-    fn programs_get_everything() {
+    fn json_preserves_the_original_text() {
         let document = vec![Text::from(HOSTILE); 2];
         let text = json(&serde_json::to_string_pretty(&document).unwrap());
         assert_eq!(text.lines().count(), 4, "{text}");
-        assert!(!text.replace('\n', "").contains(is_obeyed), "{text}");
+        assert!(!text.replace('\n', "").contains(needs_escaping), "{text}");
         assert_eq!(serde_json::from_str::<Vec<String>>(&text).unwrap(), [HOSTILE, HOSTILE]);
     }
 
@@ -131,11 +131,11 @@ pub(crate) mod tests {
 
     /// Check that a result shows hostile names escaped, without extra lines.
     #[track_caller]
-    pub(crate) fn check(answer: &impl Answer, lines: usize) {
-        let text = answer.render(Output::Text);
-        assert!(text.contains(SHOWN) && !text.replace('\n', "").contains(is_obeyed), "{text}");
+    pub(crate) fn check(result: &impl CommandResult, lines: usize) {
+        let text = result.render(Output::Text);
+        assert!(text.contains(SHOWN) && !text.replace('\n', "").contains(needs_escaping), "{text}");
         assert_eq!(text.lines().count(), lines, "{text}");
-        let programs = answer.render(Output::Json);
-        assert!(programs.contains(r"or\u001b[2Jder\r\n\u009b31m\u202e7"), "{programs}");
+        let as_json = result.render(Output::Json);
+        assert!(as_json.contains(r"or\u001b[2Jder\r\n\u009b31m\u202e7"), "{as_json}");
     }
 }

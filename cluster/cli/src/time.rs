@@ -20,7 +20,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, String> {
 }
 
 /// Format a duration in the syntax that options accept.
-pub(super) fn option(time: Duration) -> String {
+pub(super) fn format_option(time: Duration) -> String {
     let milliseconds = time.as_millis();
     let units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
     let (unit, length) =
@@ -29,12 +29,12 @@ pub(super) fn option(time: Duration) -> String {
 }
 
 /// Format a timestamp as RFC 3339, truncated to seconds.
-pub fn moment(at: Timestamp) -> String {
+pub fn format_timestamp(at: Timestamp) -> String {
     prost_types::Timestamp { nanos: 0, ..at.into() }.to_string()
 }
 
 /// Format a duration for a message or a table.
-pub fn seconds(time: Duration) -> String {
+pub fn format_duration(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{} ms", time.as_millis())
     } else if time < Duration::from_secs(120) {
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn times_are_written_as_they_are_read() {
         for text in ["250ms", "1500ms", "10s", "90m", "72h"] {
-            assert_eq!(parse(text).map(option).as_deref(), Ok(text));
+            assert_eq!(parse(text).map(format_option).as_deref(), Ok(text));
         }
     }
 
@@ -72,7 +72,7 @@ mod tests {
         for (millis, expected) in
             [(0, "0 ms"), (999, "999 ms"), (1_000, "1.0 s"), (119_000, "119.0 s"), (600_000, "10 min")]
         {
-            assert_eq!(seconds(Duration::from_millis(millis)), expected);
+            assert_eq!(format_duration(Duration::from_millis(millis)), expected);
         }
     }
 }

@@ -72,13 +72,13 @@ impl VersionHistory {
     }
 
     /// Format the events after `after` up to `last`, abbreviating long ranges.
-    fn write_out(&self, after: i64, last: i64) -> String {
+    fn format_events(&self, after: i64, last: i64) -> String {
         let mut events = Vec::new();
         let mut first = after + 1;
         for item in &self.0 {
             let end = item.event_id.min(last);
             let event = |id: i64| format!("{id}@{}", item.version);
-            match (end - first + 1).cmp(&LONG) {
+            match (end - first + 1).cmp(&MAX_UNABBREVIATED_EVENTS) {
                 Ordering::Greater => events.extend([event(first), "..".to_owned(), event(end)]),
                 _ => events.extend((first..=end).map(event)),
             }
@@ -119,7 +119,7 @@ impl Tree<'_> {
         }
         let is_current = parts.is_empty() && group.contains(&self.current);
         let end = if parts.is_empty() { first.last() } else { common };
-        let text = if after < end { first.write_out(after, end) } else { "(ends here)".to_owned() };
+        let text = if after < end { first.format_events(after, end) } else { "(ends here)".to_owned() };
         Some(Node { text, parts, is_current })
     }
 }
@@ -151,7 +151,7 @@ impl Node {
 }
 
 /// Ranges of more than this many events with the same version are abbreviated.
-const LONG: i64 = 6;
+const MAX_UNABBREVIATED_EVENTS: i64 = 6;
 
 #[cfg(test)]
 pub(crate) mod tests {
@@ -180,7 +180,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn long_stretches_are_shortened() {
+    fn long_ranges_are_abbreviated() {
         check(&["[6@1 13@2]"], 0, &["1@1 ── 2@1 ── 3@1 ── 4@1 ── 5@1 ── 6@1 ── 7@2 ── .. ── 13@2   current"]);
         check(&["[50000@1]"], 0, &["1@1 ── .. ── 50000@1   current"]);
     }

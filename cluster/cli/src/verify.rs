@@ -9,7 +9,7 @@ use proto::meridian::verification::v1::{
 use replicator_types::time::{duration, proto_duration};
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, connection::Address, text::Text, time};
+use super::{CommandResult, Failed, Output, connection::Address, text::Text, time};
 
 /// Compare a namespace in two clusters, checking the content of every run as well as its presence.
 ///
@@ -82,8 +82,8 @@ impl Verify {
         let mut stream = client.verify_namespace(request).await.map_err(failed)?.into_inner();
         let mut verified = Verified::default();
         let mut is_over = false;
-        while let Some(answer) = stream.message().await.map_err(failed)? {
-            match answer.found {
+        while let Some(response) = stream.message().await.map_err(failed)? {
+            match response.found {
                 Some(Found::Difference(difference)) => verified.differences.push(Difference::from(difference)),
                 Some(Found::Summary(summary)) => {
                     verified.sum_up(&summary);
@@ -187,10 +187,10 @@ impl fmt::Display for Difference {
         let moving = if self.moving { ", still changing" } else { "" };
         writeln!(f, "Workflow {}, run {}{moving}:", self.workflow_id, self.run_id)?;
         for Aspect { what, here, there, first_event } in &self.aspects {
-            let tell = |side: &Option<Text>| side.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
+            let display = |side: &Option<Text>| side.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
             match first_event {
-                Some(event) => writeln!(f, "  {what} of [{}] from event {event}", tell(here))?,
-                None => writeln!(f, "  {what}: {} here, {} there", tell(here), tell(there))?,
+                Some(event) => writeln!(f, "  {what} of [{}] from event {event}", display(here))?,
+                None => writeln!(f, "  {what}: {} here, {} there", display(here), display(there))?,
             }
         }
         match &self.cause {

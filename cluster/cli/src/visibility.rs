@@ -11,7 +11,7 @@ use proto::meridian::visibility::v1::{
 };
 use serde::Serialize;
 
-use super::{Answer, Failed, Output, connection::Address, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, text::Text};
 
 /// Commands for managing visibility stores.
 #[derive(Debug, clap::Subcommand)]
@@ -35,7 +35,7 @@ pub struct Rebuild {
 }
 
 #[derive(Debug, Serialize)]
-struct Standing {
+struct RebuildStatus {
     indexes: Vec<Progress>,
 }
 
@@ -63,7 +63,7 @@ impl Visibility {
             let request = RebuildVisibilityRequest { index: index.clone().unwrap_or_default() };
             number = Some(client.rebuild_visibility(request).await.map_err(failed)?.into_inner().number);
         }
-        let mut told = String::new();
+        let mut last_printed = String::new();
         loop {
             let rebuild = client.describe_rebuild(DescribeRebuildRequest {}).await.map_err(failed)?.into_inner();
             if rebuild.number == 0 {
@@ -72,12 +72,12 @@ impl Visibility {
             if *number.get_or_insert(rebuild.number) != rebuild.number {
                 return Err(Failed("this rebuild was superseded by another one".into()));
             }
-            let standing = Standing { indexes: rebuild.indexes.into_iter().map(Progress::of).collect() };
-            if standing.indexes.iter().all(|index| index.shards_left == 0) {
-                return standing.write(output);
+            let current = RebuildStatus { indexes: rebuild.indexes.into_iter().map(Progress::of).collect() };
+            if current.indexes.iter().all(|index| index.shards_left == 0) {
+                return current.write(output);
             }
-            if std::mem::replace(&mut told, standing.render(Output::Text)) != told {
-                let _ = io::stderr().write_all(told.as_bytes());
+            if std::mem::replace(&mut last_printed, current.render(Output::Text)) != last_printed {
+                let _ = io::stderr().write_all(last_printed.as_bytes());
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
@@ -97,7 +97,7 @@ impl Progress {
     }
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for RebuildStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Progress { name, written, removed, shards_left, trouble } in &self.indexes {
             write!(f, "{name}: {written} runs written, {removed} removed, ")?;

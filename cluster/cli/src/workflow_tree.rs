@@ -17,7 +17,7 @@ use proto::temporal::{
 use serde::Serialize;
 
 use super::{
-    Answer, Failed, Output,
+    CommandResult, Failed, Output,
     connection::Address,
     table::Table,
     text::Text,
@@ -177,7 +177,7 @@ BRANCH  VERSION HISTORY
     }
 
     #[test]
-    fn a_current_branch_that_is_none_is_not_believed() {
+    fn an_invalid_current_branch_index_is_rejected() {
         let command = WorkflowTree {
             namespace: "n".into(),
             workflow_id: "w".into(),

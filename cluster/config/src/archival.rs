@@ -17,7 +17,7 @@ pub struct Archive {
     /// Whether API calls may read from the archive.
     pub is_readable: bool,
     /// Whether `file://` is allowed.
-    pub has_files: bool,
+    pub has_filestore: bool,
     /// The settings for `s3://`, if that scheme is allowed.
     pub s3: Option<S3>,
     /// The credentials file for `gs://`, if that scheme is allowed. If empty, credentials come from the environment.
@@ -57,17 +57,17 @@ impl Archive {
     /// The allowed URI prefixes.
     #[must_use]
     pub fn schemes(&self) -> Vec<String> {
-        let all = [("file:///", self.has_files), ("s3://", self.s3.is_some()), ("gs://", self.gs.is_some())];
+        let all = [("file:///", self.has_filestore), ("s3://", self.s3.is_some()), ("gs://", self.gs.is_some())];
         all.into_iter().filter(|(_, is_allowed)| *is_allowed).map(|(scheme, _)| scheme.to_owned()).collect()
     }
 
     fn read(mut section: Section<'_>, mut defaults: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
-        if !section.choice_in_any_case("state", &STATES, report)? {
+        if !section.choice_ignoring_case("state", &STATES, report)? {
             return Some(None);
         }
         let mut archive = Self {
             is_readable: section.boolean("enableRead", report)?,
-            is_default: defaults.choice_in_any_case("state", &STATES, report)?,
+            is_default: defaults.choice_ignoring_case("state", &STATES, report)?,
             default_uri: defaults.text("URI", report)?,
             ..Self::default()
         };
@@ -76,7 +76,7 @@ impl Archive {
             let mut provider = providers.section(name, report)?;
             match name {
                 "filestore" => {
-                    archive.has_files = true;
+                    archive.has_filestore = true;
                     for key in ["fileMode", "dirMode"] {
                         provider.inert(key, "the umask of the process decides", report);
                     }
@@ -113,9 +113,9 @@ impl S3 {
             );
         }
         section.inert("logLevel", "the server logs what fails", report);
-        let is_usual = !section.has("s3ForcePathStyle") && !endpoint.is_empty();
+        let defaults_to_path_style = !section.has("s3ForcePathStyle") && !endpoint.is_empty();
         Some(Self {
-            is_path_style: section.boolean("s3ForcePathStyle", report)? || is_usual,
+            is_path_style: section.boolean("s3ForcePathStyle", report)? || defaults_to_path_style,
             region: region?,
             endpoint,
         })

@@ -10,7 +10,7 @@ pub struct Audit {
     /// The file to which the log is appended.
     pub file: PathBuf,
     /// Whether read-only calls and workers' task calls are logged too.
-    pub has_all: bool,
+    pub logs_all_calls: bool,
 }
 
 impl Audit {
@@ -18,15 +18,15 @@ impl Audit {
     pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let is_empty = section.names().next().is_none();
         let file = section.text("file", report);
-        let has_all = section.choice("calls", &[("changes", false), ("all", true)], report);
+        let logs_all_calls = section.choice("calls", &[("changes", false), ("all", true)], report);
         let path = section.path("file");
         section.finish_strictly(report);
-        let (file, has_all) = (file?, has_all?);
+        let (file, logs_all_calls) = (file?, logs_all_calls?);
         if file.is_empty() && !is_empty {
             report.problem(path, "is missing; the file to which the audit log is appended is required");
             return None;
         }
-        Some(Some(file).filter(|file| !file.is_empty()).map(|file| Self { file: file.into(), has_all }))
+        Some(Some(file).filter(|file| !file.is_empty()).map(|file| Self { file: file.into(), logs_all_calls }))
     }
 }
 
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn a_file_and_what_is_in_it() {
-        let audit = |has_all| Some(Some(Audit { file: "/var/log/audit.json".into(), has_all }));
+        let audit = |logs_all_calls| Some(Some(Audit { file: "/var/log/audit.json".into(), logs_all_calls }));
         let check =
             |text: &str, expected| assert_eq!(read("global.audit", text, Audit::read), (expected, vec![]), "{text}");
         check("", Some(None));

@@ -22,18 +22,18 @@ pub struct Authorization {
     /// The permissions of callers, keyed by a name in their certificate.
     pub certificates: BTreeMap<String, Vec<String>>,
     /// An operator's external service that decides instead of the roles.
-    pub decider: Option<Decider>,
+    pub external_authorizer: Option<ExternalAuthorizer>,
 }
 
 /// An external service that authorizes calls.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Decider {
+pub struct ExternalAuthorizer {
     /// The URL to which requests are sent.
     pub url: String,
     /// The timeout of a request.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How long a decision is cached.
-    pub remembered: Duration,
+    pub cache_ttl: Duration,
 }
 
 impl Authorization {
@@ -41,9 +41,13 @@ impl Authorization {
     /// either one alone protects nothing there.
     pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let parts = ["authorizer", "claimMapper"];
-        let choices = [("", Authorizer::Nobody), ("default", Authorizer::Roles), ("external", Authorizer::Decider)];
-        let authorizer = section.choice_in_any_case("authorizer", &choices, report);
-        let mapper = section.choice_in_any_case("claimMapper", &[("", false), ("default", true)], report);
+        let choices = [
+            ("", AuthorizerKind::Disabled),
+            ("default", AuthorizerKind::Roles),
+            ("external", AuthorizerKind::ExternalAuthorizer),
+        ];
+        let authorizer = section.choice_ignoring_case("authorizer", &choices, report);
+        let mapper = section.choice_ignoring_case("claimMapper", &[("", false), ("default", true)], report);
         let mut provider = section.section("jwtKeyProvider", report)?;
         let sources = provider.texts("keySourceURIs", report);
         let refresh = provider.duration("refreshInterval", report);
@@ -61,17 +65,17 @@ impl Authorization {
         let certificates = section.section("certificatePermissions", report);
         let certificates = certificates.and_then(|section| read_certificates(section, report));
         let authorizer = authorizer?;
-        let decider = match authorizer {
-            Authorizer::Decider => {
+        let external_authorizer = match authorizer {
+            AuthorizerKind::ExternalAuthorizer => {
                 let section = section.section("external", report);
-                section.and_then(|section| Decider::read(section, report)).map(Some)
+                section.and_then(|section| ExternalAuthorizer::read(section, report)).map(Some)
             }
-            Authorizer::Nobody | Authorizer::Roles => {
+            AuthorizerKind::Disabled | AuthorizerKind::Roles => {
                 section.inert("external", "it is only used with authorizer: external", report);
                 Some(None)
             }
         };
-        let is_asked_for = match (authorizer != Authorizer::Nobody, mapper?) {
+        let is_enabled = match (authorizer != AuthorizerKind::Disabled, mapper?) {
             (true, true) => true,
             (false, false) => {
                 let keys = [
@@ -83,19 +87,19 @@ impl Authorization {
                     "certificatePermissions",
                 ];
                 for key in keys {
-                    section.inert(key, NOBODY_ASKS, report);
+                    section.inert(key, AUTHORIZATION_DISABLED, report);
                 }
                 false
             }
             (has_authorizer, _) => {
                 let lacks = parts[usize::from(has_authorizer)];
-                report.problem(section.path(lacks), HALF);
+                report.problem(section.path(lacks), HALF_CONFIGURED);
                 section.finish_strictly(report);
                 return None;
             }
         };
         section.finish_strictly(report);
-        if !is_asked_for {
+        if !is_enabled {
             return Some(None);
         }
         let key_sources: Vec<String> = sources?.into_iter().map(|(_, source)| source).collect();
@@ -107,23 +111,23 @@ impl Authorization {
         let or = |given: String, default: &str| if given.is_empty() { default.to_owned() } else { given };
         Some(Some(Self {
             key_sources,
-            refresh: refresh.map(|time| if time.is_zero() { REFRESH } else { time })?,
+            refresh: refresh.map(|time| if time.is_zero() { DEFAULT_REFRESH_INTERVAL } else { time })?,
             permissions_claim: or(claim?, "permissions"),
             permissions_pattern: pattern?,
             audience: audience?,
             issuer: issuer?,
             certificates,
-            decider: decider?,
+            external_authorizer: external_authorizer?,
         }))
     }
 }
 
 /// The value of the `authorizer` key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Authorizer {
-    Nobody,
+enum AuthorizerKind {
+    Disabled,
     Roles,
-    Decider,
+    ExternalAuthorizer,
 }
 
 /// Reads the permissions of each certificate name.
@@ -141,11 +145,11 @@ fn read_certificates(mut section: Section<'_>, report: &mut Report) -> Option<BT
     all
 }
 
-impl Decider {
+impl ExternalAuthorizer {
     fn read(mut section: Section<'_>, report: &mut Report) -> Option<Self> {
         let url = section.required_text("url", "the URL of the external authorizer", report);
-        let patience = section.duration("timeout", report);
-        let remembered = section.duration("remember", report);
+        let timeout = section.duration("timeout", report);
+        let cache_ttl = section.duration("remember", report);
         let path = section.path("url");
         section.finish_strictly(report);
         let url = url?;
@@ -154,13 +158,13 @@ impl Decider {
             return None;
         }
         let or = |time: Duration, default| if time.is_zero() { default } else { time };
-        Some(Self { url, patience: or(patience?, PATIENCE), remembered: or(remembered?, REMEMBERED) })
+        Some(Self { url, timeout: or(timeout?, DEFAULT_TIMEOUT), cache_ttl: or(cache_ttl?, DEFAULT_CACHE_TTL) })
     }
 }
 
-const NOBODY_ASKS: &str = "without authorizer and claimMapper every caller is allowed everything";
+const AUTHORIZATION_DISABLED: &str = "without authorizer and claimMapper every caller is allowed everything";
 
-const HALF: &str = "is missing; with only one of authorizer and claimMapper every caller would be allowed everything, so \
+const HALF_CONFIGURED: &str = "is missing; with only one of authorizer and claimMapper every caller would be allowed everything, so \
                     set both to default, or none";
 
 /// Header names that Temporal lets operators change.
@@ -168,13 +172,13 @@ const HEADERS: [(&str, &str); 2] =
     [("authHeaderName", "authorization"), ("authExtraHeaderName", "authorization-extras")];
 
 /// Default interval between key refreshes.
-const REFRESH: Duration = Duration::from_secs(60);
+const DEFAULT_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Default timeout of the external authorizer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Default time for which the external authorizer's decisions are cached.
-const REMEMBERED: Duration = Duration::from_secs(5);
+const DEFAULT_CACHE_TTL: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
@@ -193,13 +197,13 @@ mod tests {
             permissions_pattern: String::new(),
             audience: "meridian".into(),
             certificates: BTreeMap::new(),
-            decider: None,
+            external_authorizer: None,
         };
         assert_eq!(read("global.authorization", text, Authorization::read), (Some(Some(expected)), vec![]));
     }
 
     #[test]
-    fn certificates_and_a_service_that_decides() {
+    fn certificates_and_an_external_authorizer() {
         let text = "{authorizer: external, claimMapper: default, external: {url: 'https://opa.example/allow', timeout: \
                     300ms}, certificatePermissions: {billing.example: ['orders:write', 'bills:read'], ops: \
                     ['temporal-system:admin']}}";
@@ -207,16 +211,16 @@ mod tests {
         assert_eq!(lines, Vec::<String>::new());
         let authorization = authorization.flatten().unwrap();
         assert_eq!(authorization.certificates["billing.example"], ["orders:write", "bills:read"]);
-        let decider = Decider {
+        let external_authorizer = ExternalAuthorizer {
             url: "https://opa.example/allow".into(),
-            patience: Duration::from_millis(300),
-            remembered: Duration::from_secs(5),
+            timeout: Duration::from_millis(300),
+            cache_ttl: Duration::from_secs(5),
         };
-        assert_eq!(authorization.decider, Some(decider));
+        assert_eq!(authorization.external_authorizer, Some(external_authorizer));
     }
 
     #[test]
-    fn a_decider_needs_its_url() {
+    fn an_external_authorizer_needs_its_url() {
         let check = |external: &str, expected: &str| {
             let text = format!(
                 "{{authorizer: external, claimMapper: default, external: {external}, jwtKeyProvider: {{keySourceURIs: [k]}}}}"
@@ -235,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_asked_for() {
+    fn authorization_is_disabled_by_default() {
         check("{}", "");
         check("{jwtKeyProvider: {keySourceURIs: }, authorizer: '', claimMapper: ''}", "");
         // Temporal's container writes this when no environment variable is set.
@@ -243,16 +247,16 @@ mod tests {
             "{jwtKeyProvider: {keySourceURIs: , refreshInterval: 1m}, permissionsClaimName: permissions, \
              authorizer: , claimMapper: }",
             &format!(
-                "~ global.authorization.jwtKeyProvider: has no effect: {NOBODY_ASKS}\n\
-                 ~ global.authorization.permissionsClaimName: has no effect: {NOBODY_ASKS}"
+                "~ global.authorization.jwtKeyProvider: has no effect: {AUTHORIZATION_DISABLED}\n\
+                 ~ global.authorization.permissionsClaimName: has no effect: {AUTHORIZATION_DISABLED}"
             ),
         );
     }
 
     #[test]
     fn what_would_protect_nothing_is_refused() {
-        check("{authorizer: default}", &format!("! global.authorization.claimMapper: {HALF}"));
-        check("{claimMapper: default}", &format!("! global.authorization.authorizer: {HALF}"));
+        check("{authorizer: default}", &format!("! global.authorization.claimMapper: {HALF_CONFIGURED}"));
+        check("{claimMapper: default}", &format!("! global.authorization.authorizer: {HALF_CONFIGURED}"));
         check(
             "{authorizer: default, claimMapper: default}",
             "! global.authorization.jwtKeyProvider.keySourceURIs: is missing; a file or URL with the keys that sign \

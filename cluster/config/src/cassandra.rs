@@ -80,7 +80,7 @@ impl Keyspace {
         let name = section.required_text("keyspace", "the name of a keyspace", report);
         let datacenter = section.text("datacenter", report).filter(|name| !name.is_empty());
         let login = Login::read(&mut section, "user", report);
-        let tls = TlsClient::of_datastore(&mut section, report);
+        let tls = TlsClient::read_for_datastore(&mut section, report);
         if tls.iter().flatten().any(|tls| tls.verify_host && tls.server_name.is_some()) {
             report.problem(
                 section.path("tls.serverName"),
@@ -117,8 +117,9 @@ impl Keyspace {
 /// Weaker levels are omitted on purpose: a read could miss an acknowledged write.
 fn read_consistency(mut levels: Section<'_>, report: &mut Report) -> Option<(bool, bool)> {
     let mut default = levels.section("default", report)?;
-    let quorum = default.choice_in_any_case("consistency", &[("local_quorum", false), ("quorum", true)], report);
-    let serial = default.choice_in_any_case("serialConsistency", &[("local_serial", false), ("serial", true)], report);
+    let quorum = default.choice_ignoring_case("consistency", &[("local_quorum", false), ("quorum", true)], report);
+    let serial =
+        default.choice_ignoring_case("serialConsistency", &[("local_serial", false), ("serial", true)], report);
     default.finish(report);
     levels.finish(report);
     quorum.zip(serial)

@@ -115,13 +115,13 @@ fn read_entry(mut entry: Section<'_>, is_own: bool, increment: Option<i64>, repo
     // only needed to dial it.
     let rpc_address = if is_own || enabled == Some(true) {
         let text = entry.required_text("rpcAddress", "the address of the frontend as others reach it", report);
-        text.and_then(|text| dialled(&entry, "rpcAddress", text, report))
+        text.and_then(|text| check_dial_address(&entry, "rpcAddress", text, report))
     } else {
         entry.text("rpcAddress", report)
     };
     let http_address = match entry.text("httpAddress", report) {
         Some(text) if text.is_empty() => Some(None),
-        text => text.and_then(|text| dialled(&entry, "httpAddress", text, report)).map(Some),
+        text => text.and_then(|text| check_dial_address(&entry, "httpAddress", text, report)).map(Some),
     };
     if is_own {
         entry.inert("rpcName", "the service that is called is always the frontend", report);
@@ -138,7 +138,7 @@ fn read_entry(mut entry: Section<'_>, is_own: bool, increment: Option<i64>, repo
     })
 }
 
-fn dialled(entry: &Section<'_>, key: &str, text: String, report: &mut Report) -> Option<String> {
+fn check_dial_address(entry: &Section<'_>, key: &str, text: String, report: &mut Report) -> Option<String> {
     if address::can_be_dialled(&text) {
         if text.starts_with("http") && text.contains("://") {
             report.notice(entry.path(key), "cannot be dialled by other clusters; write host:port alone");

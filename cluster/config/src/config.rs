@@ -13,8 +13,8 @@ use crate::{
     global::Global,
     host::{Host, Ports},
     log::Log,
-    notifications::Receiver,
-    persistence::{ListsIn, Persistence},
+    notifications::NotificationTarget,
+    persistence::{Persistence, VisibilityLocation},
     redirection::Redirection,
     report::{Notice, Problem, Report},
     section::Section,
@@ -50,7 +50,7 @@ pub struct Config {
     /// Files with the secrets shared with other clusters, by cluster name.
     pub cluster_tokens: BTreeMap<String, PathBuf>,
     /// The targets that are notified of failovers.
-    pub notifications: Vec<Receiver>,
+    pub notifications: Vec<NotificationTarget>,
     /// This cluster's identity.
     pub cluster: Cluster,
     /// The dynamic configuration file, if there is one.
@@ -111,11 +111,13 @@ impl Config {
             && let Some(persistence) = &persistence
             && !persistence.location.is_shared()
         {
-            report.problem("persistence.defaultStore".to_owned(), ONE_OWNER);
+            report.problem("persistence.defaultStore".to_owned(), SQLITE_NOT_SHARED);
         }
-        for lists in persistence.iter().flat_map(|persistence| &persistence.lists) {
-            if host.is_some() && matches!(&lists.place, ListsIn::Sql(location) if !location.is_shared()) {
-                report.problem(format!("persistence.datastores.{}", lists.name), ONE_OWNER);
+        for visibility_store in persistence.iter().flat_map(|persistence| &persistence.visibility_stores) {
+            if host.is_some()
+                && matches!(&visibility_store.location, VisibilityLocation::Sql(location) if !location.is_shared())
+            {
+                report.problem(format!("persistence.datastores.{}", visibility_store.name), SQLITE_NOT_SHARED);
             }
         }
         Some(Self {
@@ -165,7 +167,7 @@ fn report_collisions(frontend: &Frontend, host: Option<&Host>, metrics: Option<S
 const NO_GOSSIP_KEY: &str = "is missing; with global.tls.internode a key file is required, or anyone who can reach the gossip port can send \
      gossip";
 
-const ONE_OWNER: &str = "is SQLite, which only one process can use; several processes need a shared PostgreSQL (pluginName: postgres12) \
+const SQLITE_NOT_SHARED: &str = "is SQLite, which only one process can use; several processes need a shared PostgreSQL (pluginName: postgres12) \
      or MariaDB (pluginName: mysql8) database";
 
 /// Parts of Temporal's configuration that this server does not have.
@@ -185,7 +187,7 @@ mod tests {
     use crate::report::without_lines;
 
     /// The minimal valid file.
-    const LEAST: &str = "
+    const MINIMAL: &str = "
 persistence: {numHistoryShards: 1, defaultStore: d, datastores: {d: {sql: {pluginName: sqlite, databaseName: a.db}}}}
 services: {frontend: {rpc: {grpcPort: 7233, bindOnLocalHost: true}}}
 clusterMetadata:
@@ -196,8 +198,8 @@ clusterMetadata:
 ";
 
     #[test]
-    fn least() {
-        let (config, notices) = parse(LEAST, None).unwrap();
+    fn minimal() {
+        let (config, notices) = parse(MINIMAL, None).unwrap();
         assert_eq!(notices, []);
         assert_eq!((config.metrics, config.frontend.http, config.redirection), (None, None, Redirection::Noop));
     }
@@ -225,7 +227,7 @@ clusterMetadata:
     #[test]
     fn parts_without_effect() {
         check(
-            &format!("{LEAST}\notel: {{exporters: [a]}}\narchival:\npublicclient: {{}}\n"),
+            &format!("{MINIMAL}\notel: {{exporters: [a]}}\narchival:\npublicclient: {{}}\n"),
             "~ otel: has no effect: spans go where OTEL_EXPORTER_OTLP_ENDPOINT says, if the program was built with otel; metrics are served to Prometheus\n\
              ~ publicclient: is not a known key and is ignored; is publicClient meant?",
         );
@@ -234,8 +236,9 @@ clusterMetadata:
     #[test]
     fn dynamic_configuration() {
         let read =
-            |text: &str| parse(&format!("{LEAST}\ndynamicConfigClient: {{{text}}}"), None).map(|read| read.0.dynamic);
-        let file = |poll| Some(DynamicFile { path: "a.yaml".into(), poll: std::time::Duration::from_secs(poll) });
+            |text: &str| parse(&format!("{MINIMAL}\ndynamicConfigClient: {{{text}}}"), None).map(|read| read.0.dynamic);
+        let file =
+            |poll| Some(DynamicFile { path: "a.yaml".into(), poll_interval: std::time::Duration::from_secs(poll) });
         assert_eq!(read(""), Ok(None));
         assert_eq!(read("filepath: a.yaml"), Ok(file(10)));
         assert_eq!(read("filepath: a.yaml, pollInterval: 60s"), Ok(file(60)));
@@ -247,7 +250,7 @@ clusterMetadata:
     fn problems_of_every_part_at_once() {
         check(
             &format!(
-                "{LEAST}\nlog: {{level: loud}}\nglobal: {{tls: on}}\ndcRedirectionPolicy: {{policy: all}}\notel: \
+                "{MINIMAL}\nlog: {{level: loud}}\nglobal: {{tls: on}}\ndcRedirectionPolicy: {{policy: all}}\notel: \
                  1\notel: 1"
             ),
             "! otel: given more than once; keep one\n\
@@ -261,7 +264,7 @@ clusterMetadata:
     #[test]
     fn ports_collide() {
         let check = |http: &str, metrics: &str, expected: &str| {
-            let text = LEAST.replace("grpcPort: 7233", &format!("grpcPort: 7233, httpPort: {http}"));
+            let text = MINIMAL.replace("grpcPort: 7233", &format!("grpcPort: 7233, httpPort: {http}"));
             let metrics = format!("global: {{metrics: {{prometheus: {{listenAddress: '{metrics}'}}}}}}");
             tests::check(&format!("{text}{metrics}"), expected);
         };
@@ -283,14 +286,14 @@ clusterMetadata:
     #[test]
     fn templates_are_refused() {
         let refused = format!("! {}", template::MARKED);
-        check(&format!("# enable-template\n{LEAST}"), &refused);
+        check(&format!("# enable-template\n{MINIMAL}"), &refused);
         check("log:\n  ##  enable-template\n  level: {{ env \"LOG_LEVEL\" }}", &refused);
-        check(&format!("# do not enable-template\n{LEAST}"), "");
-        check(&format!("{LEAST}# {}\n# enable-template", "é".repeat(512)), "");
-        let unmarked = LEAST.replace("grpcPort: 7233", "grpcPort: {{ default .Env.PORT \"7233\" }}");
+        check(&format!("# do not enable-template\n{MINIMAL}"), "");
+        check(&format!("{MINIMAL}# {}\n# enable-template", "é".repeat(512)), "");
+        let unmarked = MINIMAL.replace("grpcPort: 7233", "grpcPort: {{ default .Env.PORT \"7233\" }}");
         check(&unmarked, &format!("! {}", template::unrendered(3)));
         check(
-            &format!("{LEAST}log: {{level: info}} # {{{{ .Env.LEVEL }}}}\notel: {{a: '{{{{ .Env.A }}}}'}}"),
+            &format!("{MINIMAL}log: {{level: info}} # {{{{ .Env.LEVEL }}}}\notel: {{a: '{{{{ .Env.A }}}}'}}"),
             "~ otel.a: holds {{ ... }}, and templates are not rendered: it is taken as it stands\n\
              ~ otel: has no effect: spans go where OTEL_EXPORTER_OTLP_ENDPOINT says, if the program was built with otel; metrics are served to Prometheus",
         );

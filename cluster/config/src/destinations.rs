@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::{hosts::fits, report::Report, section::Section};
+use crate::{allowed_hosts::matches_pattern, report::Report, section::Section};
 
 /// The destinations that the operator has allowed. By default no callbacks and no non-public addresses are allowed.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -27,8 +27,8 @@ impl Destinations {
 
     /// Reads an entry under one of the keys.
     pub(crate) fn read(&mut self, key: &str, entry: Section<'_>, report: &mut Report) -> Option<()> {
-        let mut entry = entry.in_any_case(report);
-        let mut constraints = entry.section("constraints", report)?.in_any_case(report);
+        let mut entry = entry.case_insensitive(report);
+        let mut constraints = entry.section("constraints", report)?.case_insensitive(report);
         match key {
             PRIVATE => {
                 for (_, text) in entry.texts("value", report)? {
@@ -58,7 +58,7 @@ impl Destinations {
     }
 
     /// The value under each key, for the log.
-    pub(crate) fn shown(&self) -> [(&'static str, Option<String>); 3] {
+    pub(crate) fn log_values(&self) -> [(&'static str, Option<String>); 3] {
         [
             (HOSTS, (!self.hosts.is_empty()).then(|| format!("{:?}", self.hosts))),
             (PRIVATE, (!self.private.is_empty()).then(|| format!("{:?}", self.private))),
@@ -81,7 +81,12 @@ impl Destinations {
             return Err(format!("{host:?} is no host"));
         }
         let list = |name: &str| self.hosts.iter().find(|(known, _)| known == name).map(|(_, hosts)| hosts);
-        match list(namespace).or_else(|| list("")).into_iter().flatten().find(|known| fits(&known.pattern, &host)) {
+        match list(namespace)
+            .or_else(|| list(""))
+            .into_iter()
+            .flatten()
+            .find(|known| matches_pattern(&known.pattern, &host))
+        {
             Some(known) if known.allows_http || scheme == "https" => Ok(()),
             Some(_) => Err(format!("{HOSTS} allows only https for {host}")),
             None => Err(format!("{host} is not in {HOSTS}")),
@@ -119,7 +124,7 @@ impl Destinations {
 
 impl Host {
     fn read(section: Section<'_>, report: &mut Report) -> Option<Self> {
-        let mut section = section.in_any_case(report);
+        let mut section = section.case_insensitive(report);
         let (pattern, allows_http) = (section.text("Pattern", report), section.boolean("AllowInsecure", report));
         section.finish(report);
         Some(Self { pattern: pattern?.to_ascii_lowercase(), allows_http: allows_http? })

@@ -10,12 +10,12 @@ use std::{
 };
 
 use crate::{
+    allowed_hosts::{AllowedHosts, HOSTS},
     destinations::Destinations,
-    encoding::text,
+    encoding::decode_text,
     file,
-    hosts::{HOSTS, Hosts},
     report::{Notice, Problem, Report},
-    retries::{Retried, RetryDefaults},
+    retries::{RetryDefaults, RetryTarget},
     section::Section,
     spelling::nearest,
     yaml,
@@ -27,30 +27,31 @@ pub struct DynamicFile {
     /// The file's path.
     pub path: PathBuf,
     /// How often the file is polled.
-    pub poll: Duration,
+    pub poll_interval: Duration,
 }
 
 impl DynamicFile {
     pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let path = section.text("filepath", report);
         let poll = section.duration("pollInterval", report);
-        let (asks, at) = (section.is_set("pollInterval"), [section.path("filepath"), section.path("pollInterval")]);
+        let (has_interval, at) =
+            (section.is_set("pollInterval"), [section.path("filepath"), section.path("pollInterval")]);
         section.finish(report);
         let (path, poll) = (path?, poll?);
         if path.is_empty() {
-            if asks {
+            if has_interval {
                 let [at, _] = at;
                 report.problem(at, "is missing; the file to poll is required");
                 return None;
             }
             return Some(None);
         }
-        if asks && poll < SOONEST {
+        if has_interval && poll < MIN_POLL_INTERVAL {
             let [_, at] = at;
             report.problem(at, "is less than 100ms");
             return None;
         }
-        Some(Some(Self { path: path.into(), poll: if asks { poll } else { USUAL } }))
+        Some(Some(Self { path: path.into(), poll_interval: if has_interval { poll } else { DEFAULT_POLL_INTERVAL } }))
     }
 }
 
@@ -102,7 +103,7 @@ pub enum Setting {
     /// Maximum callbacks of a run.
     Callbacks,
     /// Whether workflows may target workflows in other namespaces.
-    OtherNamespaces,
+    CrossNamespaceCommands,
     /// Requests per second that the task queues of a host serve.
     MatchingRps,
     /// Number of task queue partitions at which pollers wait.
@@ -112,7 +113,7 @@ pub enum Setting {
     /// Minimum time for which a worker version drains, in milliseconds.
     DrainageGrace,
     /// Whether a worker's polls are canceled when it announces its shutdown.
-    EndPolls,
+    CancelPollsOnShutdown,
     /// Whether a worker may receive activities eagerly, in the response to the completion that schedules them.
     EagerActivities,
     /// Whether the workflow rule APIs are enabled.
@@ -128,7 +129,7 @@ pub enum Setting {
     /// Maximum signals that a run may receive; 0 is unlimited.
     Signals,
     /// Maximum in-flight updates of a run; 0 is unlimited.
-    OpenUpdates,
+    InFlightUpdates,
     /// Maximum total updates of a run; 0 is unlimited.
     Updates,
     /// Requests per second that all frontends serve together; with 0, each has its own limit.
@@ -146,7 +147,7 @@ pub enum Setting {
     /// Whether a namespace's calls are forwarded according to `dcRedirectionPolicy`.
     Forwarding,
     /// Milliseconds after which a long poll returns without a task.
-    PollTime,
+    LongPollTimeout,
     /// Connection age at which a client is asked to reconnect, in milliseconds; 0 means never.
     ConnectionAge,
     /// Milliseconds for which a stopping frontend fails its health checks but still serves requests.
@@ -157,15 +158,17 @@ impl Setting {
     /// Whether the setting can be set per namespace.
     fn is_by_namespace(self) -> bool {
         match self {
-            Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::OtherNamespaces => false,
+            Self::Rps | Self::MatchingRps | Self::IdLength | Self::HistoryCacheBytes | Self::CrossNamespaceCommands => {
+                false
+            }
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
-            Self::Forwarding | Self::PollTime => true,
+            Self::Forwarding | Self::LongPollTimeout => true,
             Self::ConnectionAge | Self::DrainTime => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
-            Self::TaskTimeout | Self::Signals | Self::OpenUpdates | Self::Updates => true,
+            Self::TaskTimeout | Self::Signals | Self::InFlightUpdates | Self::Updates => true,
             Self::ReadPartitions | Self::WritePartitions | Self::PendingOperations | Self::Callbacks => true,
-            Self::DrainageGrace | Self::EndPolls | Self::EagerActivities | Self::WorkflowRules => true,
+            Self::DrainageGrace | Self::CancelPollsOnShutdown | Self::EagerActivities | Self::WorkflowRules => true,
             Self::BuildIdRules | Self::BuildIdSets | Self::ReachabilityGrace => true,
             Self::BlobSize | Self::BlobWarning | Self::MemoSize | Self::MemoWarning => true,
             Self::HistorySize | Self::HistorySizeWarning | Self::HistorySizeSuggestion => true,
@@ -182,7 +185,7 @@ impl Setting {
             }
             Self::ReadPartitions | Self::WritePartitions => 1..=100,
             Self::PendingOperations | Self::Callbacks => 0..=1_000_000_000,
-            Self::Signals | Self::OpenUpdates | Self::Updates => 0..=1_000_000_000,
+            Self::Signals | Self::InFlightUpdates | Self::Updates => 0..=1_000_000_000,
             Self::GlobalRps | Self::GlobalNamespaceRps => 0..=1_000_000_000,
             Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => 0..=1_000_000_000,
             _ => 1..=1_000_000_000,
@@ -190,8 +193,8 @@ impl Setting {
     }
 
     /// The cap of the setting, if any. Greater values are clamped to it.
-    fn most(self) -> Option<i64> {
-        (self == Self::IdLength).then_some(LONGEST_ID)
+    fn cap(self) -> Option<i64> {
+        (self == Self::IdLength).then_some(MAX_ID_LENGTH)
     }
 
     fn key(self) -> &'static str {
@@ -204,9 +207,9 @@ impl Setting {
 pub struct Dynamic {
     /// Keyed by setting, and by namespace unless the value applies to all.
     values: BTreeMap<(Setting, Option<String>), u64>,
-    retries: BTreeMap<(Retried, Option<String>), RetryDefaults>,
+    retries: BTreeMap<(RetryTarget, Option<String>), RetryDefaults>,
     /// The `Host` headers that the HTTP API accepts; `None` accepts any.
-    hosts: Option<Hosts>,
+    hosts: Option<AllowedHosts>,
     destinations: Arc<Destinations>,
 }
 
@@ -222,7 +225,7 @@ impl Dynamic {
         if file::MAX_FILE_BYTES < bytes.len() {
             return Err(whole(format!("is longer than {} bytes", file::MAX_FILE_BYTES)));
         }
-        Self::parse(&text(bytes).map_err(whole)?)
+        Self::parse(&decode_text(bytes).map_err(whole)?)
     }
 
     /// Parses the text of a dynamic configuration file.
@@ -245,7 +248,7 @@ impl Dynamic {
             let entries = root.sections(name, report);
             if name.eq_ignore_ascii_case(HOSTS) {
                 for entry in entries? {
-                    let found = Hosts::read(entry, report)?;
+                    let found = AllowedHosts::read(entry, report)?;
                     hosts = hosts.or(found);
                 }
                 continue;
@@ -256,21 +259,21 @@ impl Dynamic {
                 }
                 continue;
             }
-            if let Some(retried) = Retried::ALL.into_iter().find(|it| it.key().eq_ignore_ascii_case(name)) {
+            if let Some(target) = RetryTarget::ALL.into_iter().find(|it| it.key().eq_ignore_ascii_case(name)) {
                 for entry in entries? {
-                    let mut entry = entry.in_any_case(report);
+                    let mut entry = entry.case_insensitive(report);
                     let value = entry.section("value", report).and_then(|value| RetryDefaults::read(value, report));
                     let namespace = read_constraints(&mut entry, true, report);
                     entry.finish_strictly(report);
                     if let (value, Some(namespace)) = (value?, namespace?) {
-                        retries.entry((retried, namespace)).or_insert(value);
+                        retries.entry((target, namespace)).or_insert(value);
                     }
                 }
                 continue;
             }
             let Some((_, setting)) = SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
                 let known = SETTINGS.iter().map(|(known, _)| *known).chain([HOSTS]).chain(Destinations::KEYS);
-                let known = known.chain(Retried::ALL.map(Retried::key));
+                let known = known.chain(RetryTarget::ALL.map(RetryTarget::key));
                 let text = match nearest(name, known) {
                     Some(known) => format!("has no effect here; is {known} meant?"),
                     None => "has no effect here".to_owned(),
@@ -301,17 +304,17 @@ impl Dynamic {
     pub fn changes(&self, next: &Self) -> Vec<Change> {
         let all: BTreeSet<_> = self.values.keys().chain(next.values.keys()).collect();
         let change = all.into_iter().map(|key| {
-            let said = |dynamic: &Self| dynamic.values.get(key).map(u64::to_string);
-            Change { key: key.0.key(), namespace: key.1.clone(), before: said(self), after: said(next) }
+            let value_text = |dynamic: &Self| dynamic.values.get(key).map(u64::to_string);
+            Change { key: key.0.key(), namespace: key.1.clone(), before: value_text(self), after: value_text(next) }
         });
-        let said = |dynamic: &Self| dynamic.hosts.as_ref().map(ToString::to_string);
-        let of_hosts = Change { key: HOSTS, namespace: None, before: said(self), after: said(next) };
-        let outward = self.destinations.shown().into_iter().zip(next.destinations.shown());
+        let value_text = |dynamic: &Self| dynamic.hosts.as_ref().map(ToString::to_string);
+        let of_hosts = Change { key: HOSTS, namespace: None, before: value_text(self), after: value_text(next) };
+        let outward = self.destinations.log_values().into_iter().zip(next.destinations.log_values());
         let outward = outward.map(|((key, before), (_, after))| Change { key, namespace: None, before, after });
         let retries: BTreeSet<_> = self.retries.keys().chain(next.retries.keys()).collect();
         let retries = retries.into_iter().map(|key| {
-            let said = |dynamic: &Self| dynamic.retries.get(key).map(ToString::to_string);
-            Change { key: key.0.key(), namespace: key.1.clone(), before: said(self), after: said(next) }
+            let value_text = |dynamic: &Self| dynamic.retries.get(key).map(ToString::to_string);
+            Change { key: key.0.key(), namespace: key.1.clone(), before: value_text(self), after: value_text(next) }
         });
         change.chain(retries).chain([of_hosts]).chain(outward).filter(|change| change.before != change.after).collect()
     }
@@ -330,9 +333,9 @@ impl Dynamic {
 
     /// The defaults of retry policies in a namespace, if the file has them.
     #[must_use]
-    pub fn retries(&self, retried: Retried, namespace: &str) -> Option<RetryDefaults> {
-        let own = self.retries.get(&(retried, Some(namespace.to_owned())));
-        own.or_else(|| self.retries.get(&(retried, None))).copied()
+    pub fn retries(&self, target: RetryTarget, namespace: &str) -> Option<RetryDefaults> {
+        let own = self.retries.get(&(target, Some(namespace.to_owned())));
+        own.or_else(|| self.retries.get(&(target, None))).copied()
     }
 
     /// A setting for a namespace, if the file has it.
@@ -358,11 +361,11 @@ pub struct Change {
 
 /// Reads a value and its namespace. The inner `None` means that its constraints never apply here.
 fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Option<Option<(Option<String>, u64)>> {
-    let mut entry = entry.in_any_case(report);
+    let mut entry = entry.case_insensitive(report);
     let mut value = match setting {
-        Setting::OtherNamespaces
+        Setting::CrossNamespaceCommands
         | Setting::Forwarding
-        | Setting::EndPolls
+        | Setting::CancelPollsOnShutdown
         | Setting::EagerActivities
         | Setting::WorkflowRules
         | Setting::BuildIdRules
@@ -370,14 +373,14 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         Setting::DrainageGrace
         | Setting::ReachabilityGrace
         | Setting::TaskTimeout
-        | Setting::PollTime
+        | Setting::LongPollTimeout
         | Setting::ConnectionAge
         | Setting::DrainTime => entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64),
         setting => entry.integer("value", setting.range(), report),
     };
-    if let Some((value, most)) = value.as_mut().zip(setting.most()).filter(|(value, most)| most < *value) {
-        report.notice(entry.path("value"), format!("is {value} and is clamped to the maximum, {most}"));
-        *value = most;
+    if let Some((value, cap)) = value.as_mut().zip(setting.cap()).filter(|(value, cap)| cap < *value) {
+        report.notice(entry.path("value"), format!("is {value} and is clamped to the maximum, {cap}"));
+        *value = cap;
     }
     let constraints = read_constraints(&mut entry, setting.is_by_namespace(), report);
     entry.finish_strictly(report);
@@ -393,7 +396,7 @@ fn read_constraints(
     report: &mut Report,
 ) -> Option<Option<Option<String>>> {
     entry.section("constraints", report).and_then(|constraints| {
-        let mut constraints = constraints.in_any_case(report);
+        let mut constraints = constraints.case_insensitive(report);
         let namespace = constraints.text("namespace", report);
         let mut is_foreign = false;
         for key in CONSTRAINTS {
@@ -437,8 +440,8 @@ const SETTINGS: [(&str, Setting); 47] = [
     ("limit.numPendingCancelRequests.error", Setting::PendingCancels),
     ("component.nexusoperations.limit.operation.concurrency", Setting::PendingOperations),
     ("system.maxCallbacksPerWorkflow", Setting::Callbacks),
-    ("system.enableCrossNamespaceCommands", Setting::OtherNamespaces),
-    ("frontend.enableCancelWorkerPollsOnShutdown", Setting::EndPolls),
+    ("system.enableCrossNamespaceCommands", Setting::CrossNamespaceCommands),
+    ("frontend.enableCancelWorkerPollsOnShutdown", Setting::CancelPollsOnShutdown),
     ("matching.wv.VersionDrainageStatusVisibilityGracePeriod", Setting::DrainageGrace),
     ("matching.wv.ReachabilityBuildIdVisibilityGracePeriod", Setting::ReachabilityGrace),
     ("system.enableActivityEagerExecution", Setting::EagerActivities),
@@ -450,7 +453,7 @@ const SETTINGS: [(&str, Setting); 47] = [
     ("matching.numTaskqueueWritePartitions", Setting::WritePartitions),
     ("history.defaultWorkflowTaskTimeout", Setting::TaskTimeout),
     ("history.maximumSignalsPerExecution", Setting::Signals),
-    ("history.maxInFlightUpdates", Setting::OpenUpdates),
+    ("history.maxInFlightUpdates", Setting::InFlightUpdates),
     ("history.maxTotalUpdates", Setting::Updates),
     ("frontend.globalRPS", Setting::GlobalRps),
     ("frontend.globalNamespaceRPS", Setting::GlobalNamespaceRps),
@@ -459,24 +462,24 @@ const SETTINGS: [(&str, Setting); 47] = [
     ("frontend.persistenceMaxQPS", Setting::FrontendQps),
     ("matching.persistenceMaxQPS", Setting::MatchingQps),
     ("system.enableNamespaceNotActiveAutoForwarding", Setting::Forwarding),
-    ("matching.longPollExpirationInterval", Setting::PollTime),
+    ("matching.longPollExpirationInterval", Setting::LongPollTimeout),
     ("frontend.keepAliveMaxConnectionAge", Setting::ConnectionAge),
     ("frontend.shutdownDrainDuration", Setting::DrainTime),
 ];
 
 /// The longest id that every database can store, in bytes. The limit is the same for all, because namespaces are
 /// replicated to clusters with other databases.
-const LONGEST_ID: i64 = 1000;
+const MAX_ID_LENGTH: i64 = 1000;
 
 /// Temporal's other constraints.
 const CONSTRAINTS: [&str; 7] =
     ["namespaceId", "taskQueueName", "taskType", "historyTaskType", "shardId", "destination", "chasmTaskType"];
 
 /// Default of `pollInterval`.
-const USUAL: Duration = Duration::from_secs(10);
+const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Minimum of `pollInterval`.
-const SOONEST: Duration = Duration::from_millis(100);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -533,8 +536,9 @@ matching.numTaskqueueReadPartitions: [{value: 8, constraints: {namespace: slow}}
 limit.historyCount.error: [{value: 9}, {value: 7, constraints: {namespace: small}}]",
         );
         let change = |key, namespace: Option<&str>, before: Option<u64>, after: Option<u64>| {
-            let (namespace, said) = (namespace.map(str::to_owned), |value: Option<u64>| value.map(|it| it.to_string()));
-            Change { key, namespace, before: said(before), after: said(after) }
+            let (namespace, value_text) =
+                (namespace.map(str::to_owned), |value: Option<u64>| value.map(|it| it.to_string()));
+            Change { key, namespace, before: value_text(before), after: value_text(after) }
         };
         let count = "limit.historyCount.error";
         let new = change(count, Some("small"), None, Some(7));

@@ -5,8 +5,8 @@
 /// # Errors
 ///
 /// What is wrong with the encoding, and how to fix it.
-pub fn text(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(unmarked(bytes)?)
+pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
+    String::from_utf8(strip_bom(bytes)?)
         .map_err(|error| format!("is not UTF-8 text: byte {} is wrong", error.utf8_error().valid_up_to() + 1))
 }
 
@@ -15,12 +15,12 @@ pub fn text(bytes: Vec<u8>) -> Result<String, String> {
 /// # Errors
 ///
 /// The text is UTF-16, in which a parser would find nothing.
-pub fn unmarked(mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
+pub fn strip_bom(mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     if is_utf16(&bytes) {
         return Err("is UTF-16 text; save it as UTF-8".to_owned());
     }
-    if bytes.starts_with(UTF_8) {
-        bytes.drain(..UTF_8.len());
+    if bytes.starts_with(UTF_8_BOM) {
+        bytes.drain(..UTF_8_BOM.len());
     }
     Ok(bytes)
 }
@@ -31,7 +31,7 @@ fn is_utf16(bytes: &[u8]) -> bool {
 }
 
 /// The UTF-8 BOM.
-const UTF_8: &[u8] = "\u{feff}".as_bytes();
+const UTF_8_BOM: &[u8] = "\u{feff}".as_bytes();
 
 #[cfg(test)]
 mod tests {
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn texts() {
         let check = |bytes: &[u8], expected: Result<&str, &str>| {
-            let read = text(bytes.to_vec());
+            let read = decode_text(bytes.to_vec());
             assert_eq!(read.as_ref().map(String::as_str).map_err(String::as_str), expected, "{bytes:?}");
         };
         let utf16 = Err("is UTF-16 text; save it as UTF-8");

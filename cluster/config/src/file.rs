@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::{
-    Config, Notice, Problem, Services, Witness, encoding::text, parse, parse_witness, report::Report, section::Section,
-    yaml,
+    Config, Notice, Problem, Services, Witness, encoding::decode_text, parse, parse_witness, report::Report,
+    section::Section, yaml,
 };
 
 /// Reads and validates the configuration file at `path`. `services` are the services of this process in a multi-process
@@ -33,9 +33,9 @@ pub fn load_witness(path: &Path) -> Result<(Witness, Vec<Notice>), LoadError> {
 
 /// Whether the file at `path` is a witness's configuration, valid or not.
 #[must_use]
-pub fn is_of_witness(path: &Path) -> bool {
+pub fn is_witness_file(path: &Path) -> bool {
     let mut report = Report::default();
-    let root = read(path).ok().and_then(|bytes| yaml::parse(&text(bytes).ok()?, &mut report));
+    let root = read(path).ok().and_then(|bytes| yaml::parse(&decode_text(bytes).ok()?, &mut report));
     let root = root.as_ref().and_then(|root| Section::root(root, &mut report));
     root.is_some_and(|mut root| root.has("witness") && !root.has("clusterMetadata"))
 }
@@ -48,7 +48,7 @@ fn load_as<T>(
     let parsed = if MAX_FILE_BYTES < bytes.len() {
         Err(vec![whole_file(format!("is longer than {MAX_FILE_BYTES} bytes, the maximum size of a configuration"))])
     } else {
-        text(bytes).map_err(|problem| vec![whole_file(problem)]).and_then(|text| parse(&text))
+        decode_text(bytes).map_err(|problem| vec![whole_file(problem)]).and_then(|text| parse(&text))
     };
     parsed.map_err(|problems| LoadError::Refused { path: path.to_owned(), problems })
 }

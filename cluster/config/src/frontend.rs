@@ -180,7 +180,7 @@ mod tests {
             let expected =
                 Frontend { grpc: grpc.parse().unwrap(), http, http_headers: Vec::new(), http_origins: Vec::new() };
             let text = format!("frontend: {{rpc: {{{rpc}}}}}");
-            assert_eq!(read("services", &text, alone), (Some((expected, None)), vec![]), "{text}");
+            assert_eq!(read("services", &text, read_single_process), (Some((expected, None)), vec![]), "{text}");
         };
         check("grpcPort: 7233, bindOnLocalHost: true", "127.0.0.1:7233", None);
         check("grpcPort: 7233, bindOnLocalHost: true, bindOnIP: ''", "127.0.0.1:7233", None);
@@ -191,7 +191,8 @@ mod tests {
     #[test]
     fn headers() {
         let rpc = "grpcPort: 1, bindOnLocalHost: true, httpAdditionalForwardedHeaders";
-        let (read, lines) = read("services", &format!("frontend: {{rpc: {{{rpc}: [X-Own, 'x-team-*']}}}}"), alone);
+        let (read, lines) =
+            read("services", &format!("frontend: {{rpc: {{{rpc}: [X-Own, 'x-team-*']}}}}"), read_single_process);
         let headers = read.map(|(frontend, _)| frontend.http_headers);
         assert_eq!((headers, lines), (Some(vec!["X-Own".to_owned(), "x-team-*".to_owned()]), vec![]));
         check_frontend(
@@ -232,7 +233,7 @@ mod tests {
     fn other_services() {
         let frontend = "frontend: {rpc: {grpcPort: 1, bindOnLocalHost: true}}";
         let check = |other: &str, expected: &str| {
-            let (_, lines) = read("services", &format!("{{{frontend}, {other}}}"), alone);
+            let (_, lines) = read("services", &format!("{{{frontend}, {other}}}"), read_single_process);
             assert_eq!(lines.join("\n"), expected);
         };
         let why = "has no effect: all services share one process, and only the frontend listens";
@@ -244,13 +245,13 @@ mod tests {
     }
 
     /// Reads the section as a single-process cluster does.
-    fn alone(section: Section<'_>, report: &mut Report) -> Option<Listening> {
+    fn read_single_process(section: Section<'_>, report: &mut Report) -> Option<Listening> {
         super::read(section, None, report)
     }
 
     #[track_caller]
     fn check_frontend(rpc: &str, expected: &str) {
-        let (_, lines) = read("services", &format!("frontend: {{rpc: {{{rpc}}}}}"), alone);
+        let (_, lines) = read("services", &format!("frontend: {{rpc: {{{rpc}}}}}"), read_single_process);
         assert_eq!(lines.join("\n"), expected);
     }
 }

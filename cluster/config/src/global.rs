@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
 use crate::{
-    address, audit::Audit, authorization::Authorization, host::Membership, notifications::Receiver, report::Report,
-    section::Section, service::Services, tls::Tls,
+    address, audit::Audit, authorization::Authorization, host::Membership, notifications::NotificationTarget,
+    report::Report, section::Section, service::Services, tls::Tls,
 };
 
 /// The contents of the section.
@@ -21,7 +21,7 @@ pub(crate) struct Global {
     /// Files with the secrets shared with other clusters, by cluster name.
     pub(crate) cluster_tokens: BTreeMap<String, PathBuf>,
     /// The targets that are notified of failovers.
-    pub(crate) notifications: Vec<Receiver>,
+    pub(crate) notifications: Vec<NotificationTarget>,
 }
 
 impl Global {
@@ -31,7 +31,7 @@ impl Global {
         let authorization = authorization.and_then(|section| Authorization::read(section, report));
         let audit = global.section("audit", report).and_then(|section| Audit::read(section, report));
         let tokens = global.section("clusterTokens", report).and_then(|section| read_cluster_tokens(section, report));
-        let notifications = Receiver::read_all(&mut global, report);
+        let notifications = NotificationTarget::read_all(&mut global, report);
         let membership = global.section("membership", report);
         let membership = membership.and_then(|section| Membership::read(section, services, report));
         let pprof = global.section("pprof", report).map(|section| read_pprof(section, report));
@@ -115,16 +115,16 @@ mod tests {
     #[test]
     fn metrics_are_optional() {
         for text in ["", "{metrics: }", "{metrics: {prometheus: {listenAddress: ''}}}"] {
-            assert_eq!(read("global", text, alone), (Some(global(None)), vec![]));
+            assert_eq!(read("global", text, read_single_process), (Some(global(None)), vec![]));
         }
         let metrics = Some("127.0.0.1:7253".parse().unwrap());
         let text = "{metrics: {prometheus: {listenAddress: '127.0.0.1:7253'}}}";
-        assert_eq!(read("global", text, alone), (Some(global(metrics)), vec![]));
+        assert_eq!(read("global", text, read_single_process), (Some(global(metrics)), vec![]));
     }
 
     #[test]
     fn secrets_of_clusters() {
-        let (global, lines) = read("global", "{clusterTokens: {b: /etc/meridian/b.secrets}}", alone);
+        let (global, lines) = read("global", "{clusterTokens: {b: /etc/meridian/b.secrets}}", read_single_process);
         assert_eq!((global.unwrap().cluster_tokens["b"].to_str(), lines), (Some("/etc/meridian/b.secrets"), vec![]));
         let missing = "is missing; the file with the secrets that both clusters have is required";
         check("{clusterTokens: {b: ''}}", &format!("! global.clusterTokens.b: {missing}"));
@@ -172,12 +172,12 @@ mod tests {
     }
 
     /// Reads the section as a single-process cluster does.
-    fn alone(section: Section<'_>, report: &mut Report) -> Option<Global> {
+    fn read_single_process(section: Section<'_>, report: &mut Report) -> Option<Global> {
         Global::read(section, None, report)
     }
 
     #[track_caller]
     fn check(text: &str, expected: &str) {
-        assert_eq!(read("global", text, alone).1.join("\n"), expected, "{text}");
+        assert_eq!(read("global", text, read_single_process).1.join("\n"), expected, "{text}");
     }
 }

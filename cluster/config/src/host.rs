@@ -60,7 +60,7 @@ impl Membership {
         }
         let failure_detection = failure_detection.map(|time| Some(time).filter(|time| !time.is_zero()));
         if let Some(Some(time)) = failure_detection
-            && !DETECTIONS.contains(&time)
+            && !FAILURE_DETECTION_RANGE.contains(&time)
         {
             let problem =
                 "is not from 200ms to 1m: with a shorter time a process would be declared dead whenever it is slow";
@@ -172,7 +172,8 @@ impl Host {
 }
 
 /// The allowed range of `failureDetection`.
-const DETECTIONS: std::ops::RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(60);
+const FAILURE_DETECTION_RANGE: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(200)..=Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {

@@ -23,6 +23,7 @@ mod protection;
 mod template;
 mod yaml;
 
+mod allowed_hosts;
 mod archival;
 mod audit;
 mod authorization;
@@ -35,7 +36,6 @@ mod dynamic;
 mod frontend;
 mod global;
 mod host;
-mod hosts;
 mod log;
 mod notifications;
 mod persistence;
@@ -53,7 +53,7 @@ mod witness;
 pub use crate::{
     archival::{Archival, Archive, S3},
     audit::Audit,
-    authorization::{Authorization, Decider},
+    authorization::{Authorization, ExternalAuthorizer},
     backlog::ReplicationBacklog,
     cassandra::{Keyspace, Login},
     cluster::Cluster,
@@ -61,17 +61,17 @@ pub use crate::{
     database::{Database, DatabaseTls},
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
-    encoding::{text, unmarked},
-    file::{LoadError, MAX_FILE_BYTES, is_of_witness, load, load_witness},
+    encoding::{decode_text, strip_bom},
+    file::{LoadError, MAX_FILE_BYTES, is_witness_file, load, load_witness},
     frontend::Frontend,
     host::Host,
     log::{Format, Level, Log},
-    notifications::Receiver,
-    persistence::{Lists, ListsIn, Location, MAX_HISTORY_SHARDS, Persistence},
+    notifications::NotificationTarget,
+    persistence::{Location, MAX_HISTORY_SHARDS, Persistence, VisibilityLocation, VisibilityStoreConfig},
     policies::{Durability, Mode, Policy, parse_policies},
     redirection::Redirection,
     report::{Notice, Problem},
-    retries::{Retried, RetryDefaults},
+    retries::{RetryDefaults, RetryTarget},
     search::SearchIndex,
     service::{Service, Services},
     tls::{Internode, Pem, PemSource, Tls, TlsChecks, TlsClient, TlsIdentity, TlsServer},

@@ -37,7 +37,7 @@ pub enum Format {
 
 impl Log {
     pub(crate) fn read(mut log: Section<'_>, report: &mut Report) -> Option<Self> {
-        let level = log.choice_in_any_case("level", &LEVELS, report);
+        let level = log.choice_ignoring_case("level", &LEVELS, report);
         let format = log.choice("format", &FORMATS, report);
         let stdout = log.boolean("stdout", report);
         for key in ["outputFile", "enableRotation", "maxSize", "maxAge", "maxBackups"] {

@@ -6,7 +6,7 @@ use crate::{report::Report, section::Section};
 
 /// A target of notifications.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Receiver {
+pub enum NotificationTarget {
     /// A webhook to which messages are posted.
     Url {
         /// The webhook's URL.
@@ -18,7 +18,7 @@ pub enum Receiver {
     Command(Vec<String>),
 }
 
-impl Receiver {
+impl NotificationTarget {
     /// Read the list at `notifications`.
     pub(crate) fn read_all(global: &mut Section<'_>, report: &mut Report) -> Option<Vec<Self>> {
         let sections = global.sections("notifications", report)?;
@@ -61,22 +61,22 @@ mod tests {
     use super::*;
     use crate::section::tests::read;
 
-    fn receivers(text: &str) -> (Option<Vec<Receiver>>, Vec<String>) {
-        read("global", text, |mut global, report| Receiver::read_all(&mut global, report))
+    fn targets(text: &str) -> (Option<Vec<NotificationTarget>>, Vec<String>) {
+        read("global", text, |mut global, report| NotificationTarget::read_all(&mut global, report))
     }
 
     #[test]
-    fn web_servers_and_programs() {
-        assert_eq!(receivers(""), (Some(vec![]), vec![]));
+    fn webhooks_and_commands() {
+        assert_eq!(targets(""), (Some(vec![]), vec![]));
         let text = "notifications: [{url: 'https://hooks.example/m', secretFile: hook.secret}, {command: [page, now]}]";
-        let url = Receiver::Url { url: "https://hooks.example/m".into(), secret: Some("hook.secret".into()) };
-        let command = Receiver::Command(vec!["page".into(), "now".into()]);
-        assert_eq!(receivers(text), (Some(vec![url, command]), vec![]));
+        let url = NotificationTarget::Url { url: "https://hooks.example/m".into(), secret: Some("hook.secret".into()) };
+        let command = NotificationTarget::Command(vec!["page".into(), "now".into()]);
+        assert_eq!(targets(text), (Some(vec![url, command]), vec![]));
     }
 
     #[test]
     fn mistakes() {
-        let check = |text: &str, expected: &str| assert_eq!(receivers(text).1, [expected], "{text}");
+        let check = |text: &str, expected: &str| assert_eq!(targets(text).1, [expected], "{text}");
         let either = "! global.notifications[0].url: is required, or command; not both";
         check("notifications: [{}]", either);
         check("notifications: [{url: 'http://a', command: [b]}]", either);

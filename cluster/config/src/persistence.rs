@@ -18,7 +18,7 @@ pub struct Persistence {
     pub location: Location,
     /// The visibility stores. All are written, and the first is read. If empty, visibility records are kept only in the
     /// default store.
-    pub lists: Vec<Lists>,
+    pub visibility_stores: Vec<VisibilityStoreConfig>,
     /// Number of history shards, from 1 to [`MAX_HISTORY_SHARDS`]. Never changes for a given database.
     pub num_history_shards: u32,
     /// What each shard retains for disconnected peers.
@@ -43,16 +43,16 @@ pub enum Location {
 
 /// A visibility store.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Lists {
+pub struct VisibilityStoreConfig {
     /// The name of the datastore.
     pub name: String,
     /// Where the records are kept.
-    pub place: ListsIn,
+    pub location: VisibilityLocation,
 }
 
 /// Where visibility records are kept.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum ListsIn {
+pub enum VisibilityLocation {
     /// In the default store, with the runs.
     Store,
     /// In a separate SQL database.
@@ -83,7 +83,7 @@ impl Persistence {
         let num_history_shards = persistence.integer("numHistoryShards", 1..=i64::from(MAX_HISTORY_SHARDS), report);
         let default = persistence.required_text("defaultStore", "the name of one of the datastores", report);
         let datastores = persistence.section("datastores", report);
-        let names = LISTS.map(|key| persistence.text(key, report).filter(|name| !name.is_empty()));
+        let names = VISIBILITY_STORE_KEYS.map(|key| persistence.text(key, report).filter(|name| !name.is_empty()));
         persistence.refused("advancedVisibilityStore", "is not read any more; write visibilityStore", report);
         let backlog = if persistence.is_set("replicationBacklog") {
             let backlog = persistence.section("replicationBacklog", report);
@@ -94,9 +94,9 @@ impl Persistence {
         persistence.finish(report);
         let (default, [first, second]) = (default?, names);
         let first = first.unwrap_or_else(|| default.clone());
-        let named: Vec<_> = [("defaultStore", default), (LISTS[0], first)]
+        let named: Vec<_> = [("defaultStore", default), (VISIBILITY_STORE_KEYS[0], first)]
             .into_iter()
-            .chain(second.map(|name| (LISTS[1], name)))
+            .chain(second.map(|name| (VISIBILITY_STORE_KEYS[1], name)))
             .collect();
         let stores = read_datastores(datastores?, &named, report);
         let Datastore::Database(location) = stores.get(named[0].1.as_str())? else {
@@ -106,23 +106,23 @@ impl Persistence {
             );
             return None;
         };
-        let lists = lists(location, &named[1..], &stores, report)?;
+        let lists = visibility_stores(location, &named[1..], &stores, report)?;
         let num_history_shards = u32::try_from(num_history_shards?).expect("in range");
-        Some(Self { location: location.clone(), lists, num_history_shards, backlog })
+        Some(Self { location: location.clone(), visibility_stores: lists, num_history_shards, backlog })
     }
 }
 
 /// The keys that name visibility stores.
-const LISTS: [&str; 2] = ["visibilityStore", "secondaryVisibilityStore"];
+const VISIBILITY_STORE_KEYS: [&str; 2] = ["visibilityStore", "secondaryVisibilityStore"];
 
 /// The visibility stores that these keys name.
-fn lists(
+fn visibility_stores(
     default: &Location,
     named: &[(&str, String)],
     stores: &BTreeMap<&str, Datastore>,
     report: &mut Report,
-) -> Option<Vec<Lists>> {
-    let mut all: Vec<Lists> = Vec::new();
+) -> Option<Vec<VisibilityStoreConfig>> {
+    let mut all: Vec<VisibilityStoreConfig> = Vec::new();
     for (key, name) in named {
         let path = format!("persistence.{key}");
         let place = match stores.get(name.as_str())? {
@@ -133,16 +133,20 @@ fn lists(
                 );
                 return None;
             }
-            Datastore::Database(location) if location == default => ListsIn::Store,
-            Datastore::Database(location) => ListsIn::Sql(location.clone()),
-            Datastore::Search(index) => ListsIn::Search(index.clone()),
+            Datastore::Database(location) if location == default => VisibilityLocation::Store,
+            Datastore::Database(location) => VisibilityLocation::Sql(location.clone()),
+            Datastore::Search(index) => VisibilityLocation::Search(index.clone()),
         };
-        if all.iter().any(|other| other.place == place) {
+        if all.iter().any(|other| other.location == place) {
             report.problem(path, "is the same as visibilityStore");
         }
-        all.push(Lists { name: name.clone(), place });
+        all.push(VisibilityStoreConfig { name: name.clone(), location: place });
     }
-    Some(if matches!(all[..], [Lists { place: ListsIn::Store, .. }]) { Vec::new() } else { all })
+    Some(if matches!(all[..], [VisibilityStoreConfig { location: VisibilityLocation::Store, .. }]) {
+        Vec::new()
+    } else {
+        all
+    })
 }
 
 /// Reads the datastores that these keys name, leaving out invalid ones.
@@ -257,7 +261,7 @@ mod tests {
         let check = |sql: &str, location| {
             let expected = Persistence {
                 location,
-                lists: Vec::new(),
+                visibility_stores: Vec::new(),
                 num_history_shards: 4,
                 backlog: ReplicationBacklog::default(),
             };
@@ -361,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_in_the_default_store_unless_a_key_names_another() {
+    fn visibility_uses_the_default_store_unless_a_key_names_another() {
         let check = |keys: &str, names: &[&str], problem: &str| {
             let text = format!(
                 "{{numHistoryShards: 1, defaultStore: default, {keys}, datastores: {{\
@@ -371,7 +375,15 @@ mod tests {
             let (found, report) = read("persistence", &text, Persistence::read);
             assert_eq!(report.iter().find(|line| line.starts_with('!')).map_or("", String::as_str), problem);
             if problem.is_empty() {
-                assert_eq!(found.expect(keys).lists.iter().map(|lists| &lists.name).collect::<Vec<_>>(), names);
+                assert_eq!(
+                    found
+                        .expect(keys)
+                        .visibility_stores
+                        .iter()
+                        .map(|visibility_stores| &visibility_stores.name)
+                        .collect::<Vec<_>>(),
+                    names
+                );
             }
         };
         check("visibilityStore: default", &[], "");

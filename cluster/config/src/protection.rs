@@ -3,7 +3,7 @@
 use crate::spelling::nearest;
 
 /// Whether a server may be left unprotected, or send secrets in the clear, if this known key is missing.
-pub(crate) fn depends_on(known: &str) -> bool {
+pub(crate) fn is_security_relevant(known: &str) -> bool {
     const OTHERS: [&str; 5] = ["global", "membership", "bindOnLocalHost", "bindOnIP", "scheme"];
     OTHERS.contains(&known) || SECTIONS.iter().any(|(name, _)| *name == known)
 }

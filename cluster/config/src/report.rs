@@ -51,7 +51,7 @@ impl Report {
     }
 
     /// Records the line of the key at `path`.
-    pub(crate) fn stands(&mut self, path: String, line: u32) {
+    pub(crate) fn record_line(&mut self, path: String, line: u32) {
         self.lines.entry(path).or_insert(line);
     }
 

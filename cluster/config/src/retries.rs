@@ -6,14 +6,14 @@ use crate::{report::Report, section::Section};
 
 /// What a retry policy applies to.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Retried {
+pub enum RetryTarget {
     /// Activities.
     Activity,
     /// Workflows that have a retry policy.
     Workflow,
 }
 
-impl Retried {
+impl RetryTarget {
     pub(crate) const ALL: [Self; 2] = [Self::Activity, Self::Workflow];
 
     pub(crate) fn key(self) -> &'static str {
@@ -40,9 +40,9 @@ pub struct RetryDefaults {
 impl RetryDefaults {
     /// Reads a value. Omitted fields get Temporal's defaults.
     pub(crate) fn read(value: Section<'_>, report: &mut Report) -> Option<Self> {
-        let mut value = value.in_any_case(report);
-        let mut number = |key, least, default| match value.is_set(key) {
-            true => value.number(key, least..=1e6, report),
+        let mut value = value.case_insensitive(report);
+        let mut number = |key, min, default| match value.is_set(key) {
+            true => value.number(key, min..=1e6, report),
             false => Some(default),
         };
         let initial = number("InitialIntervalInSeconds", 0.001, 1.0);

@@ -18,7 +18,7 @@ pub struct SearchIndex {
 impl SearchIndex {
     /// Whether `name` names a single index, and needs no escaping in a URL.
     #[must_use]
-    pub fn is_name(name: &str) -> bool {
+    pub fn is_valid_name(name: &str) -> bool {
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
         name.starts_with(is_plain) && name.chars().all(|c| is_plain(c) || "-_.".contains(c))
     }
@@ -35,7 +35,7 @@ impl SearchIndex {
         });
         let name = section.section("indices", report).and_then(|mut indices| {
             let name = indices.required_text("visibility", "the name of an index", report);
-            if name.as_deref().is_some_and(|name| !Self::is_name(name)) {
+            if name.as_deref().is_some_and(|name| !Self::is_valid_name(name)) {
                 report.problem(
                     indices.path("visibility"),
                     "is not a valid index name; lowercase letters, digits and - _ . are allowed",
@@ -50,12 +50,12 @@ impl SearchIndex {
             name
         });
         let login = Login::read(&mut section, "username", report);
-        let tls = TlsClient::of_datastore(&mut section, report);
+        let tls = TlsClient::read_for_datastore(&mut section, report);
         let is_secured = origin.as_ref().is_none_or(|origin| origin.starts_with("https"));
         if !is_secured && matches!(tls, Some(Some(_))) {
             report.problem(section.path("url.scheme"), "is http, and tls is enabled; write https");
         }
-        let usual = TlsClient { verify_host: is_secured, ..TlsClient::usual(&section.path("tls")) };
+        let default_tls = TlsClient { verify_host: is_secured, ..TlsClient::with_system_roots(&section.path("tls")) };
         section.inert("version", "all versions get the same calls", report);
         for key in ["logLevel", "closeIdleConnectionsInterval", "enableSniff", "enableHealthcheck"] {
             section.inert(key, "the server chooses how it uses the index", report);
@@ -65,6 +65,6 @@ impl SearchIndex {
             signing.refused("enabled", "does not exist yet; use username and password", report);
         }
         section.finish(report);
-        Some(Self { origin: origin?, name: name?, login, tls: tls?.unwrap_or(usual) })
+        Some(Self { origin: origin?, name: name?, login, tls: tls?.unwrap_or(default_tls) })
     }
 }

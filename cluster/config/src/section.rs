@@ -40,7 +40,7 @@ impl<'a> Section<'a> {
     }
 
     /// Makes the section's keys case-insensitive.
-    pub(crate) fn in_any_case(mut self, report: &mut Report) -> Self {
+    pub(crate) fn case_insensitive(mut self, report: &mut Report) -> Self {
         self.same = str::eq_ignore_ascii_case;
         let names: Vec<_> = self.names().collect();
         for (at, name) in names.iter().enumerate() {
@@ -53,7 +53,7 @@ impl<'a> Section<'a> {
 
     /// The path of `key` in this section, as spelled in the file.
     pub(crate) fn path(&self, key: &str) -> String {
-        join(&self.path, self.written(key).map_or(key, |(name, _)| &name.name))
+        join(&self.path, self.entry(key).map_or(key, |(name, _)| &name.name))
     }
 
     /// Every key, once: for a section whose keys are names that the operator chose.
@@ -211,7 +211,7 @@ impl<'a> Section<'a> {
     }
 
     /// Like [`Self::choice`], but case-insensitive.
-    pub(crate) fn choice_in_any_case<T: Copy>(
+    pub(crate) fn choice_ignoring_case<T: Copy>(
         &mut self,
         key: &'a str,
         choices: &[(&str, T)],
@@ -271,7 +271,7 @@ impl<'a> Section<'a> {
         for name in self.unknown() {
             let path = join(&self.path, name);
             match (nearest(name, self.known.iter().copied()), protection::meant_by(name)) {
-                (Some(known), _) if protection::depends_on(known) => {
+                (Some(known), _) if protection::is_security_relevant(known) => {
                     report.problem(path, format!("is not a known key; is {known} meant?"));
                 }
                 (None, Some(place)) => report.problem(path, format!("is not a known key; is {place} meant?")),
@@ -304,11 +304,11 @@ impl<'a> Section<'a> {
 
     fn get(&mut self, key: &'a str) -> Option<&'a Node> {
         self.known.insert(key);
-        self.written(key).map(|(_, node)| node).filter(|node| **node != Node::Null)
+        self.entry(key).map(|(_, node)| node).filter(|node| **node != Node::Null)
     }
 
     /// The file's entry for `key`.
-    fn written(&self, key: &str) -> Option<&'a (Key, Node)> {
+    fn entry(&self, key: &str) -> Option<&'a (Key, Node)> {
         self.entries.iter().find(|(name, _)| (self.same)(&name.name, key))
     }
 }
@@ -398,7 +398,7 @@ pub(crate) mod tests {
         const CHOICES: [(&str, u8); 2] = [("one", 1), ("two", 2)];
         check("", |section, report| section.choice("a", &CHOICES, report), Ok(1));
         check("a: two", |section, report| section.choice("a", &CHOICES, report), Ok(2));
-        check("a: Two", |section, report| section.choice_in_any_case("a", &CHOICES, report), Ok(2));
+        check("a: Two", |section, report| section.choice_ignoring_case("a", &CHOICES, report), Ok(2));
         let problem = "! part.a: is \"Two\"; allowed are: one, two";
         check("a: Two", |section, report| section.choice("a", &CHOICES, report), Err(problem));
     }
@@ -434,7 +434,7 @@ pub(crate) mod tests {
     fn keys_in_any_case() {
         let check = |text, expected| {
             let read = |section: Section<'_>, report: &mut Report| {
-                let mut section = section.in_any_case(report);
+                let mut section = section.case_insensitive(report);
                 let port = section.required_port("grpcPort", report);
                 section.finish_strictly(report);
                 port

@@ -2,11 +2,11 @@
 
 /// The entry of `known` that differs from `name` only by a typo: a letter or two, or case.
 pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let slips = (name.len() / 4).clamp(1, 2);
+    let max_typos = (name.len() / 4).clamp(1, 2);
     let name = name.to_ascii_lowercase();
-    let near = known.into_iter().filter(|known| known.len().abs_diff(name.len()) <= slips);
+    let near = known.into_iter().filter(|known| known.len().abs_diff(name.len()) <= max_typos);
     let near = near.map(|known| (distance(name.as_bytes(), known.to_ascii_lowercase().as_bytes()), known));
-    near.filter(|(distance, _)| *distance <= slips).min().map(|(_, known)| known)
+    near.filter(|(distance, _)| *distance <= max_typos).min().map(|(_, known)| known)
 }
 
 /// The edit distance from `a` to `b`: insertions, deletions, substitutions and adjacent transpositions of bytes.

@@ -264,13 +264,13 @@ fn read_client(
     let path = section.path("");
     let authorities = read_authorities(&mut section, "rootCaFiles", "rootCaData", report);
     let server_name = section.text("serverName", report);
-    let blind = section.boolean("disableHostVerification", report);
+    let skip_host_verification = section.boolean("disableHostVerification", report);
     let force = section.boolean("forceTLS", report);
     section.finish_strictly(report);
     let (authorities, server_name, force) = (authorities?, server_name?, force?);
     let client = TlsClient {
         path: path.trim_end_matches('.').to_owned(),
-        verify_host: !blind?,
+        verify_host: !skip_host_verification?,
         server_name: Some(server_name).filter(|name| !name.is_empty()),
         identity,
         authorities,
@@ -282,12 +282,12 @@ fn read_client(
 impl TlsClient {
     /// A client that presents no certificate and trusts the system's CAs.
     #[must_use]
-    pub fn usual(path: &str) -> Self {
+    pub fn with_system_roots(path: &str) -> Self {
         Self { path: path.to_owned(), identity: None, authorities: Vec::new(), server_name: None, verify_host: true }
     }
 
     /// Reads the `tls` section of a datastore. The inner `None` means that TLS is not enabled.
-    pub(crate) fn of_datastore(store: &mut Section<'_>, report: &mut Report) -> Option<Option<Self>> {
+    pub(crate) fn read_for_datastore(store: &mut Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let mut tls = store.section("tls", report)?;
         let (is_enabled, verify_host) = (tls.boolean("enabled", report), tls.boolean("enableHostVerification", report));
         let (identity, authority) = (read_identity(&mut tls, report), read_one(&mut tls, "caFile", "caData", report));
@@ -371,7 +371,7 @@ fn read_checks(tls: &mut Section<'_>, report: &mut Report) -> Option<TlsChecks> 
     });
     let (refresh, (warning, error, interval)) = (refresh?, windows?);
     let or = |given: Duration, default| if given.is_zero() { default } else { given };
-    if !refresh.is_zero() && refresh < SOONEST {
+    if !refresh.is_zero() && refresh < MIN_REFRESH_INTERVAL {
         report.problem(tls.path("refreshInterval"), "is less than 100ms");
         return None;
     }
@@ -394,7 +394,7 @@ impl fmt::Debug for PemSource {
 }
 
 /// Minimum of `refreshInterval`.
-const SOONEST: Duration = Duration::from_millis(100);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -410,10 +410,10 @@ mod tests {
         assert_eq!(read("tls", text, several).1.join("\n"), expected, "{text}");
     }
 
-    const SHOWN: &str = "certFile: c.pem, keyFile: k.pem";
+    const IDENTITY: &str = "certFile: c.pem, keyFile: k.pem";
 
     #[test]
-    fn nothing_is_asked_for() {
+    fn tls_is_disabled_by_default() {
         for text in [
             "",
             "{refreshInterval: 0s, internode: {server: {certFile: , clientCaFiles: [''], requireClientAuth: false}}}",
@@ -426,11 +426,11 @@ mod tests {
     #[test]
     fn everything() {
         let text = format!(
-            "frontend: {{server: {{{SHOWN}, clientCaFiles: [a.pem, b.pem], requireClientAuth: true}}, hostOverrides: {{Other: \
+            "frontend: {{server: {{{IDENTITY}, clientCaFiles: [a.pem, b.pem], requireClientAuth: true}}, hostOverrides: {{Other: \
              {{certData: QQ==, keyData: QUI=}}}}}}\n\
-             internode: {{server: {{{SHOWN}, clientCaFiles: [a.pem], requireClientAuth: true}}, client: {{rootCaFiles: \
+             internode: {{server: {{{IDENTITY}, clientCaFiles: [a.pem], requireClientAuth: true}}, client: {{rootCaFiles: \
              [a.pem], serverName: inside}}}}\n\
-             remoteClusters: {{'b:7233': {{server: {{{SHOWN}}}, client: {{rootCaFiles: [a.pem]}}}}, '*.c': {{client: \
+             remoteClusters: {{'b:7233': {{server: {{{IDENTITY}}}, client: {{rootCaFiles: [a.pem]}}}}, '*.c': {{client: \
              {{forceTLS: true, disableHostVerification: true}}}}}}\n\
              refreshInterval: 1s\nexpirationChecks: {{warningWindow: 48h, errorWindow: 1h, checkInterval: 5m}}"
         );
@@ -469,7 +469,7 @@ mod tests {
             "! tls.frontend.server.certFile: is missing; without a certificate of its own a server asks nobody for one",
         );
         check(
-            &format!("{{frontend: {{server: {{{SHOWN}, requireClientAuth: true}}}}}}"),
+            &format!("{{frontend: {{server: {{{IDENTITY}, requireClientAuth: true}}}}}}"),
             "! tls.frontend.server.clientCaFiles: is missing; with requireClientAuth somebody has to vouch for callers",
         );
         check(
@@ -495,14 +495,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_asked_of_callers_is_said() {
+    fn missing_client_auth_gets_a_notice() {
         check(
-            &format!("{{internode: {{server: {{{SHOWN}}}}}}}"),
+            &format!("{{internode: {{server: {{{IDENTITY}}}}}}}"),
             "~ tls.internode.server.requireClientAuth: is not set: whoever reaches the port for the other processes is \
              taken for one of them",
         );
         check(
-            &format!("{{frontend: {{server: {{{SHOWN}, clientCaFiles: [a.pem]}}}}}}"),
+            &format!("{{frontend: {{server: {{{IDENTITY}, clientCaFiles: [a.pem]}}}}}}"),
             "~ tls.frontend.server.requireClientAuth: is not set: callers who show no certificate are answered as well",
         );
     }

@@ -82,11 +82,11 @@ mod tests {
     use super::*;
     use crate::report::without_lines;
 
-    const LEAST: &str = "witness: {name: w, rpcAddress: 'w:7300', grpcPort: 7300, bindOnIP: 0.0.0.0, file: w.db}\n";
+    const MINIMAL: &str = "witness: {name: w, rpcAddress: 'w:7300', grpcPort: 7300, bindOnIP: 0.0.0.0, file: w.db}\n";
 
     #[test]
-    fn least() {
-        let (witness, notices) = parse_witness(LEAST).unwrap();
+    fn minimal() {
+        let (witness, notices) = parse_witness(MINIMAL).unwrap();
         assert_eq!((notices, witness.name.as_str(), witness.rpc_address.as_str()), (vec![], "w", "w:7300"));
         assert_eq!((witness.grpc.to_string(), witness.file), ("0.0.0.0:7300".into(), PathBuf::from("w.db")));
     }
@@ -102,7 +102,7 @@ mod tests {
              ! witness.rpcAddress: is missing; the address as clusters reach it is required\n\
              ! witness.file: is missing; the path of the file in which it remembers is required",
         );
-        check(&LEAST.replace("'w:7300'", "w"), "! witness.rpcAddress: is \"w\"; host:port is required");
-        check(&format!("{LEAST}persistence: {{}}"), "~ persistence: is not a known key and is ignored");
+        check(&MINIMAL.replace("'w:7300'", "w"), "! witness.rpcAddress: is \"w\"; host:port is required");
+        check(&format!("{MINIMAL}persistence: {{}}"), "~ persistence: is not a known key and is ignored");
     }
 }

@@ -38,13 +38,13 @@ pub(crate) struct Key {
 pub(crate) fn parse(text: &str, report: &mut Report) -> Option<Node> {
     match serde_saphyr::from_str_with_options::<Node>(text, options()) {
         Ok(root) => {
-            look_at_keys(&root, "", report);
+            check_keys(&root, "", report);
             Some(root)
         }
         Err(error) => {
             let problem = match (template::first_line(text), error.without_snippet()) {
                 (Some(line), _) => template::unrendered(line),
-                (None, serde_saphyr::Error::Budget { .. }) => format!("cannot be read as YAML: {TOO_MUCH}"),
+                (None, serde_saphyr::Error::Budget { .. }) => format!("cannot be read as YAML: {BUDGET_EXCEEDED}"),
                 (None, error) => {
                     format!("cannot be read as YAML: {}", error.render_with_formatter(&UserMessageFormatter))
                 }
@@ -98,7 +98,7 @@ fn options() -> Options {
         alias_limits: serde_saphyr::alias_limits! {
             max_total_replayed_events: MAX_NODES,
         },
-        // Pass duplicates through, so that `look_at_keys` can report each by its path.
+        // Pass duplicates through, so that `check_keys` can report each by its path.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
@@ -111,17 +111,17 @@ fn options() -> Options {
 }
 
 /// Records the line of every key. Reports keys that occur twice in their section, and values that are templates.
-fn look_at_keys(node: &Node, path: &str, report: &mut Report) {
+fn check_keys(node: &Node, path: &str, report: &mut Report) {
     match node {
         Node::Map(entries) => {
             let mut count = BTreeMap::new();
             for (key, value) in entries {
                 let path = join(path, &key.name);
-                report.stands(path.clone(), key.line);
+                report.record_line(path.clone(), key.line);
                 let seen = count.entry(&key.name).or_insert(0_u32);
                 *seen += 1;
                 match seen {
-                    1 => look_at_keys(value, &path, report),
+                    1 => check_keys(value, &path, report),
                     2 => report.problem(path, "given more than once; keep one"),
                     _ => {}
                 }
@@ -133,9 +133,9 @@ fn look_at_keys(node: &Node, path: &str, report: &mut Report) {
                 if let Node::Map(entries) = item
                     && let Some((first, _)) = entries.first()
                 {
-                    report.stands(path.clone(), first.line);
+                    report.record_line(path.clone(), first.line);
                 }
-                look_at_keys(item, &path, report);
+                check_keys(item, &path, report);
             }
         }
         Node::Text(text) if template::has_action(text) => {
@@ -227,7 +227,7 @@ const MAX_NODES: usize = 10_000;
 /// More than anyone writes by hand, and few enough that expanding them cannot blow up a file.
 const MAX_ALIASES: usize = 100;
 
-const TOO_MUCH: &str = "it has more values, more aliases or deeper sections than any configuration needs";
+const BUDGET_EXCEEDED: &str = "it has more values, more aliases or deeper sections than any configuration needs";
 
 #[cfg(test)]
 mod tests {
@@ -280,7 +280,7 @@ mod tests {
     fn budgets_hold() {
         check_fails(&"[".repeat(1_000), "");
         check_fails(&(0..1_000).map(|depth| format!("{}a:\n", " ".repeat(depth))).collect::<String>(), "");
-        check_fails(&"- 1\n".repeat(20_000), TOO_MUCH);
+        check_fails(&"- 1\n".repeat(20_000), BUDGET_EXCEEDED);
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..9 {
             let items = vec![format!("*a{}", level - 1); 9].join(", ");

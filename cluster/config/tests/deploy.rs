@@ -27,7 +27,7 @@ fn cluster_a() {
             log: Log { level: Level::Info, format: Format::Json, stdout: true },
             archival: config::Archival::default(),
             persistence: Persistence {
-                lists: Vec::new(),
+                visibility_stores: Vec::new(),
                 location: Location::File("cluster-a.db".into()),
                 num_history_shards: 4,
                 backlog: ReplicationBacklog::default(),
@@ -70,7 +70,7 @@ fn cluster_b() {
             log: Log { level: Level::Info, format: Format::Json, stdout: true },
             archival: config::Archival::default(),
             persistence: Persistence {
-                lists: Vec::new(),
+                visibility_stores: Vec::new(),
                 location: Location::File("cluster-b.db".into()),
                 num_history_shards: 4,
                 backlog: ReplicationBacklog::default(),

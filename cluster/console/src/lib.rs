@@ -4,12 +4,12 @@
 //! A page makes the same gRPC calls as the CLI, with the identity of the signed-in user (`channel`). Every change is a
 //! form submission, accepted only from the console's own pages.
 
-mod care;
-mod moves;
+mod channel;
+mod failovers;
+mod operations;
+mod overview;
 mod runs;
 mod view;
-mod way;
-mod world;
 
 use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
 
@@ -32,13 +32,13 @@ use tonic::{
 };
 
 use self::{
-    moves::Moves,
+    channel::{User, UserChannel},
+    failovers::Failovers,
     view::View,
-    way::{Person, Way},
 };
 
 /// An HTTP response of the console.
-pub type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+pub type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
 /// Spawns a background task.
 pub type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
@@ -51,23 +51,23 @@ pub struct Console {
     allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// Whether the console is served only over TLS.
     is_secure: bool,
-    moves: Moves,
+    failovers: Failovers,
     spawn: Spawner,
 }
 
 /// A parsed page request or form submission.
 #[derive(Clone, Debug, Default)]
-struct Asked {
+struct PageRequest {
     /// The path segments after `/console`.
     path: Vec<String>,
     /// Query parameters or form fields.
     fields: Vec<(String, String)>,
 }
 
-impl Asked {
+impl PageRequest {
     fn new(path: &str, fields: &[u8]) -> Self {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let path = path.trim_start_matches(PLACE).split('/').filter(|part| !part.is_empty()).map(decoded);
+        let path = path.trim_start_matches(BASE_PATH).split('/').filter(|part| !part.is_empty()).map(decoded);
         let text = String::from_utf8_lossy(fields).replace('+', " ");
         let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
         Self { path: path.collect(), fields: pairs.map(|(name, value)| (decoded(name), decoded(value))).collect() }
@@ -88,24 +88,24 @@ impl Console {
         is_secure: bool,
         spawn: Spawner,
     ) -> Self {
-        Self { services, allows_host, is_secure, moves: Moves::default(), spawn }
+        Self { services, allows_host, is_secure, failovers: Failovers::default(), spawn }
     }
 
     /// Whether a request is for the console. A request for `/` that does not accept HTML goes to the API.
-    pub fn has<T>(request: &Request<T>) -> bool {
+    pub fn handles<T>(request: &Request<T>) -> bool {
         let path = request.uri().path();
         let wants_page = || text(request.headers(), ACCEPT.as_str()).is_some_and(|kinds| kinds.contains("text/html"));
         (path == "/" && wants_page())
-            || path.strip_prefix(PLACE).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            || path.strip_prefix(BASE_PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
     /// Handle a request. The future is boxed because an unboxed one would be compiled by the crate that polls it.
     #[must_use]
-    pub fn answer(&self, request: Request<Incoming>) -> BoxFuture<'_, Answer> {
+    pub fn serve(&self, request: Request<Incoming>) -> BoxFuture<'_, HttpResponse> {
         Box::pin(self.route(request))
     }
 
-    async fn route(&self, request: Request<Incoming>) -> Answer {
+    async fn route(&self, request: Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let host =
             head.uri.authority().map(|host| host.as_str().to_owned()).or_else(|| text(&head.headers, HOST.as_str()));
@@ -114,7 +114,7 @@ impl Console {
         }
         let path = head.uri.path();
         match path {
-            "/" => return moved(PLACE),
+            "/" => return redirect(BASE_PATH),
             "/console/console.css" => {
                 return asset("text/css; charset=utf-8", include_str!("../templates/console.css"));
             }
@@ -123,109 +123,112 @@ impl Console {
             }
             _ => {}
         }
-        let person = Person { token: token(&head.headers), connection: head.extensions.clone() };
-        let way: Way = InterceptedService::new(self.services.clone(), person);
+        let user = User { token: token(&head.headers), connection: head.extensions.clone() };
+        let channel: UserChannel = InterceptedService::new(self.services.clone(), user);
         if head.method == Method::GET || head.method == Method::HEAD {
-            let asked = Asked::new(path, head.uri.query().unwrap_or_default().as_bytes());
-            if asked.field("live") == "1" {
-                return self.clone().live(way, asked);
+            let page_request = PageRequest::new(path, head.uri.query().unwrap_or_default().as_bytes());
+            if page_request.field("live") == "1" {
+                return self.clone().live(channel, page_request);
             }
-            if let [section, id] = &asked.path[..]
+            if let [section, id] = &page_request.path[..]
                 && section == "drills"
             {
-                return care::drill(way, id)
+                return operations::drill(channel, id)
                     .await
                     .map_or_else(|status| refusal(&status), |page| html(StatusCode::OK, page));
             }
-            return match self.show(way, &asked).await {
+            return match self.show(channel, &page_request).await {
                 Ok(view) => html(StatusCode::OK, view.page()),
                 Err(status) => refusal(&status),
             };
         }
-        if head.method != Method::POST || !is_own(&head.headers, host.as_deref()) {
+        if head.method != Method::POST || !is_same_origin(&head.headers, host.as_deref()) {
             return refusal(&Status::permission_denied("changes are accepted only from the console's own pages"));
         }
-        let form = match Limited::new(body, LARGEST_FORM).collect().await {
+        let form = match Limited::new(body, MAX_FORM_BYTES).collect().await {
             Ok(form) => form.to_bytes(),
             Err(error) => return refusal(&Status::invalid_argument(format!("the form cannot be read: {error}"))),
         };
-        let asked = Asked::new(path, &form);
-        match self.act(way, &asked).await {
-            Ok(answer) => answer,
+        let page_request = PageRequest::new(path, &form);
+        match self.act(channel, &page_request).await {
+            Ok(response) => response,
             Err(status) => refusal(&status),
         }
     }
 
-    async fn show(&self, way: Way, asked: &Asked) -> Result<View, Status> {
-        let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+    async fn show(&self, channel: UserChannel, page_request: &PageRequest) -> Result<View, Status> {
+        let path: Vec<&str> = page_request.path.iter().map(String::as_str).collect();
         match path[..] {
-            [] => world::show(way, asked).await,
-            ["namespaces", name] => world::namespace(way, name).await,
-            ["namespaces", name, "plan"] => moves::plan(way, name, asked.field("to")).await,
-            ["namespaces", name, "move"] => self.moves.show(name),
-            ["namespaces", name, "diverged"] => runs::diverged(way, name, asked).await,
-            ["namespaces", name, "workflows"] => runs::run(way, name, asked).await,
-            ["quarantine"] => care::quarantine(way).await,
-            ["quarantine", id] => care::ask_to_skip(id),
-            ["drills"] => care::drills(way).await,
-            ["journal"] => care::journal(way).await,
-            ["hosts"] => care::hosts(way).await,
-            ["sign-in"] => View::still("Sign in", &SignIn { why: "" }),
+            [] => overview::show(channel, page_request).await,
+            ["namespaces", name] => overview::namespace(channel, name).await,
+            ["namespaces", name, "plan"] => failovers::plan(channel, name, page_request.field("to")).await,
+            ["namespaces", name, "move"] => self.failovers.show(name),
+            ["namespaces", name, "diverged"] => runs::diverged(channel, name, page_request).await,
+            ["namespaces", name, "workflows"] => runs::run(channel, name, page_request).await,
+            ["quarantine"] => operations::quarantine(channel).await,
+            ["quarantine", id] => operations::confirm_skip(id),
+            ["drills"] => operations::drills(channel).await,
+            ["journal"] => operations::journal(channel).await,
+            ["hosts"] => operations::hosts(channel).await,
+            ["sign-in"] => View::fixed("Sign in", &SignIn { why: "" }),
             _ => Err(Status::not_found("page not found")),
         }
     }
 
     /// Handle a form submission. Returns a redirect to the next page.
-    async fn act(&self, way: Way, asked: &Asked) -> Result<Answer, Status> {
-        let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+    async fn act(&self, channel: UserChannel, page_request: &PageRequest) -> Result<HttpResponse, Status> {
+        let path: Vec<&str> = page_request.path.iter().map(String::as_str).collect();
         match path[..] {
             ["namespaces", name, "move"] => {
-                self.moves.begin(way, name, asked, &self.spawn).await?;
-                Ok(moved(&format!("{PLACE}/namespaces/{}/move", encoded(name))))
+                self.failovers.begin(channel, name, page_request, &self.spawn).await?;
+                Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move", encoded(name))))
             }
             ["namespaces", name, "abort"] => {
-                moves::abort(way, name).await?;
-                Ok(moved(&format!("{PLACE}/namespaces/{}/move", encoded(name))))
+                failovers::abort(channel, name).await?;
+                Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move", encoded(name))))
             }
-            ["quarantine", id, settled @ ("retry" | "skip")] => {
-                care::settle(way, id, settled == "skip").await?;
-                Ok(moved("/console/quarantine"))
+            ["quarantine", id, action @ ("retry" | "skip")] => {
+                operations::retry_or_skip(channel, id, action == "skip").await?;
+                Ok(redirect("/console/quarantine"))
             }
             ["sign-in"] => {
-                let token = utf8_percent_encode(asked.field("token").trim(), NON_ALPHANUMERIC).to_string();
-                let mut answer = moved(PLACE);
+                let token = utf8_percent_encode(page_request.field("token").trim(), NON_ALPHANUMERIC).to_string();
+                let mut response = redirect(BASE_PATH);
                 let secure = if self.is_secure { "; Secure" } else { "" };
-                let cookie = format!("{TOKEN}={token}; Path={PLACE}; HttpOnly; SameSite=Strict{secure}");
+                let cookie = format!("{TOKEN_COOKIE}={token}; Path={BASE_PATH}; HttpOnly; SameSite=Strict{secure}");
                 let cookie = cookie.parse().map_err(|_| Status::invalid_argument("invalid token"))?;
-                answer.headers_mut().insert(SET_COOKIE, cookie);
-                Ok(answer)
+                response.headers_mut().insert(SET_COOKIE, cookie);
+                Ok(response)
             }
             _ => Err(Status::not_found("form not found")),
         }
     }
 
     /// Stream a page's body as server-sent events, one for each change.
-    fn live(self, way: Way, asked: Asked) -> Answer {
-        let events = stream::unfold((self, way, asked, String::new()), |(console, way, asked, before)| async move {
-            loop {
-                if let Ok(view) = console.show(way.clone(), &asked).await
-                    && view.body != before
-                {
-                    let data = serde_json::to_string(&view.body).unwrap_or_default();
-                    let frame = Frame::data(Bytes::from(format!("data: {data}\n\n")));
-                    return Some((Ok::<_, Infallible>(frame), (console, way, asked, view.body)));
+    fn live(self, channel: UserChannel, page_request: PageRequest) -> HttpResponse {
+        let events = stream::unfold(
+            (self, channel, page_request, String::new()),
+            |(console, channel, page_request, before)| async move {
+                loop {
+                    if let Ok(view) = console.show(channel.clone(), &page_request).await
+                        && view.body != before
+                    {
+                        let data = serde_json::to_string(&view.body).unwrap_or_default();
+                        let frame = Frame::data(Bytes::from(format!("data: {data}\n\n")));
+                        return Some((Ok::<_, Infallible>(frame), (console, channel, page_request, view.body)));
+                    }
+                    sleep(REFRESH_INTERVAL).await;
                 }
-                sleep(LOOK).await;
-            }
-        });
+            },
+        );
         let body = StreamBody::new(events).boxed_unsync();
-        let answer = Response::builder().header(CONTENT_TYPE, "text/event-stream").header(CACHE_CONTROL, "no-store");
-        answer.body(body).expect("the headers are constants")
+        let response = Response::builder().header(CONTENT_TYPE, "text/event-stream").header(CACHE_CONTROL, "no-store");
+        response.body(body).expect("the headers are constants")
     }
 }
 
 /// Whether a form was submitted from one of the console's own pages, according to the browser's headers.
-fn is_own(headers: &HeaderMap, host: Option<&str>) -> bool {
+fn is_same_origin(headers: &HeaderMap, host: Option<&str>) -> bool {
     match text(headers, "sec-fetch-site") {
         Some(site) => site == "same-origin",
         None => text(headers, ORIGIN.as_str())
@@ -238,7 +241,7 @@ fn is_own(headers: &HeaderMap, host: Option<&str>) -> bool {
 fn token(headers: &HeaderMap) -> Option<tonic::metadata::MetadataValue<tonic::metadata::Ascii>> {
     let cookies = text(headers, COOKIE.as_str())?;
     let pairs = cookies.split(';').filter_map(|cookie| cookie.trim().split_once('='));
-    let (_, token) = pairs.into_iter().find(|(name, token)| *name == TOKEN && !token.is_empty())?;
+    let (_, token) = pairs.into_iter().find(|(name, token)| *name == TOKEN_COOKIE && !token.is_empty())?;
     format!("Bearer {}", percent_decode_str(token).decode_utf8().ok()?).parse().ok()
 }
 
@@ -263,52 +266,52 @@ struct Refusal<'a> {
     why: &'a str,
 }
 
-fn refusal(status: &Status) -> Answer {
+fn refusal(status: &Status) -> HttpResponse {
     let why = status.message();
     let (code, view) = match status.code() {
-        Code::Unauthenticated => (StatusCode::UNAUTHORIZED, View::still("Sign in", &SignIn { why })),
-        Code::PermissionDenied => (StatusCode::FORBIDDEN, View::still("Not allowed", &SignIn { why })),
-        Code::NotFound => (StatusCode::NOT_FOUND, View::still("Not found", &Refusal { why })),
-        Code::InvalidArgument => (StatusCode::BAD_REQUEST, View::still("Invalid request", &Refusal { why })),
-        Code::FailedPrecondition | Code::Aborted => (StatusCode::CONFLICT, View::still("Refused", &Refusal { why })),
-        _ => (StatusCode::SERVICE_UNAVAILABLE, View::still("Unavailable", &Refusal { why })),
+        Code::Unauthenticated => (StatusCode::UNAUTHORIZED, View::fixed("Sign in", &SignIn { why })),
+        Code::PermissionDenied => (StatusCode::FORBIDDEN, View::fixed("Not allowed", &SignIn { why })),
+        Code::NotFound => (StatusCode::NOT_FOUND, View::fixed("Not found", &Refusal { why })),
+        Code::InvalidArgument => (StatusCode::BAD_REQUEST, View::fixed("Invalid request", &Refusal { why })),
+        Code::FailedPrecondition | Code::Aborted => (StatusCode::CONFLICT, View::fixed("Refused", &Refusal { why })),
+        _ => (StatusCode::SERVICE_UNAVAILABLE, View::fixed("Unavailable", &Refusal { why })),
     };
     html(code, view.map_or_else(|status| status.message().to_owned(), |view| view.page()))
 }
 
-fn html(code: StatusCode, page: String) -> Answer {
-    let answer = Response::builder().status(code).header(CONTENT_TYPE, "text/html; charset=utf-8");
-    let answer = answer.header(CONTENT_SECURITY_POLICY, POLICY).header(CACHE_CONTROL, "no-store");
-    answer.header("x-content-type-options", "nosniff").body(whole(page)).expect("the headers are constants")
+fn html(code: StatusCode, page: String) -> HttpResponse {
+    let response = Response::builder().status(code).header(CONTENT_TYPE, "text/html; charset=utf-8");
+    let response = response.header(CONTENT_SECURITY_POLICY, POLICY).header(CACHE_CONTROL, "no-store");
+    response.header("x-content-type-options", "nosniff").body(full_body(page)).expect("the headers are constants")
 }
 
-fn asset(kind: &str, text: &'static str) -> Answer {
-    let answer = Response::builder().header(CONTENT_TYPE, kind).header(CACHE_CONTROL, "no-cache");
-    answer.body(whole(text)).expect("the headers are constants")
+fn asset(kind: &str, text: &'static str) -> HttpResponse {
+    let response = Response::builder().header(CONTENT_TYPE, kind).header(CACHE_CONTROL, "no-cache");
+    response.body(full_body(text)).expect("the headers are constants")
 }
 
 /// A redirect to `to`.
-fn moved(to: &str) -> Answer {
-    let answer = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, to);
-    answer.body(whole("")).expect("a path is a valid header value")
+fn redirect(to: &str) -> HttpResponse {
+    let response = Response::builder().status(StatusCode::SEE_OTHER).header(LOCATION, to);
+    response.body(full_body("")).expect("a path is a valid header value")
 }
 
-fn whole(text: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {
+fn full_body(text: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {
     Full::new(text.into()).boxed_unsync()
 }
 
 /// The path under which the console is served.
-const PLACE: &str = "/console";
+const BASE_PATH: &str = "/console";
 
 /// The name of the cookie that holds the user's token.
-const TOKEN: &str = "meridian-token";
+const TOKEN_COOKIE: &str = "meridian-token";
 
 /// The content security policy: what pages may load, and where forms may be submitted.
 const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// How often a live page is checked for changes.
-const LOOK: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum size of a form, in bytes.
-const LARGEST_FORM: usize = 64 << 10;
+const MAX_FORM_BYTES: usize = 64 << 10;

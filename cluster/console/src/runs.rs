@@ -4,7 +4,7 @@ use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use cli::{
     divergence::{Conflict, Run},
-    time::moment,
+    time::format_timestamp,
     tree::{Item, Tree, VersionHistory},
 };
 use proto::{
@@ -21,9 +21,9 @@ use replicator_types::time::Timestamp;
 use tonic::Status;
 
 use super::{
-    Asked,
+    PageRequest,
+    channel::UserChannel,
     view::{View, render},
-    way::Way,
 };
 
 #[derive(Template)]
@@ -45,25 +45,30 @@ impl Diverged {
             (sum(|conflict| conflict.discarded), "discarded"),
             (sum(|conflict| conflict.pending), "pending reapplication"),
         ];
-        let said = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, fate)| format!("{count} {fate}"));
+        let said =
+            counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, outcome)| format!("{count} {outcome}"));
         said.collect::<Vec<_>>().join(", ")
     }
 }
 
 /// The page that lists a namespace's diverged runs.
-pub(super) async fn diverged(way: Way, namespace: &str, asked: &Asked) -> Result<View, Status> {
-    let place = BASE64_URL_SAFE_NO_PAD.decode(asked.field("after"));
+pub(super) async fn diverged(
+    channel: UserChannel,
+    namespace: &str,
+    page_request: &PageRequest,
+) -> Result<View, Status> {
+    let page_token = BASE64_URL_SAFE_NO_PAD.decode(page_request.field("after"));
     let request = ListDivergencesRequest {
         namespace: namespace.to_owned(),
         page_size: PAGE,
-        next_page_token: place.map_err(|_| Status::invalid_argument("invalid page token"))?.into(),
+        next_page_token: page_token.map_err(|_| Status::invalid_argument("invalid page token"))?.into(),
         ..ListDivergencesRequest::default()
     };
-    let answer = DivergenceServiceClient::new(way).list_divergences(request).await?.into_inner();
-    let after = Some(answer.next_page_token)
+    let response = DivergenceServiceClient::new(channel).list_divergences(request).await?.into_inner();
+    let after = Some(response.next_page_token)
         .filter(|token| !token.is_empty())
         .map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
-    let runs = answer.runs.into_iter().map(Run::from).collect();
+    let runs = response.runs.into_iter().map(Run::from).collect();
     View::live(format!("Conflicts in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, after })
 }
 
@@ -85,15 +90,16 @@ struct Find<'a> {
 }
 
 /// The page with the branches of a run and the outcome of its losing events.
-pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View, Status> {
-    let (workflow_id, run_id) = (asked.field("id").trim().to_owned(), asked.field("run").to_owned());
+pub(super) async fn run(channel: UserChannel, namespace: &str, page_request: &PageRequest) -> Result<View, Status> {
+    let (workflow_id, run_id) = (page_request.field("id").trim().to_owned(), page_request.field("run").to_owned());
     let top = render(&Find { namespace, id: &workflow_id })?;
     if workflow_id.is_empty() {
-        return Ok(View { top, ..View::still(format!("Workflows of {namespace}"), &Nothing {})? });
+        return Ok(View { top, ..View::fixed(format!("Workflows of {namespace}"), &EmptyPage {})? });
     }
     let execution = Some(WorkflowExecution { workflow_id: workflow_id.clone(), run_id });
     let request = DescribeWorkflowExecutionRequest { namespace: namespace.to_owned(), execution };
-    let described = WorkflowServiceClient::new(way.clone()).describe_workflow_execution(request).await?.into_inner();
+    let described =
+        WorkflowServiceClient::new(channel.clone()).describe_workflow_execution(request).await?.into_inner();
     let info = described.workflow_execution_info.unwrap_or_default();
     let status = info.status().as_str_name().trim_start_matches("WORKFLOW_EXECUTION_STATUS_").to_lowercase();
     let request = DescribeDivergenceRequest {
@@ -101,12 +107,12 @@ pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View
         workflow_id: workflow_id.clone(),
         run_id: info.execution.map(|execution| execution.run_id).unwrap_or_default(),
     };
-    let answer = DivergenceServiceClient::new(way).describe_divergence(request).await?.into_inner();
-    let run = answer.run.unwrap_or_default();
+    let response = DivergenceServiceClient::new(channel).describe_divergence(request).await?.into_inner();
+    let run = response.run.unwrap_or_default();
     let page = Page {
         kind: info.r#type.map(|kind| kind.name).unwrap_or_default(),
         status: status.replace('_', " "),
-        began: moment(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default()),
+        began: format_timestamp(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default()),
         tree: tree(&run),
         run: Run::from(run),
     };
@@ -115,7 +121,7 @@ pub(super) async fn run(way: Way, namespace: &str, asked: &Asked) -> Result<View
 
 #[derive(Template)]
 #[template(source = "<p>Enter a workflow ID to see its branches.</p>", ext = "html")]
-struct Nothing {}
+struct EmptyPage {}
 
 /// Draw the branches of a run. Branches that lost to another run are left out.
 fn tree(run: &RunDivergence) -> String {

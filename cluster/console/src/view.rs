@@ -15,13 +15,13 @@ pub(super) struct View {
 
 impl View {
     /// A view that is rendered once.
-    pub(super) fn still(title: impl Into<String>, body: &impl Template) -> Result<Self, Status> {
+    pub(super) fn fixed(title: impl Into<String>, body: &impl Template) -> Result<Self, Status> {
         Ok(Self { title: title.into(), top: String::new(), body: render(body)?, is_live: false })
     }
 
     /// A view that refreshes automatically.
     pub(super) fn live(title: impl Into<String>, body: &impl Template) -> Result<Self, Status> {
-        Ok(Self { is_live: true, ..Self::still(title, body)? })
+        Ok(Self { is_live: true, ..Self::fixed(title, body)? })
     }
 
     /// Render the complete page.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use replicator::time::Timestamp;
 use tonic::metadata::MetadataMap;
 
-use crate::{entrance::Origin, rpc::Rpc};
+use crate::{access_control::Origin, rpc::Rpc};
 
 /// An incoming call.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct Caller {
     /// The caller's deadline, if it has one.
     pub deadline: Option<Timestamp>,
     /// Whether another host of this cluster forwarded the call. Such a call is served here or rejected.
-    pub is_inside: bool,
+    pub is_internal: bool,
 }
 
 impl Caller {
@@ -50,7 +50,7 @@ impl Caller {
     }
 
     /// Whether the caller requires this cluster to serve the call, even if it is not active.
-    pub(crate) fn insists_on_this_cluster(&self) -> bool {
+    pub(crate) fn disables_forwarding(&self) -> bool {
         matches!(self.header(REDIRECTION), "false" | "0" | "f" | "F" | "FALSE" | "False")
     }
 }
@@ -75,10 +75,10 @@ pub(crate) const FORWARDED_VERSION: &str = "meridian-failover-version";
 pub(crate) const FORWARDED_NAMESPACE: &str = "meridian-namespace-id";
 
 /// Header of a forwarded call: the process that forwarded it. A poll ends when that process begins to shut down.
-pub(crate) const PASSED_BY: &str = "meridian-passed-by";
+pub(crate) const FORWARDED_BY_HOST: &str = "meridian-passed-by";
 
 /// Copies the headers with the given names.
-pub(crate) fn keep(given: &MetadataMap, names: &[&'static str]) -> MetadataMap {
+pub(crate) fn select_headers(given: &MetadataMap, names: &[&'static str]) -> MetadataMap {
     let mut kept = MetadataMap::new();
     for name in names {
         if let Some(value) = given.get(*name) {
@@ -89,7 +89,7 @@ pub(crate) fn keep(given: &MetadataMap, names: &[&'static str]) -> MetadataMap {
 }
 
 /// Headers about the caller and the trace. A host without tracing forwards these as well.
-pub(crate) const KEPT: [&str; 10] = [
+pub(crate) const PROPAGATED_HEADERS: [&str; 10] = [
     "authorization",
     "client-name",
     "client-version",
@@ -133,7 +133,14 @@ pub(crate) mod tests {
             map.insert(*name, value.parse().unwrap());
         }
         let rpc = WORKFLOW.find(method).unwrap();
-        Caller { rpc, request: Bytes::new(), headers: map, origin: Origin::default(), deadline: None, is_inside: false }
+        Caller {
+            rpc,
+            request: Bytes::new(),
+            headers: map,
+            origin: Origin::default(),
+            deadline: None,
+            is_internal: false,
+        }
     }
 
     #[test]

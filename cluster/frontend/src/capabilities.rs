@@ -8,26 +8,26 @@ use proto::temporal::api::{
 
 use crate::rpcs::WORKFLOW;
 
-fn built(methods: &[&str]) -> bool {
+fn implemented(methods: &[&str]) -> bool {
     methods.iter().all(|method| WORKFLOW.find(method).is_some())
 }
 
 /// The server's capabilities.
 #[must_use]
-pub fn of_system() -> OfSystem {
-    let workflow_tasks = built(&["RespondWorkflowTaskCompleted"]);
+pub fn system() -> OfSystem {
+    let workflow_tasks = implemented(&["RespondWorkflowTaskCompleted"]);
     OfSystem {
-        signal_and_query_header: built(&["SignalWorkflowExecution", "QueryWorkflow"]),
+        signal_and_query_header: implemented(&["SignalWorkflowExecution", "QueryWorkflow"]),
         internal_error_differentiation: true,
-        activity_failure_include_heartbeat: built(&["RespondActivityTaskFailed"]),
-        supports_schedules: built(&["CreateSchedule"]),
+        activity_failure_include_heartbeat: implemented(&["RespondActivityTaskFailed"]),
+        supports_schedules: implemented(&["CreateSchedule"]),
         encoded_failure_attributes: workflow_tasks,
-        build_id_based_versioning: built(&["UpdateWorkerBuildIdCompatibility", "UpdateWorkerVersioningRules"]),
+        build_id_based_versioning: implemented(&["UpdateWorkerBuildIdCompatibility", "UpdateWorkerVersioningRules"]),
         upsert_memo: workflow_tasks,
-        eager_workflow_start: built(&["StartWorkflowExecution"]),
+        eager_workflow_start: implemented(&["StartWorkflowExecution"]),
         sdk_metadata: workflow_tasks,
-        count_group_by_execution_status: built(&["CountWorkflowExecutions"]),
-        nexus: built(&["PollNexusTaskQueue"]),
+        count_group_by_execution_status: implemented(&["CountWorkflowExecutions"]),
+        nexus: implemented(&["PollNexusTaskQueue"]),
         // The method is in the table, but rejects every compute provider: Meridian starts no workers.
         server_scaled_deployments: false,
         server_scaled_provider_cloud_run: false,
@@ -36,27 +36,27 @@ pub fn of_system() -> OfSystem {
 
 /// The capabilities of every namespace.
 #[must_use]
-pub fn of_namespace() -> OfNamespace {
-    let updates = built(&["UpdateWorkflowExecution"]);
-    let activities = built(&["StartActivityExecution"]);
+pub fn namespace() -> OfNamespace {
+    let updates = implemented(&["UpdateWorkflowExecution"]);
+    let activities = implemented(&["StartActivityExecution"]);
     OfNamespace {
-        eager_workflow_start: of_system().eager_workflow_start,
+        eager_workflow_start: system().eager_workflow_start,
         sync_update: updates,
-        async_update: updates && built(&["PollWorkflowExecutionUpdate"]),
+        async_update: updates && implemented(&["PollWorkflowExecutionUpdate"]),
         workflow_update_callbacks: updates,
-        worker_heartbeats: built(&["RecordWorkerHeartbeat"]),
-        workflow_pause: built(&["PauseWorkflowExecution", "UnpauseWorkflowExecution"]),
-        poller_autoscaling: built(&["PollWorkflowTaskQueue", "PollActivityTaskQueue"]),
+        worker_heartbeats: implemented(&["RecordWorkerHeartbeat"]),
+        workflow_pause: implemented(&["PauseWorkflowExecution", "UnpauseWorkflowExecution"]),
+        poller_autoscaling: implemented(&["PollWorkflowTaskQueue", "PollActivityTaskQueue"]),
         standalone_activities: activities,
         standalone_activity_start_delay: activities,
-        standalone_activity_batch_operations: activities && built(&["StartBatchOperation"]),
-        standalone_activity_operator_commands: built(&[
+        standalone_activity_batch_operations: activities && implemented(&["StartBatchOperation"]),
+        standalone_activity_operator_commands: implemented(&[
             "PauseActivityExecution",
             "UnpauseActivityExecution",
             "ResetActivityExecution",
             "UpdateActivityExecutionOptions",
         ]),
-        standalone_nexus_operation: built(&["StartNexusOperationExecution"]),
+        standalone_nexus_operation: implemented(&["StartNexusOperationExecution"]),
         // Set in each response from a dynamic setting.
         worker_poll_complete_on_shutdown: false,
         // These have no method of their own, and are not implemented.
@@ -74,7 +74,7 @@ mod tests {
     /// Also catches a misspelt method.
     #[test]
     fn only_these_are_not_announced() {
-        let both = format!("{:#?}{:#?}", of_system(), of_namespace());
+        let both = format!("{:#?}{:#?}", system(), namespace());
         let missing: Vec<_> = both.lines().filter_map(|line| line.trim().strip_suffix(": false,")).collect();
         let expected = [
             "server_scaled_deployments",

@@ -22,7 +22,7 @@ impl Claim {
     pub(crate) fn read(rpc: &Rpc, request: &Bytes) -> Result<Self, Error> {
         let (field, has_token) = match rpc.scope {
             Scope::Cluster => return Ok(Self::default()),
-            Scope::Name(field) | Scope::Field(field) | Scope::Begins(field) => (field, false),
+            Scope::Name(field) | Scope::Field(field) | Scope::Creates(field) => (field, false),
             Scope::Token(field) => (field, true),
         };
         let mut claim = Self::default();
@@ -67,7 +67,7 @@ pub(crate) fn text(message: &Bytes, number: u32) -> Result<String, Error> {
 }
 
 /// Visits every length-delimited field (string, bytes or message) of an encoded message.
-fn each_field(message: &Bytes, mut see: impl FnMut(u32, Bytes)) -> Result<(), Error> {
+fn each_field(message: &Bytes, mut visit: impl FnMut(u32, Bytes)) -> Result<(), Error> {
     let mut rest = message.clone();
     while rest.has_remaining() {
         let (tag, wire_type) = decode_key(&mut rest).map_err(undecodable)?;
@@ -76,7 +76,7 @@ fn each_field(message: &Bytes, mut see: impl FnMut(u32, Bytes)) -> Result<(), Er
             if rest.remaining() < len {
                 return Err(undecodable("a field extends past the end of the message"));
             }
-            see(tag, rest.split_to(len));
+            visit(tag, rest.split_to(len));
         } else {
             skip_field(wire_type, tag, &mut rest, DecodeContext::default()).map_err(undecodable)?;
         }
@@ -85,8 +85,8 @@ fn each_field(message: &Bytes, mut see: impl FnMut(u32, Bytes)) -> Result<(), Er
 }
 
 /// The error for a request that cannot be decoded. The client is at fault, but gRPC reports this as an internal error.
-pub(crate) fn undecodable(why: impl std::fmt::Display) -> Error {
-    tonic::Status::internal(format!("error unmarshalling request: {why}")).into()
+pub(crate) fn undecodable(cause: impl std::fmt::Display) -> Error {
+    tonic::Status::internal(format!("error unmarshalling request: {cause}")).into()
 }
 
 /// Field number of the task token or query token in every request that has one.

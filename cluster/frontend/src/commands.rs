@@ -5,7 +5,7 @@
 use proto::temporal::api::command::v1::{Command, command::Attributes};
 
 /// Returns the API method that is equivalent to a command, and the namespace that the command names.
-pub(crate) fn named(command: &Command) -> Option<(&'static str, &str)> {
+pub(crate) fn target_namespace(command: &Command) -> Option<(&'static str, &str)> {
     let (method, namespace) = match command.attributes.as_ref()? {
         Attributes::StartChildWorkflowExecutionCommandAttributes(child) => ("StartWorkflowExecution", &child.namespace),
         Attributes::SignalExternalWorkflowExecutionCommandAttributes(signal) => {

@@ -47,7 +47,7 @@ pub enum Error {
         /// This server's version.
         version: String,
         /// The server versions that the client supports.
-        wanted: String,
+        client_supported: String,
     },
     /// Too many concurrent long polls of one kind.
     TooManyWaiting(String),
@@ -62,7 +62,7 @@ pub enum Error {
     /// An internal error. The text is logged; the caller gets a generic message.
     Internal(String),
     /// This host has no task for the poll, but the given process has. Hosts redirect the poll; clients retry.
-    Wanted(Uuid),
+    PollRedirect(Uuid),
     /// A status returned by another part of the cluster, or by another cluster.
     Status(Box<Status>),
 }
@@ -75,7 +75,7 @@ impl Error {
 
     /// Converts an "already started" error for a workflow into the one for a standalone activity.
     #[must_use]
-    pub(crate) fn of_activity(self) -> Self {
+    pub(crate) fn for_activity(self) -> Self {
         let Self::Refused(Failure::AlreadyStarted { start_request_id, run, .. }) = self else { return self };
         let detail = detail::ActivityExecutionAlreadyStartedFailure { start_request_id, run_id: run.to_string() };
         let message = "activity execution already started".to_owned();
@@ -84,7 +84,7 @@ impl Error {
 
     /// Converts an "already started" error for a workflow into the one for a standalone Nexus operation.
     #[must_use]
-    pub(crate) fn of_operation(self) -> Self {
+    pub(crate) fn for_operation(self) -> Self {
         let Self::Refused(Failure::AlreadyStarted { start_request_id, run, .. }) = self else { return self };
         let detail = detail::NexusOperationExecutionAlreadyStartedFailure { start_request_id, run_id: run.to_string() };
         status(Code::AlreadyExists, "nexus operation execution already started".into(), &detail).into()
@@ -97,7 +97,7 @@ impl Error {
     }
 
     /// An already-exists error.
-    pub(crate) fn exists(message: String) -> Self {
+    pub(crate) fn already_exists(message: String) -> Self {
         plain(Code::AlreadyExists, message).into()
     }
 
@@ -122,7 +122,7 @@ impl From<Status> for Error {
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
         match error {
-            Error::Refused(failure) => refused(failure),
+            Error::Refused(failure) => failure_status(failure),
             Error::NamespaceNotFound(namespace) => status(
                 Code::NotFound,
                 format!("Namespace {namespace} is not found."),
@@ -149,12 +149,13 @@ impl From<Error> for Status {
                 };
                 status(Code::FailedPrecondition, message, &detail)
             }
-            Error::ServerVersionNotSupported { version, wanted } => {
-                let message =
-                    format!("Server version {version} is not supported. Client supports server versions: {wanted}");
+            Error::ServerVersionNotSupported { version, client_supported } => {
+                let message = format!(
+                    "Server version {version} is not supported. Client supports server versions: {client_supported}"
+                );
                 let detail = detail::ServerVersionNotSupportedFailure {
                     server_version: version,
-                    client_supported_server_versions: wanted,
+                    client_supported_server_versions: client_supported,
                 };
                 status(Code::FailedPrecondition, message, &detail)
             }
@@ -174,10 +175,10 @@ impl From<Error> for Status {
                 tracing::error!(message, "a call failed with an internal error");
                 Self::internal("internal error; see the server log for details")
             }
-            Error::Wanted(host) => {
+            Error::PollRedirect(host) => {
                 let mut status = plain(Code::Unavailable, "tasks are waiting on another host; try again".into());
                 let host = host.to_string().parse().expect("a UUID is plain text");
-                status.metadata_mut().insert(hosts::WANTED_AT, host);
+                status.metadata_mut().insert(hosts::POLL_REDIRECT, host);
                 status
             }
             Error::Status(status) => *status,
@@ -186,7 +187,7 @@ impl From<Error> for Status {
 }
 
 /// Converts a failure of the core to a status.
-fn refused(failure: Failure) -> Status {
+fn failure_status(failure: Failure) -> Status {
     match failure {
         Failure::InvalidArgument(message) => plain(Code::InvalidArgument, message),
         Failure::NotFound(message) => status(Code::NotFound, message, &detail::NotFoundFailure::default()),
@@ -220,16 +221,16 @@ fn refused(failure: Failure) -> Status {
             let scope = if is_host { ResourceExhaustedScope::System } else { ResourceExhaustedScope::Namespace };
             exhausted(message, cause, scope)
         }
-        Failure::OfStart(failure) => multiple([Some(refused(*failure)), None]),
-        Failure::OfUpdate(failure) => multiple([None, Some(refused(*failure))]),
-        Failure::Moved => moved(),
+        Failure::StartRejected(failure) => multi_operation_status([Some(failure_status(*failure)), None]),
+        Failure::UpdateRejected(failure) => multi_operation_status([None, Some(failure_status(*failure))]),
+        Failure::ShardMoved => moved(),
         Failure::Unavailable(message) => plain(Code::Unavailable, message),
         Failure::Unimplemented(message) => plain(Code::Unimplemented, message),
     }
 }
 
 /// The status of a multi-operation request in which one operation failed. The others were not attempted.
-fn multiple(operations: [Option<Status>; 2]) -> Status {
+fn multi_operation_status(operations: [Option<Status>; 2]) -> Status {
     use detail::multi_operation_execution_failure::OperationStatus;
     let code = operations.iter().flatten().map(Status::code).next().unwrap_or(Code::Unknown);
     let aborted = || {
@@ -281,14 +282,14 @@ fn exhausted(message: String, cause: i32, scope: ResourceExhaustedScope) -> Stat
 
 /// A status without a detail.
 fn plain(code: Code, message: String) -> Status {
-    Status::new(code, shortened(message, MAX_MESSAGE))
+    Status::new(code, truncated(message, MAX_MESSAGE))
 }
 
 /// A status with its detail.
 fn status<D: Message + Name>(code: Code, message: String, detail: &D) -> Status {
     let detail = prost_types::Any { type_url: D::type_url(), value: detail.encode_to_vec() };
     let detail = if MAX_DETAIL < detail.value.len() { Vec::new() } else { vec![detail] };
-    let message = shortened(message, MAX_MESSAGE_WITH_DETAIL);
+    let message = truncated(message, MAX_MESSAGE_WITH_DETAIL);
     let rpc = rpc::Status { code: code.into(), message: message.clone(), details: detail };
     Status::with_details(code, message, rpc.encode_to_vec().into())
 }
@@ -297,7 +298,7 @@ fn status<D: Message + Name>(code: Code, message: String, detail: &D) -> Status 
 ///
 /// Errors echo names that callers chose. If a message exceeded a client's header size limit, the client would get a
 /// completely different error. A character that is escaped in headers counts three times.
-fn shortened(mut text: String, max: usize) -> String {
+fn truncated(mut text: String, max: usize) -> String {
     let mut budget = max;
     let cut = text.char_indices().find_map(|(at, c)| {
         let cost = if c.is_ascii_graphic() || c == ' ' { 1 } else { 3 * c.len_utf8() };
@@ -414,7 +415,7 @@ mod tests {
         };
         let text = "Client version 3.0.0 is not supported. Server supports temporal-go versions: <2.0.0";
         check(client, Code::FailedPrecondition, text, "ClientVersionNotSupportedFailure");
-        let server = Error::ServerVersionNotSupported { version: "1.32.0".into(), wanted: ">=2.0.0".into() };
+        let server = Error::ServerVersionNotSupported { version: "1.32.0".into(), client_supported: ">=2.0.0".into() };
         let text = "Server version 1.32.0 is not supported. Client supports server versions: >=2.0.0";
         check(server, Code::FailedPrecondition, text, "ServerVersionNotSupportedFailure");
         let waiting = Error::TooManyWaiting("too many".into());
@@ -434,14 +435,14 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_ours_say_little() {
+    fn internal_errors_hide_their_details() {
         let status = Status::from(Error::Internal("the password is swordfish".into()));
         assert_eq!(status.code(), Code::Internal);
         assert!(!status.message().contains("swordfish"));
     }
 
     #[test]
-    fn what_was_echoed_fits_into_headers() {
+    fn echoed_input_fits_into_headers() {
         for giant in ["x".repeat(1_000_000), "ü\u{1}".repeat(500_000)] {
             for error in [Error::invalid(giant.clone()), Error::not_found(giant.clone())] {
                 let status = Status::from(error);

@@ -26,12 +26,12 @@ use replicator::{
     history::Branch,
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Call, Failure, Notification, Reply, Request, Response, RunView},
-    namespace::{Carried, Namespace, NamespaceState, ReplicationState},
+    namespace::{ExtraConfig, Namespace, NamespaceState, ReplicationState},
     time::Timestamp,
     version::{FailoverVersion, VersionHistories, VersionHistory, VersionHistoryItem},
 };
 use store::{
-    Answer,
+    StoreFuture,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use tokio::sync::watch;
@@ -46,8 +46,9 @@ use tonic::{
 };
 
 use crate::{
-    About, Entrance, Frontend, Lease, Limits, Namespaces, Origin, Parts, Peers, Policy, Shards, WorkflowService,
-    caller::Caller, capabilities, lists::Lists, metrics::Uncounted, namespaces::Later, rpcs, shards::Watch,
+    AccessControl, ClusterInfo, Frontend, Lease, Limits, Namespaces, Origin, Parts, Peers, Policy, Shards,
+    WorkflowService, caller::Caller, capabilities, metrics::NoopMeter, namespaces::NamespaceFuture, rpcs,
+    shards::Watch, visibility_reader::VisibilityReader,
 };
 
 /// A namespace with this name and an id derived from it.
@@ -56,7 +57,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
     id[..name.len()].copy_from_slice(name.as_bytes());
     Namespace {
         resumed_in: None,
-        partner: None,
+        sync_replica: None,
         kept_until: None,
         id: NamespaceId::from_bytes(id),
         name: name.into(),
@@ -65,7 +66,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
         owner_email: String::new(),
         data: BTreeMap::new(),
         retention: Duration::from_secs(86_400),
-        carried: Carried::default(),
+        extra_config: ExtraConfig::default(),
         is_global: true,
         active: "a".into(),
         clusters: vec!["a".into(), "b".into()],
@@ -91,7 +92,7 @@ impl Namespaces for Arc<FakeNamespaces> {
         Arc::default()
     }
 
-    fn reroute(&self, _: NamespaceId, mut decide: metadata::routings::Decide) -> Later<'_, ()> {
+    fn update_routing(&self, _: NamespaceId, mut decide: metadata::routings::Decide) -> NamespaceFuture<'_, ()> {
         async move { decide(&mut Default::default()) }.boxed()
     }
 
@@ -106,14 +107,14 @@ impl Namespaces for Arc<FakeNamespaces> {
     fn changed<'a>(&'a self, seen: &'a Arc<Namespace>) -> BoxFuture<'a, Option<Arc<Namespace>>> {
         let mut table = self.0.subscribe();
         async move {
-            let news =
+            let has_changed =
                 |table: &BTreeMap<_, Arc<Namespace>>| table.get(&seen.id).is_none_or(|now| !Arc::ptr_eq(now, seen));
-            table.wait_for(news).await.unwrap().get(&seen.id).cloned()
+            table.wait_for(has_changed).await.unwrap().get(&seen.id).cloned()
         }
         .boxed()
     }
 
-    fn register(&self, _: api::RegisterNamespaceRequest) -> Later<'_, api::RegisterNamespaceResponse> {
+    fn register(&self, _: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse> {
         async { Ok(Default::default()) }.boxed()
     }
 
@@ -126,11 +127,15 @@ impl Namespaces for Arc<FakeNamespaces> {
         Ok(Default::default())
     }
 
-    fn update(&self, _: api::UpdateNamespaceRequest, _: Option<String>) -> Later<'_, api::UpdateNamespaceResponse> {
+    fn update(
+        &self,
+        _: api::UpdateNamespaceRequest,
+        _: Option<String>,
+    ) -> NamespaceFuture<'_, api::UpdateNamespaceResponse> {
         async { Ok(Default::default()) }.boxed()
     }
 
-    fn deprecate(&self, _: api::DeprecateNamespaceRequest) -> Later<'_, api::DeprecateNamespaceResponse> {
+    fn deprecate(&self, _: api::DeprecateNamespaceRequest) -> NamespaceFuture<'_, api::DeprecateNamespaceResponse> {
         async { Ok(Default::default()) }.boxed()
     }
 }
@@ -139,7 +144,7 @@ impl Namespaces for Arc<FakeNamespaces> {
 pub(crate) struct FakeShards {
     state: Mutex<FakeRun>,
     changes: watch::Sender<u64>,
-    answer: Box<Script>,
+    script: Box<Script>,
     calls: Mutex<Vec<Request>>,
 }
 
@@ -160,11 +165,11 @@ pub(crate) struct FakeRun {
 }
 
 impl FakeShards {
-    pub(crate) fn new(answer: impl Fn(&Request, RunView) -> Reply + Send + Sync + 'static) -> Arc<Self> {
+    pub(crate) fn new(script: impl Fn(&Request, RunView) -> Reply + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
             changes: watch::Sender::new(0),
-            answer: Box::new(answer),
+            script: Box::new(script),
             calls: Mutex::default(),
         })
     }
@@ -245,7 +250,7 @@ impl Shards for Arc<FakeShards> {
                 },
                 _ => {
                     self.calls.lock().unwrap().push(request.clone());
-                    let reply = (self.answer)(&request, self.view(&request.workflow));
+                    let reply = (self.script)(&request, self.view(&request.workflow));
                     // The request has taken effect, although its caller may never receive the reply.
                     tokio::task::yield_now().await;
                     reply
@@ -264,13 +269,13 @@ impl Shards for Arc<FakeShards> {
     ) -> BoxFuture<'a, Result<Events, Failure>> {
         assert!(first < end && end <= view.next_event_id, "{first} {end} {view:?}");
         let stored = batches(&self.state.lock().unwrap().batches);
-        let mut wanted = stored.into_iter().filter(|batch| first.0 <= batch.1 && batch.0 < end.0).peekable();
+        let mut in_range = stored.into_iter().filter(|batch| first.0 <= batch.1 && batch.0 < end.0).peekable();
         let (mut page, mut count) = (Vec::new(), 0);
-        while let Some(batch) = wanted.next_if(|_| count < max_events) {
+        while let Some(batch) = in_range.next_if(|_| count < max_events) {
             count += usize::try_from(batch.1 - batch.0 + 1).unwrap();
             page.push(encode(batch));
         }
-        let next = wanted.next().map(|(first, _)| EventId(first));
+        let next = in_range.next().map(|(first, _)| EventId(first));
         async move { Ok(Events { batches: page, next }) }.boxed()
     }
 
@@ -281,13 +286,13 @@ impl Shards for Arc<FakeShards> {
         max_events: usize,
     ) -> BoxFuture<'a, Result<Events, Failure>> {
         let stored = batches(&self.state.lock().unwrap().batches);
-        let mut wanted = stored.into_iter().rev().filter(|batch| batch.0 < end.0).peekable();
+        let mut in_range = stored.into_iter().rev().filter(|batch| batch.0 < end.0).peekable();
         let (mut page, mut count) = (Vec::new(), 0);
-        while let Some(batch) = wanted.next_if(|_| count < max_events) {
+        while let Some(batch) = in_range.next_if(|_| count < max_events) {
             count += usize::try_from(batch.1 - batch.0 + 1).unwrap();
             page.push(encode(batch));
         }
-        let next = wanted.next().map(|(_, last)| EventId(last + 1));
+        let next = in_range.next().map(|(_, last)| EventId(last + 1));
         async move { Ok(Events { batches: page, next }) }.boxed()
     }
 
@@ -309,20 +314,20 @@ impl Watch for FakeWatch {
 }
 
 /// An empty visibility store.
-pub(crate) struct NoRuns;
+pub(crate) struct EmptyVisibility;
 
-impl Lists for NoRuns {
+impl VisibilityReader for EmptyVisibility {
     fn list<'a>(
         &'a self,
         _: NamespaceId,
         _: &'a Query,
         _: usize,
         _: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         async { Ok(Page::default()) }.boxed()
     }
 
-    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         async { Ok(Count::default()) }.boxed()
     }
 }
@@ -366,8 +371,8 @@ impl World {
         let next = AtomicU64::new(1);
         let parts = Parts {
             archives: None,
-            capabilities: capabilities::of_system(),
-            about: About {
+            capabilities: capabilities::system(),
+            cluster_info: ClusterInfo {
                 cluster: name.into(),
                 host: "machine".into(),
                 cluster_id: uuid::Uuid::nil(),
@@ -375,18 +380,18 @@ impl World {
                 initial_failover_version: 1,
                 failover_version_increment: 10,
                 store: "sqlite".into(),
-                lists: "sqlite".into(),
+                visibility_store: "sqlite".into(),
             },
             namespaces: Arc::new(namespaces.clone()),
             shards: Arc::new(shards.clone()),
             matching: matching.clone(),
-            lists: Arc::new(NoRuns),
+            visibility: Arc::new(EmptyVisibility),
             peers,
             policy,
             limits,
-            meter: Arc::new(Uncounted),
+            meter: Arc::new(NoopMeter),
             lease,
-            allowed: Arc::new(Arc::default),
+            allowed_destinations: Arc::new(Arc::default),
             origins: Arc::new(|extensions| extensions.get::<Origin>().cloned().unwrap_or_default()),
             clock,
             hosts: None,
@@ -396,8 +401,8 @@ impl World {
     }
 
     /// A cluster without peers.
-    pub(crate) fn alone(answer: impl Fn(&Request, RunView) -> Reply + Send + Sync + 'static) -> Self {
-        let world = Self::new("a", FakeShards::new(answer), Policy::Noop, Arc::new(|_| None));
+    pub(crate) fn standalone(script: impl Fn(&Request, RunView) -> Reply + Send + Sync + 'static) -> Self {
+        let world = Self::new("a", FakeShards::new(script), Policy::Noop, Arc::new(|_| None));
         world.namespaces.put(namespace("orders"));
         world
     }
@@ -415,8 +420,8 @@ impl World {
         headers: &[(&'static str, &str)],
         timeout: Option<Duration>,
     ) -> Result<A, Status> {
-        let answer = self.send(method, request.encode_to_vec(), headers, timeout).await?;
-        Ok(A::decode(answer).expect("a response of this method"))
+        let response = self.send(method, request.encode_to_vec(), headers, timeout).await?;
+        Ok(A::decode(response).expect("a response of this method"))
     }
 
     /// The status code and message that a request gets.
@@ -445,9 +450,9 @@ impl World {
             headers: map,
             origin: Default::default(),
             deadline,
-            is_inside: false,
+            is_internal: false,
         };
-        self.frontend.answer(&caller).await
+        self.frontend.serve(&caller).await
     }
 }
 
@@ -484,12 +489,12 @@ pub(crate) fn guarded() -> Frontend {
         certificates: [("ops.example", "temporal-system:admin"), ("orders.example", "orders:write")]
             .map(|(name, permission)| (name.to_owned(), vec![permission.to_owned()]))
             .into(),
-        decider: None,
+        external_authorizer: None,
     };
     let guard = authorization::Guard::new(&config).expect("a valid configuration");
-    World::alone(|request, _| panic!("{request:?}"))
+    World::standalone(|request, _| panic!("{request:?}"))
         .frontend
-        .behind(Entrance { guard: Some(guard), ..Entrance::default() })
+        .with_access_control(AccessControl { guard: Some(guard), ..AccessControl::default() })
 }
 
 /// Decodes any message, for tests that ignore the contents.

@@ -27,16 +27,16 @@ use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
 use crate::{
-    entrance::{Entrance, Origin, Origins},
+    access_control::{AccessControl, Origin, OriginResolver},
     errors::Error,
-    lists::Lists,
     long_polls::LongPolls,
     metrics::Meter,
     namespaces::Namespaces,
-    rates::{Limits, Rates},
+    rates::{Limits, RateLimiter},
     redirection_policy::Policy,
     refused_workers::RefusedWorkers,
     shards::Shards,
+    visibility_reader::VisibilityReader,
     workers::Workers,
 };
 
@@ -44,7 +44,7 @@ use crate::{
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns the destinations that callbacks may currently use.
-pub type Allowed = Arc<dyn Fn() -> Arc<config::Destinations> + Send + Sync>;
+pub type AllowedDestinations = Arc<dyn Fn() -> Arc<config::Destinations> + Send + Sync>;
 
 /// Generates new ids.
 pub type Uuids = Arc<dyn Fn() -> Uuid + Send + Sync>;
@@ -66,7 +66,7 @@ pub type Peers = Arc<dyn Fn(&ClusterName) -> Option<PeerChannel> + Send + Sync>;
 
 /// Information about this cluster that is reported to callers.
 #[derive(Clone, Debug)]
-pub struct About {
+pub struct ClusterInfo {
     /// The cluster's name.
     pub cluster: ClusterName,
     /// The name of this host's machine.
@@ -82,13 +82,13 @@ pub struct About {
     /// The kind of persistence store, such as `sqlite`.
     pub store: String,
     /// The kind of visibility store.
-    pub lists: String,
+    pub visibility_store: String,
 }
 
 /// The dependencies of a frontend.
 pub struct Parts {
     /// This cluster.
-    pub about: About,
+    pub cluster_info: ClusterInfo,
     /// The capabilities advertised to SDKs: [`crate::capabilities::of_system`].
     pub capabilities: Capabilities,
     /// The cluster's namespaces.
@@ -102,7 +102,7 @@ pub struct Parts {
     /// Checks whether this cluster may serve a namespace.
     pub lease: Lease,
     /// The visibility store.
-    pub lists: Arc<dyn Lists>,
+    pub visibility: Arc<dyn VisibilityReader>,
     /// The archives, if any are configured.
     pub archives: Option<Arc<archive::Archives>>,
     /// Channels to other clusters.
@@ -112,11 +112,11 @@ pub struct Parts {
     /// Rate limits.
     pub limits: Limits,
     /// The allowed callback destinations.
-    pub allowed: Allowed,
+    pub allowed_destinations: AllowedDestinations,
     /// Counts calls.
     pub meter: Arc<dyn Meter>,
     /// Determines the origin of calls.
-    pub origins: Origins,
+    pub origins: OriginResolver,
     /// The clock.
     pub clock: Clock,
     /// Random ids.
@@ -128,17 +128,17 @@ pub struct Parts {
 pub struct Frontend {
     parts: Arc<Parts>,
     pub(crate) long_polls: LongPolls,
-    pub(crate) rates: Rates,
+    pub(crate) rates: RateLimiter,
     pub(crate) refused_workers: RefusedWorkers,
     pub(crate) workers: Arc<Workers>,
     /// Identifies this process incarnation: see [`Self::start_id`].
-    life: Uuid,
+    incarnation: Uuid,
     /// Counts polls, to spread them over the partitions of their queues.
     polls: Arc<AtomicU64>,
     /// Whether this host is shutting down.
     stopping: Arc<watch::Sender<bool>>,
     /// Authorization and auditing.
-    pub(crate) entrance: Entrance,
+    pub(crate) access_control: AccessControl,
 }
 
 impl Frontend {
@@ -147,54 +147,54 @@ impl Frontend {
     pub fn new(parts: Parts) -> Self {
         let stopping = Arc::new(watch::Sender::new(false));
         let long_polls = LongPolls::new(parts.limits.clone());
-        let life = (parts.uuids)();
+        let incarnation = (parts.uuids)();
         Self {
             parts: Arc::new(parts),
             long_polls,
-            rates: Rates::default(),
+            rates: RateLimiter::default(),
             refused_workers: RefusedWorkers::default(),
             workers: Arc::default(),
-            life,
+            incarnation,
             polls: Arc::default(),
             stopping,
-            entrance: Entrance::default(),
+            access_control: AccessControl::default(),
         }
     }
 
     /// Sets the access control that calls must pass.
     #[must_use]
-    pub fn behind(self, entrance: Entrance) -> Self {
-        Self { entrance, ..self }
+    pub fn with_access_control(self, access_control: AccessControl) -> Self {
+        Self { access_control, ..self }
     }
 
-    /// Determines the origin of a call, if access control is enabled. `is_inside`: another host of the cluster
+    /// Determines the origin of a call, if access control is enabled. `is_internal`: another host of the cluster
     /// forwarded the call.
-    pub(crate) fn origin(&self, extensions: &Extensions, headers: &MetadataMap, is_inside: bool) -> Origin {
-        if !self.entrance.is_closed() {
+    pub(crate) fn origin(&self, extensions: &Extensions, headers: &MetadataMap, is_internal: bool) -> Origin {
+        if !self.access_control.is_enabled() {
             return Origin::default();
         }
         let mut origin = (self.origins)(extensions);
-        origin.is_peer |= self.has_shown_secret(headers) == Some(true);
-        origin.behind(headers, is_inside)
+        origin.is_peer |= self.check_peer_secret(headers) == Some(true);
+        origin.with_forwarded_certificate(headers, is_internal)
     }
 
     /// Whether the caller presented the secret of a connected cluster; `None` if it presented no secret.
-    pub(crate) fn has_shown_secret(&self, headers: &MetadataMap) -> Option<bool> {
-        let shown = headers.get(ClusterTokens::HEADER)?.to_str().unwrap_or_default();
-        let cluster = self.entrance.clusters.caller(shown);
+    pub(crate) fn check_peer_secret(&self, headers: &MetadataMap) -> Option<bool> {
+        let presented = headers.get(ClusterTokens::HEADER)?.to_str().unwrap_or_default();
+        let cluster = self.access_control.cluster_tokens.caller(presented);
         Some(cluster.is_some_and(|cluster| (self.peers)(&cluster.into()).is_some()))
     }
 
     /// Whether the caller presented any of this cluster's shared secrets.
-    pub(crate) fn has_shown_any_secret(&self, headers: &MetadataMap) -> bool {
-        let shown = headers.get(ClusterTokens::HEADER).and_then(|shown| shown.to_str().ok());
-        shown.is_some_and(|shown| self.entrance.clusters.caller(shown).is_some())
+    pub(crate) fn has_shared_secret(&self, headers: &MetadataMap) -> bool {
+        let presented = headers.get(ClusterTokens::HEADER).and_then(|presented| presented.to_str().ok());
+        presented.is_some_and(|presented| self.access_control.cluster_tokens.caller(presented).is_some())
     }
 
     /// The secrets by which other clusters are authenticated.
     #[must_use]
-    pub fn clusters(&self) -> &ClusterTokens {
-        &self.entrance.clusters
+    pub fn cluster_tokens(&self) -> &ClusterTokens {
+        &self.access_control.cluster_tokens
     }
 
     /// Begins the shutdown of this host: polls are not forwarded to other hosts any more, and forwarded polls are
@@ -204,15 +204,15 @@ impl Frontend {
     }
 
     /// Whether this host is shutting down.
-    pub(crate) fn stops(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         *self.stopping.borrow()
     }
 
     /// Waits until shutdown has begun, and then for the given duration.
-    pub(crate) async fn has_stopped_for(&self, long: Duration) {
+    pub(crate) async fn wait_after_stop(&self, delay: Duration) {
         // This call itself holds a sender, so the channel is never closed.
         let _ = self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
-        sleep(long).await;
+        sleep(delay).await;
     }
 
     /// Counts a poll and returns the number of earlier polls.
@@ -239,18 +239,23 @@ impl Frontend {
     /// is cancelled during the start, the task goes to the next poll, and the shard sees the same id and repeats its
     /// response. The shard would reject a different id, and no worker would have the task until it times out.
     pub(crate) fn start_id(&self, task: &MatchedTask) -> String {
-        let offer = task.handed().serial.0;
-        Uuid::from_u128(self.life.as_u128().wrapping_add(offer.into())).to_string()
+        let offer = task.dispatched().serial.0;
+        Uuid::from_u128(self.incarnation.as_u128().wrapping_add(offer.into())).to_string()
     }
 
     /// Sends a request to a shard.
-    pub(crate) async fn ask(&self, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Result<Response, Error> {
+    pub(crate) async fn call_shard(
+        &self,
+        workflow: WorkflowKey,
+        run: Option<RunId>,
+        call: Call,
+    ) -> Result<Response, Error> {
         Ok(self.shards.call(Request { workflow, run, call }).await?)
     }
 
     /// Sends a shard a request whose response carries no data.
-    pub(crate) async fn tell(&self, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Result<(), Error> {
-        match self.ask(workflow, run, call).await? {
+    pub(crate) async fn execute(&self, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Result<(), Error> {
+        match self.call_shard(workflow, run, call).await? {
             Response::Done => Ok(()),
             other => Err(unexpected(&other)),
         }
@@ -258,7 +263,7 @@ impl Frontend {
 
     /// The current state of a run, for reading its history.
     pub(crate) async fn view(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunView, Error> {
-        match self.ask(workflow, run, Call::View).await? {
+        match self.call_shard(workflow, run, Call::View).await? {
             Response::View(view) => Ok(*view),
             other => Err(unexpected(&other)),
         }

@@ -14,23 +14,23 @@ use tonic::{Code, Status};
 use crate::{
     errors::Error,
     frontend::{Frontend, NoLease},
-    rpc::{Place, Rpc},
+    rpc::{ClusterRouting, Rpc},
 };
 
 impl Rpc {
     /// Whether callers rely on the response after another cluster takes over. Reads may be stale.
     pub(crate) fn needs_lease(&self) -> bool {
-        self.place != Place::Here && self.role == Some(Role::WRITER)
+        self.cluster_routing != ClusterRouting::Local && self.role == Some(Role::WRITER)
     }
 }
 
 impl Frontend {
     /// Waits briefly until this cluster holds the lease.
-    pub(crate) async fn gain_lease(&self, namespace: &Namespace) -> Result<(), Error> {
-        let until = Instant::now() + PATIENCE;
+    pub(crate) async fn await_lease(&self, namespace: &Namespace) -> Result<(), Error> {
+        let until = Instant::now() + LEASE_WAIT_TIMEOUT;
         loop {
             match self.check_lease(namespace) {
-                Err(Error::Status(_)) if Instant::now() < until => sleep(AGAIN).await,
+                Err(Error::Status(_)) if Instant::now() < until => sleep(LEASE_POLL_INTERVAL).await,
                 checked => return checked,
             }
         }
@@ -38,16 +38,16 @@ impl Frontend {
 
     /// Fails if another cluster is known to be active. The quorum knows this before the namespace's record does,
     /// because the record needs a write and the store may be down.
-    pub(crate) fn check_holder(&self, namespace: &Namespace) -> Result<(), Error> {
+    pub(crate) fn check_active_cluster(&self, namespace: &Namespace) -> Result<(), Error> {
         match self.check_lease(namespace) {
-            Err(elsewhere @ Error::Refused(_)) => Err(elsewhere),
+            Err(not_active @ Error::Refused(_)) => Err(not_active),
             _ => Ok(()),
         }
     }
 
     /// Maps the error of a failed read: without a lease, `NOT_FOUND` becomes the lease error. A run that is missing
     /// here may have started in another cluster, and SDKs do not retry `NOT_FOUND`.
-    pub(crate) fn doubt(&self, namespace: &Namespace, error: Error) -> Error {
+    pub(crate) fn recheck_not_found(&self, namespace: &Namespace, error: Error) -> Error {
         let is_missing = match &error {
             Error::Status(status) => status.code() == Code::NotFound,
             error => matches!(error, Error::Refused(Failure::NotFound(_))),
@@ -60,7 +60,7 @@ impl Frontend {
         (self.lease)(namespace).map_err(|NoLease { active, text }| match active {
             Some(active) => Error::Refused(Failure::NotActive {
                 namespace: namespace.name.clone(),
-                current: self.about.cluster.to_string(),
+                current: self.cluster_info.cluster.to_string(),
                 active: active.to_string(),
             }),
             None => Status::unavailable(text).into(),
@@ -69,8 +69,8 @@ impl Frontend {
 }
 
 /// How long a call waits for the lease during a failover.
-const PATIENCE: Duration = Duration::from_secs(1);
-const AGAIN: Duration = Duration::from_millis(10);
+const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
@@ -87,20 +87,20 @@ mod tests {
     };
 
     #[tokio::test(start_paused = true)]
-    async fn a_look_goes_where_the_quorum_has_the_namespace_before_the_record_says_so() {
-        assert_eq!(events(&left(Policy::AllApis, Some("b")), "").await, Ok(3));
+    async fn a_read_follows_the_quorum_before_the_record_is_updated() {
+        assert_eq!(events(&without_lease(Policy::AllApis, Some("b")), "").await, Ok(3));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_cluster_without_a_lease_shows_what_it_has_and_calls_nothing_missing() {
-        let world = left(Policy::AllApis, None);
+    async fn a_cluster_without_a_lease_serves_reads_but_never_returns_not_found() {
+        let world = without_lease(Policy::AllApis, None);
         assert_eq!(events(&world, "").await, Ok(2));
         assert_eq!(events(&world, UNKNOWN_RUN).await, Err(Code::Unavailable));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_look_that_is_never_forwarded_is_answered_as_a_standby_does() {
-        let world = left(Policy::SelectedApis, Some("b"));
+    async fn a_read_that_is_never_forwarded_is_served_as_on_a_standby() {
+        let world = without_lease(Policy::SelectedApis, Some("b"));
         assert_eq!(events(&world, "").await, Ok(2));
         assert_eq!(events(&world, UNKNOWN_RUN).await, Err(Code::NotFound));
     }
@@ -108,7 +108,7 @@ mod tests {
     const UNKNOWN_RUN: &str = "00000000-0000-4000-8000-000000000099";
 
     /// Cluster a, which is active by its record but has no lease. Its run has two events; the run in b has three.
-    fn left(policy: Policy, active: Option<&'static str>) -> World {
+    fn without_lease(policy: Policy, active: Option<&'static str>) -> World {
         let shards = |batches: &str| {
             let shards = FakeShards::new(|_, _| Ok(Response::Done));
             shards.put(FakeRun { batches: batches.into(), ..Default::default() });
@@ -128,8 +128,8 @@ mod tests {
         let execution = Some(WorkflowExecution { workflow_id: "w".into(), run_id: run.into() });
         let request =
             api::GetWorkflowExecutionHistoryRequest { namespace: "orders".into(), execution, ..Default::default() };
-        let answer: api::GetWorkflowExecutionHistoryResponse =
+        let response: api::GetWorkflowExecutionHistoryResponse =
             world.call("GetWorkflowExecutionHistory", &request, &[], None).await.map_err(|status| status.code())?;
-        Ok(answer.history.unwrap_or_default().events.len())
+        Ok(response.history.unwrap_or_default().events.len())
     }
 }

@@ -2,7 +2,7 @@
 //! frontend can serve any call.
 //!
 //! `rpc` defines the metadata of a method, `rpcs` lists every method on the public port with its handler, and
-//! `entrance` defines access control. The services for operators and other clusters are wrapped in [`Door`], which
+//! `access_control` defines access control. The services for operators and other clusters are wrapped in [`AuthMiddleware`], which
 //! applies it. The frontend itself serves `temporal.api.workflowservice.v1.WorkflowService`.
 //!
 //! A call arrives as bytes. The `pipeline` resolves the namespace, the cluster that should serve the call
@@ -14,13 +14,13 @@
 //!
 //! The modules are in reading order.
 
-mod answer;
 pub mod errors;
+mod response;
 pub mod tokens;
 
 mod rpc;
 
-mod entrance;
+mod access_control;
 mod redirection_policy;
 
 mod caller;
@@ -28,14 +28,14 @@ mod claim;
 mod commands;
 mod versions;
 
-pub mod lists;
 pub mod namespaces;
 pub mod shards;
+pub mod visibility_reader;
 
 mod validation;
 
 mod deployments;
-mod rule_texts;
+mod rule_compiler;
 mod workers;
 
 mod frontend;
@@ -55,28 +55,28 @@ mod batches;
 pub mod capabilities;
 #[cfg(test)]
 mod fake;
-mod inside;
+mod internal;
 mod nexus;
 mod permission;
 mod pipeline;
 mod routing;
 
-mod door;
+mod middleware;
 pub mod service;
 
 pub use crate::{
-    door::{Door, Doors},
-    entrance::{Audit, Decider, Deed, Entrance, Origin, Origins},
+    access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver},
     errors::Error,
-    frontend::{About, Allowed, Clock, Frontend, Lease, NoLease, Parts, Peers, Uuids},
-    lists::Lists,
+    frontend::{AllowedDestinations, Clock, ClusterInfo, Frontend, Lease, NoLease, Parts, Peers, Uuids},
+    middleware::{AuthLayer, AuthMiddleware},
     namespaces::{Namespaces, Registry},
-    nexus::Asker,
+    nexus::NexusCaller,
     permission::Subject,
     rates::Limits,
     redirection_policy::Policy,
-    routing::LAST_WORD,
-    service::{InsideService, WorkflowService},
+    routing::POLL_DRAIN_TIMEOUT,
+    service::{InternalWorkflowService, WorkflowService},
     shards::Shards,
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},
+    visibility_reader::VisibilityReader,
 };

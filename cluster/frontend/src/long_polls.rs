@@ -25,16 +25,16 @@ impl LongPolls {
     }
 
     /// Counts a call as waiting until the returned guard is dropped. Fails if the limit is reached.
-    pub(crate) fn enter(&self, namespace: &Namespace, method: &'static str) -> Result<Waiting, Error> {
-        let most = (self.limits)(Setting::NamespaceCount, &namespace.name).map_or(MAX_WAITING, |most| most as usize);
+    pub(crate) fn enter(&self, namespace: &Namespace, method: &'static str) -> Result<LongPollGuard, Error> {
+        let limit = (self.limits)(Setting::NamespaceCount, &namespace.name).map_or(MAX_WAITING, |limit| limit as usize);
         let namespace = namespace.id;
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let count = waiting.get(&(namespace, method)).copied().unwrap_or_default();
-        if most <= count {
+        if limit <= count {
             return Err(Error::TooManyWaiting("namespace concurrent poller limit exceeded".into()));
         }
         waiting.insert((namespace, method), count + 1);
-        Ok(Waiting { of: self.clone(), key: (namespace, method) })
+        Ok(LongPollGuard { polls: self.clone(), key: (namespace, method) })
     }
 
     fn leave(&self, key: &(NamespaceId, &'static str)) {
@@ -48,14 +48,14 @@ impl LongPolls {
 }
 
 /// Counts a call as waiting until it is dropped.
-pub(crate) struct Waiting {
-    of: LongPolls,
+pub(crate) struct LongPollGuard {
+    polls: LongPolls,
     key: (NamespaceId, &'static str),
 }
 
-impl Drop for Waiting {
+impl Drop for LongPollGuard {
     fn drop(&mut self) {
-        self.of.leave(&self.key);
+        self.polls.leave(&self.key);
     }
 }
 
@@ -68,7 +68,7 @@ mod tests {
     use crate::fake::namespace;
 
     #[test]
-    fn one_namespace_and_method_does_not_take_the_room_of_others() {
+    fn the_limit_applies_per_namespace_and_method() {
         let polls = LongPolls::new(Arc::new(|_, _| None));
         let (a, b) = (&namespace("a"), &namespace("b"));
         let mut waiting: Vec<_> = (0..MAX_WAITING).map(|_| polls.enter(a, "QueryWorkflow").unwrap()).collect();
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_where_somebody_says_so() {
+    fn the_limit_is_configurable_per_namespace() {
         let polls =
             LongPolls::new(Arc::new(|limit, name| (limit == Setting::NamespaceCount && name == "a").then_some(1)));
         let (a, b) = (&namespace("a"), &namespace("b"));

@@ -22,9 +22,9 @@ pub trait Meter: Send + Sync + 'static {
 
 /// Counts nothing.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Uncounted;
+pub struct NoopMeter;
 
-impl Meter for Uncounted {
+impl Meter for NoopMeter {
     fn begin(&self, _: Service, _: &'static str, _: &str) {}
 
     fn end(&self, _: Service, _: &'static str, _: &str, _: Code, _: Duration) {}

@@ -9,7 +9,7 @@ use replicator::{ids::NamespaceId, namespace::Namespace, routing::Routing};
 use tonic::Status;
 
 /// The future result of a namespace call.
-pub type Later<'a, T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send + 'a>>;
+pub type NamespaceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send + 'a>>;
 
 /// Reads and changes the namespaces of this cluster. Reads never block.
 pub trait Namespaces: Send + Sync + 'static {
@@ -26,10 +26,10 @@ pub trait Namespaces: Send + Sync + 'static {
     fn routing(&self, id: NamespaceId) -> Arc<Routing>;
 
     /// Changes the routing record of a namespace.
-    fn reroute(&self, id: NamespaceId, decide: Decide) -> Later<'_, ()>;
+    fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()>;
 
     /// `RegisterNamespace`.
-    fn register(&self, request: api::RegisterNamespaceRequest) -> Later<'_, api::RegisterNamespaceResponse>;
+    fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse>;
 
     /// `DescribeNamespace`.
     fn describe(&self, request: &api::DescribeNamespaceRequest) -> Result<api::DescribeNamespaceResponse, Status>;
@@ -42,10 +42,13 @@ pub trait Namespaces: Send + Sync + 'static {
         &self,
         request: api::UpdateNamespaceRequest,
         by: Option<String>,
-    ) -> Later<'_, api::UpdateNamespaceResponse>;
+    ) -> NamespaceFuture<'_, api::UpdateNamespaceResponse>;
 
     /// `DeprecateNamespace`.
-    fn deprecate(&self, request: api::DeprecateNamespaceRequest) -> Later<'_, api::DeprecateNamespaceResponse>;
+    fn deprecate(
+        &self,
+        request: api::DeprecateNamespaceRequest,
+    ) -> NamespaceFuture<'_, api::DeprecateNamespaceResponse>;
 }
 
 /// The namespaces of a running cluster.
@@ -80,11 +83,11 @@ impl Namespaces for Registry {
         self.routings.all().get(&id).cloned().unwrap_or_default()
     }
 
-    fn reroute(&self, id: NamespaceId, decide: Decide) -> Later<'_, ()> {
+    fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()> {
         self.routings.change(id, decide).boxed()
     }
 
-    fn register(&self, request: api::RegisterNamespaceRequest) -> Later<'_, api::RegisterNamespaceResponse> {
+    fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse> {
         self.calls.register(request).boxed()
     }
 
@@ -100,11 +103,14 @@ impl Namespaces for Registry {
         &self,
         request: api::UpdateNamespaceRequest,
         by: Option<String>,
-    ) -> Later<'_, api::UpdateNamespaceResponse> {
+    ) -> NamespaceFuture<'_, api::UpdateNamespaceResponse> {
         self.calls.update_by(request, by).boxed()
     }
 
-    fn deprecate(&self, request: api::DeprecateNamespaceRequest) -> Later<'_, api::DeprecateNamespaceResponse> {
+    fn deprecate(
+        &self,
+        request: api::DeprecateNamespaceRequest,
+    ) -> NamespaceFuture<'_, api::DeprecateNamespaceResponse> {
         self.calls.deprecate(request).boxed()
     }
 }

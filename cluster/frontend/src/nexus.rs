@@ -15,24 +15,24 @@ use tokio::time::timeout;
 use tonic::{Status, metadata::MetadataMap};
 
 use crate::{
-    caller::{self, Caller, keep},
+    access_control::Origin,
+    caller::{self, Caller, select_headers},
     claim::undecodable,
-    entrance::Origin,
     errors::Error,
     frontend::Frontend,
-    redirection::check_meant,
+    redirection::check_namespace_id,
     rpcs,
 };
 
 /// The source of a request.
 #[derive(Debug)]
-pub enum Asker {
+pub enum NexusCaller {
     /// A run of this cluster, with its timeout.
     Run(Duration),
     /// A caller that the middleware has authorized, with its headers. Usually another cluster.
-    Admitted(MetadataMap),
+    Authorized(MetadataMap),
     /// An HTTP caller that is not authorized yet: its headers, its connection's extensions, and its timeout.
-    Stranger(MetadataMap, Extensions, Duration),
+    Http(MetadataMap, Extensions, Duration),
 }
 
 impl Frontend {
@@ -43,10 +43,10 @@ impl Frontend {
     /// When the request does not reach the task queue.
     pub async fn dispatch_nexus_task(
         &self,
-        asker: Asker,
+        source: NexusCaller,
         request: &DispatchRequest,
     ) -> Result<DispatchResponse, Status> {
-        self.carry("DispatchNexusTask", asker, &request.namespace, request).await
+        self.route_nexus_call("DispatchNexusTask", source, &request.namespace, request).await
     }
 
     /// Delivers the outcome of an operation to its run.
@@ -56,10 +56,10 @@ impl Frontend {
     /// `NotFound` when no run is waiting for the outcome, and any error that prevents delivery.
     pub async fn complete_nexus_operation(
         &self,
-        asker: Asker,
+        source: NexusCaller,
         request: &CompleteRequest,
     ) -> Result<CompleteResponse, Status> {
-        self.carry("CompleteNexusOperation", asker, &request.namespace, request).await
+        self.route_nexus_call("CompleteNexusOperation", source, &request.namespace, request).await
     }
 
     /// Performs a signal-with-start on behalf of a run, with the given timeout.
@@ -69,46 +69,55 @@ impl Frontend {
     /// The errors that a client would get.
     pub async fn signal_with_start(
         &self,
-        patience: Duration,
+        time_limit: Duration,
         request: &SignalWithStartWorkflowExecutionRequest,
     ) -> Result<SignalWithStartWorkflowExecutionResponse, Status> {
-        self.carry("SignalWithStartWorkflowExecution", Asker::Run(patience), &request.namespace, request).await
+        self.route_nexus_call(
+            "SignalWithStartWorkflowExecution",
+            NexusCaller::Run(time_limit),
+            &request.namespace,
+            request,
+        )
+        .await
     }
 
-    async fn carry<A: Message + Default>(
+    async fn route_nexus_call<A: Message + Default>(
         &self,
         method: &str,
-        asker: Asker,
+        source: NexusCaller,
         namespace: &str,
         request: &impl Message,
     ) -> Result<A, Status> {
-        let is_stranger = matches!(asker, Asker::Stranger(..));
-        let (patience, origin, headers) = match asker {
-            Asker::Run(patience) => (patience, Origin::default(), MetadataMap::new()),
-            Asker::Admitted(headers) => (caller::timeout(&headers).unwrap_or(LONGEST), Origin::default(), headers),
-            Asker::Stranger(headers, connection, patience) => {
-                let headers = keep(&headers, &["authorization"]);
-                (patience, self.origin(&connection, &headers, false), headers)
+        let needs_authorization = matches!(source, NexusCaller::Http(..));
+        let (time_limit, origin, headers) = match source {
+            NexusCaller::Run(time_limit) => (time_limit, Origin::default(), MetadataMap::new()),
+            NexusCaller::Authorized(headers) => {
+                (caller::timeout(&headers).unwrap_or(MAX_TIMEOUT), Origin::default(), headers)
+            }
+            NexusCaller::Http(headers, connection, time_limit) => {
+                let headers = select_headers(&headers, &["authorization"]);
+                (time_limit, self.origin(&connection, &headers, false), headers)
             }
         };
-        let (rpc, patience) = (rpcs::handled(method).expect("the method is implemented"), patience.min(LONGEST));
-        let (request, deadline) = (request.encode_to_vec().into(), Some(self.now() + patience));
-        let caller = Caller { rpc, request, headers, origin, deadline, is_inside: false };
-        let answer = if is_stranger {
-            Box::pin(self.answer(&caller)).await?
+        let (rpc, time_limit) =
+            (rpcs::handled(method).expect("the method is implemented"), time_limit.min(MAX_TIMEOUT));
+        let (request, deadline) = (request.encode_to_vec().into(), Some(self.now() + time_limit));
+        let caller = Caller { rpc, request, headers, origin, deadline, is_internal: false };
+        let response = if needs_authorization {
+            Box::pin(self.serve(&caller)).await?
         } else {
             // Retryable for a run, because the namespace may still be replicated to this cluster.
             let unknown =
-                || Status::unavailable(format!("cluster {} has no namespace {namespace}", self.about.cluster));
+                || Status::unavailable(format!("cluster {} has no namespace {namespace}", self.cluster_info.cluster));
             let namespace = self.namespaces.by_name(namespace).ok_or_else(unknown)?;
-            check_meant(&caller, &namespace)?;
-            timeout(patience, Box::pin(self.place(&caller, &namespace)))
+            check_namespace_id(&caller, &namespace)?;
+            timeout(time_limit, Box::pin(self.route_to_cluster(&caller, &namespace)))
                 .await
                 .unwrap_or(Err(Error::DeadlineExceeded))?
         };
-        Ok(A::decode(answer).map_err(undecodable)?)
+        Ok(A::decode(response).map_err(undecodable)?)
     }
 }
 
 /// Maximum timeout of a request.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,7 +2,7 @@
 //!
 //! Authorization precedes every other check of the namespace, so a caller cannot find out which namespaces exist.
 
-use authorization::{Caller as Known, Decision, Question, Refusal, Role};
+use authorization::{Caller as Known, Decision, DecisionRequest, Refusal, Role};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::temporal::api::workflowservice::v1::RespondWorkflowTaskCompletedRequest;
@@ -10,23 +10,23 @@ use replicator::{io::Failure, namespace::Namespace};
 use tonic::metadata::MetadataMap;
 
 use crate::{
+    access_control::{AuditEntry, Origin},
     caller::Caller,
     claim::undecodable,
-    commands::named,
-    entrance::{Deed, Origin},
+    commands::target_namespace,
     errors::Error,
     frontend::Frontend,
-    routing::workflow_named,
+    routing::target_workflow_id,
     rpc::Rpc,
     rpcs::{self, WORKFLOW},
 };
 
-/// The caller's identity, from its token or certificate. Requests that pass a [`crate::Door`] carry it as an extension.
+/// The caller's identity, from its token or certificate. Requests that pass a [`crate::AuthMiddleware`] carry it as an extension.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Subject(pub String);
 
 /// The parts of a call that authorization needs.
-pub(crate) struct Asked<'a> {
+pub(crate) struct AuthRequest<'a> {
     pub(crate) rpc: &'static Rpc,
     pub(crate) headers: &'a MetadataMap,
     pub(crate) origin: &'a Origin,
@@ -35,25 +35,30 @@ pub(crate) struct Asked<'a> {
 
 impl Frontend {
     /// Authorizes an application's call. A call that another host of this cluster forwarded was authorized there.
-    pub(crate) async fn permit_caller(&self, caller: &Caller, namespace: Option<&str>) -> Result<(), Error> {
-        if caller.is_inside {
+    pub(crate) async fn authorize_caller(&self, caller: &Caller, namespace: Option<&str>) -> Result<(), Error> {
+        if caller.is_internal {
             return Ok(());
         }
         let Caller { rpc, headers, origin, request, .. } = caller;
-        self.permit(&Asked { rpc, headers, origin, request }, namespace).await
+        self.authorize(&AuthRequest { rpc, headers, origin, request }, namespace).await
     }
 
     /// Authorizes a workflow's commands that target other namespaces, as if its worker made the equivalent calls there.
-    pub(crate) async fn permit_commands(&self, caller: &Caller, own: Option<&Namespace>) -> Result<(), Error> {
-        if caller.rpc.name != "RespondWorkflowTaskCompleted" || self.entrance.guard.is_none() || caller.is_inside {
+    pub(crate) async fn authorize_commands(&self, caller: &Caller, own: Option<&Namespace>) -> Result<(), Error> {
+        if caller.rpc.name != "RespondWorkflowTaskCompleted"
+            || self.access_control.guard.is_none()
+            || caller.is_internal
+        {
             return Ok(());
         }
         let completion = RespondWorkflowTaskCompletedRequest::decode(caller.request.clone()).map_err(undecodable)?;
         let is_own = |namespace: &str| own.is_some_and(|own| own.name == namespace);
-        for (method, namespace) in completion.commands.iter().filter_map(named).filter(|(_, name)| !is_own(name)) {
+        for (method, namespace) in
+            completion.commands.iter().filter_map(target_namespace).filter(|(_, name)| !is_own(name))
+        {
             let rpc = WORKFLOW.find(method).expect("the method is implemented");
             let Caller { headers, origin, .. } = caller;
-            self.permit(&Asked { rpc, headers, origin, request: &Bytes::new() }, Some(namespace)).await?;
+            self.authorize(&AuthRequest { rpc, headers, origin, request: &Bytes::new() }, Some(namespace)).await?;
         }
         Ok(())
     }
@@ -61,27 +66,27 @@ impl Frontend {
     /// The caller's identity, from its token or certificate; `None` if authentication is not required.
     pub(crate) fn subject(&self, headers: &MetadataMap, origin: &Origin) -> Option<Subject> {
         let header = headers.get(HEADER).and_then(|value| value.to_str().ok());
-        let known = self.entrance.guard.as_ref()?.caller(header, &origin.certificate, self.now().seconds());
-        Some(Subject(known.ok()?.subject().to_owned()))
+        let principal = self.access_control.guard.as_ref()?.caller(header, &origin.certificate, self.now().seconds());
+        Some(Subject(principal.ok()?.subject().to_owned()))
     }
 
     /// Authorizes a call and records it in the audit log.
-    pub(crate) async fn permit(&self, asked: &Asked<'_>, namespace: Option<&str>) -> Result<(), Error> {
-        let Some(role) = asked.rpc.role.filter(|_| self.entrance.is_closed()) else { return Ok(()) };
-        let (known, outcome) = self.decide(asked, role, namespace).await;
+    pub(crate) async fn authorize(&self, call: &AuthRequest<'_>, namespace: Option<&str>) -> Result<(), Error> {
+        let Some(role) = call.rpc.role.filter(|_| self.access_control.is_enabled()) else { return Ok(()) };
+        let (principal, outcome) = self.decide(call, role, namespace).await;
         if let Err(refusal) = &outcome {
-            self.meter.refuse(asked.rpc.name, matches!(refusal, Error::Denied(_)));
+            self.meter.refuse(call.rpc.name, matches!(refusal, Error::Denied(_)));
         }
-        if let Some(audit) = &self.entrance.audit
-            && (outcome.is_err() || asked.rpc.is_deed() || audit.has_all())
+        if let Some(audit) = &self.access_control.audit
+            && (outcome.is_err() || call.rpc.is_mutation() || audit.logs_all_calls())
         {
-            audit.note(&Deed {
+            audit.record(&AuditEntry {
                 time: self.now(),
-                subject: known.subject(),
-                origin: asked.origin,
-                method: rpcs::path(asked.rpc),
+                subject: principal.subject(),
+                origin: call.origin,
+                method: rpcs::path(call.rpc),
                 namespace,
-                workflow: workflow_named(asked.rpc, asked.request),
+                workflow: target_workflow_id(call.rpc, call.request),
                 refusal: outcome.as_ref().err().map(|refusal| match refusal {
                     Error::Denied(reason) => reason.clone(),
                     other => tonic::Status::from(other.clone()).message().to_owned(),
@@ -91,50 +96,50 @@ impl Frontend {
         outcome
     }
 
-    async fn decide(&self, asked: &Asked<'_>, role: Role, namespace: Option<&str>) -> (Known, Result<(), Error>) {
-        let Some(guard) = &self.entrance.guard else { return (Known::default(), Ok(())) };
-        let header = asked.headers.get(HEADER).and_then(|value| value.to_str().ok());
-        let known = match guard.caller(header, &asked.origin.certificate, self.now().seconds()) {
-            Ok(known) => known,
+    async fn decide(&self, call: &AuthRequest<'_>, role: Role, namespace: Option<&str>) -> (Known, Result<(), Error>) {
+        let Some(guard) = &self.access_control.guard else { return (Known::default(), Ok(())) };
+        let header = call.headers.get(HEADER).and_then(|value| value.to_str().ok());
+        let principal = match guard.caller(header, &call.origin.certificate, self.now().seconds()) {
+            Ok(principal) => principal,
             Err(refusal @ Refusal::KeyIsAwaited) => {
                 return (Known::default(), Err(Failure::Unavailable(refusal.to_string()).into()));
             }
             Err(refusal) => return (Known::default(), Err(Error::Denied(refusal.to_string()))),
         };
-        let allowed_by_roles = known.may(role, namespace);
-        let outcome = match &self.entrance.decider {
+        let allowed_by_roles = principal.may(role, namespace);
+        let outcome = match &self.access_control.authorizer {
             None if allowed_by_roles => Ok(()),
             None => {
                 let whole = || "the whole cluster".to_owned();
-                let place = namespace.map_or_else(whole, |namespace| format!("namespace {namespace:?}"));
-                Err(Error::Denied(format!("{} requires the role {role} in {place}", asked.rpc.name)))
+                let scope = namespace.map_or_else(whole, |namespace| format!("namespace {namespace:?}"));
+                Err(Error::Denied(format!("{} requires the role {role} in {scope}", call.rpc.name)))
             }
-            Some(decider) => {
-                let question = Question {
-                    subject: known.subject().to_owned(),
-                    certificate: asked.origin.certificate.to_vec(),
-                    address: asked.origin.address.map(|address| address.ip().to_string()).unwrap_or_default(),
-                    method: rpcs::path(asked.rpc),
+            Some(authorizer) => {
+                let request = DecisionRequest {
+                    subject: principal.subject().to_owned(),
+                    certificate: call.origin.certificate.to_vec(),
+                    address: call.origin.address.map(|address| address.ip().to_string()).unwrap_or_default(),
+                    method: rpcs::path(call.rpc),
                     namespace: namespace.map(str::to_owned),
                     role: role.to_string(),
                     allowed_by_roles,
                 };
-                match decider.decide(question).await {
+                match authorizer.decide(request).await {
                     Ok(Decision::Allowed) => Ok(()),
                     Ok(Decision::Denied(reason)) => Err(Error::Denied(reason)),
-                    Err(trouble) => {
-                        let text = format!("the external authorizer is unavailable: {trouble}");
+                    Err(error) => {
+                        let text = format!("the external authorizer is unavailable: {error}");
                         Err(Failure::Unavailable(text).into())
                     }
                 }
             }
         };
-        (known, outcome)
+        (principal, outcome)
     }
 
     /// Whether calls of this method have to be authorized or audited.
     pub(crate) fn is_guarded(&self, rpc: &Rpc) -> bool {
-        self.entrance.is_closed() && rpc.role.is_some()
+        self.access_control.is_enabled() && rpc.role.is_some()
     }
 }
 
@@ -155,8 +160,8 @@ mod tests {
 
     use super::*;
     use crate::{
+        access_control::{AccessControl, Audit, Authorizer},
         caller::tests::caller,
-        entrance::{Audit, Decider, Entrance},
         fake::guarded,
     };
 
@@ -167,19 +172,19 @@ mod tests {
             let mut call = caller("DescribeWorkflowExecution", &[]);
             let request = api::DescribeWorkflowExecutionRequest { namespace: namespace.into(), ..Default::default() };
             call.request = request.encode_to_vec().into();
-            let status = frontend.answer(&call).await.unwrap_err();
+            let status = frontend.serve(&call).await.unwrap_err();
             (status.code(), status.message().replace(namespace, "NAME"))
         };
-        let known = refusal("orders").await;
-        assert_eq!(known.0, Code::PermissionDenied);
-        assert_eq!(known, refusal("nothing").await);
+        let existing = refusal("orders").await;
+        assert_eq!(existing.0, Code::PermissionDenied);
+        assert_eq!(existing, refusal("nothing").await);
     }
 
     #[tokio::test]
     async fn every_method_but_one_asks_for_a_token() {
         let frontend = guarded();
         for rpc in WORKFLOW.rpcs() {
-            let outcome = frontend.answer(&caller(rpc.name, &[])).await;
+            let outcome = frontend.serve(&caller(rpc.name, &[])).await;
             let code = outcome.as_ref().err().map(Status::code);
             assert_eq!(code == Some(Code::PermissionDenied), rpc.name != "GetSystemInfo", "{}: {outcome:?}", rpc.name);
         }
@@ -187,7 +192,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_says_why() {
-        let status = guarded().answer(&caller("ListNamespaces", &[("authorization", "Bearer x")])).await.unwrap_err();
+        let status = guarded().serve(&caller("ListNamespaces", &[("authorization", "Bearer x")])).await.unwrap_err();
         assert_eq!(status.message(), "Request unauthorized: the token is not a signed JWT.");
         let detail = rpc::Status::decode(status.details()).unwrap().details.remove(0);
         let detail = PermissionDeniedFailure::decode(&*detail.value).unwrap();
@@ -198,13 +203,13 @@ mod tests {
     async fn a_certificate_with_permissions_is_enough() {
         let mut call = caller("ListNamespaces", &[]);
         call.origin.certificate = ["ops.example".to_owned()].into();
-        guarded().answer(&call).await.unwrap();
+        guarded().serve(&call).await.unwrap();
         call.origin.certificate = ["other.example".to_owned()].into();
-        assert_eq!(guarded().answer(&call).await.unwrap_err().code(), Code::PermissionDenied);
+        assert_eq!(guarded().serve(&call).await.unwrap_err().code(), Code::PermissionDenied);
     }
 
     #[tokio::test]
-    async fn commands_into_another_namespace_take_a_permission_there() {
+    async fn commands_into_another_namespace_require_a_permission_there() {
         use proto::temporal::api::command::v1::{
             Command, StartChildWorkflowExecutionCommandAttributes as Child, command::Attributes,
         };
@@ -221,7 +226,10 @@ mod tests {
                 RespondWorkflowTaskCompletedRequest { commands, ..Default::default() }.encode_to_vec().into();
             call.origin.certificate = [certificate.to_owned()].into();
             let own = crate::fake::namespace("orders");
-            frontend.permit_commands(&call, Some(&own)).await.map_err(|error| Status::from(error).message().to_owned())
+            frontend
+                .authorize_commands(&call, Some(&own))
+                .await
+                .map_err(|error| Status::from(error).message().to_owned())
         };
         for namespace in ["", "orders"] {
             assert_eq!(ask("orders.example", namespace).await, Ok(()));
@@ -233,45 +241,48 @@ mod tests {
 
     /// An authorizer that decides by the namespace's name, and records its requests.
     #[derive(Default)]
-    struct Rules(Mutex<Vec<Question>>);
+    struct FakeAuthorizer(Mutex<Vec<DecisionRequest>>);
 
-    impl Decider for Rules {
-        fn decide(&self, question: Question) -> BoxFuture<'_, Result<Decision, String>> {
-            let answer = match question.namespace.as_deref() {
+    impl Authorizer for FakeAuthorizer {
+        fn decide(&self, request: DecisionRequest) -> BoxFuture<'_, Result<Decision, String>> {
+            let decision = match request.namespace.as_deref() {
                 Some("orders") => Ok(Decision::Allowed),
                 Some("gone") => Err("no answer".to_owned()),
                 _ => Ok(Decision::Denied("not at night".to_owned())),
             };
-            self.0.lock().unwrap().push(question);
-            std::future::ready(answer).boxed()
+            self.0.lock().unwrap().push(request);
+            std::future::ready(decision).boxed()
         }
     }
 
     /// An audit log that records its entries as text.
     #[derive(Default)]
-    struct Lines(Mutex<Vec<String>>);
+    struct FakeAudit(Mutex<Vec<String>>);
 
-    impl Audit for Lines {
-        fn has_all(&self) -> bool {
+    impl Audit for FakeAudit {
+        fn logs_all_calls(&self) -> bool {
             false
         }
 
-        fn note(&self, deed: &Deed<'_>) {
-            let (_, method) = deed.method.split_once('/').unwrap();
-            let (namespace, workflow) = (deed.namespace.unwrap_or("-"), deed.workflow.as_deref().unwrap_or("-"));
-            let outcome = deed.refusal.as_deref().unwrap_or("allowed");
-            self.0.lock().unwrap().push(format!("{} {method} {namespace} {workflow}: {outcome}", deed.subject));
+        fn record(&self, entry: &AuditEntry<'_>) {
+            let (_, method) = entry.method.split_once('/').unwrap();
+            let (namespace, workflow) = (entry.namespace.unwrap_or("-"), entry.workflow.as_deref().unwrap_or("-"));
+            let outcome = entry.refusal.as_deref().unwrap_or("allowed");
+            self.0.lock().unwrap().push(format!("{} {method} {namespace} {workflow}: {outcome}", entry.subject));
         }
     }
 
     #[tokio::test]
-    async fn rules_of_the_operator_decide_and_what_was_done_is_written_down() {
-        let (rules, lines) = (Arc::new(Rules::default()), Arc::new(Lines::default()));
+    async fn the_external_authorizer_decides_and_mutations_are_audited() {
+        let (rules, lines) = (Arc::new(FakeAuthorizer::default()), Arc::new(FakeAudit::default()));
         let frontend = guarded();
-        let entrance =
-            Entrance { decider: Some(rules.clone()), audit: Some(lines.clone()), ..frontend.entrance.clone() };
-        let frontend = frontend.behind(entrance);
-        let answer = async |method: &str, namespace: &str| {
+        let access_control = AccessControl {
+            authorizer: Some(rules.clone()),
+            audit: Some(lines.clone()),
+            ..frontend.access_control.clone()
+        };
+        let frontend = frontend.with_access_control(access_control);
+        let call_error = async |method: &str, namespace: &str| {
             let mut call = caller(method, &[]);
             call.origin.certificate = ["ops.example".to_owned()].into();
             let execution = Some(proto::temporal::api::common::v1::WorkflowExecution {
@@ -284,21 +295,24 @@ mod tests {
                 ..Default::default()
             };
             call.request = request.encode_to_vec().into();
-            frontend.answer(&call).await.map(drop).unwrap_err()
+            frontend.serve(&call).await.map(drop).unwrap_err()
         };
         let terminate = "TerminateWorkflowExecution";
-        assert_eq!(answer(terminate, "orders").await.code(), Code::InvalidArgument);
-        assert_eq!(answer(terminate, "bills").await.message(), "Request unauthorized: not at night.");
-        assert_eq!(answer(terminate, "gone").await.code(), Code::Unavailable);
-        assert_eq!(answer("DescribeWorkflowExecution", "orders").await.code(), Code::InvalidArgument);
-        let asked = rules.0.lock().unwrap()[1].clone();
+        assert_eq!(call_error(terminate, "orders").await.code(), Code::InvalidArgument);
+        assert_eq!(call_error(terminate, "bills").await.message(), "Request unauthorized: not at night.");
+        assert_eq!(call_error(terminate, "gone").await.code(), Code::Unavailable);
+        assert_eq!(call_error("DescribeWorkflowExecution", "orders").await.code(), Code::InvalidArgument);
+        let recorded = rules.0.lock().unwrap()[1].clone();
         let method = "temporal.api.workflowservice.v1.WorkflowService/TerminateWorkflowExecution";
-        assert_eq!((asked.method.as_str(), asked.role.as_str(), asked.allowed_by_roles), (method, "write", true));
-        let trouble = "the service that decides who may do what cannot be asked: no answer";
+        assert_eq!(
+            (recorded.method.as_str(), recorded.role.as_str(), recorded.allowed_by_roles),
+            (method, "write", true)
+        );
+        let error = "the service that decides who may do what cannot be asked: no answer";
         let expected = [
             "ops.example TerminateWorkflowExecution orders w: allowed".to_owned(),
             "ops.example TerminateWorkflowExecution bills w: not at night".to_owned(),
-            format!("ops.example TerminateWorkflowExecution gone w: {trouble}"),
+            format!("ops.example TerminateWorkflowExecution gone w: {error}"),
         ];
         assert_eq!(*lines.0.lock().unwrap(), expected, "looks are left out");
     }
@@ -306,8 +320,8 @@ mod tests {
     #[tokio::test]
     async fn other_hosts_have_checked_what_they_forward() {
         let mut call = caller("DescribeTaskQueue", &[]);
-        call.is_inside = true;
-        let status = guarded().answer_inside(&call).await.unwrap_err();
+        call.is_internal = true;
+        let status = guarded().serve_internal(&call).await.unwrap_err();
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     }
 }

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use config::Service;
 use config::Setting;
-use hosts::wanted_at;
+use hosts::poll_redirect_target;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
     ids::NamespaceId,
@@ -30,40 +30,40 @@ use crate::{
     frontend::Frontend,
     handlers,
     metrics::UNKNOWN,
-    rates::{self, What},
-    redirection::{check_meant, undecided},
-    rpc::{Home, Place, Rpc, Scope},
+    rates::{self, CallClass},
+    redirection::{check_namespace_id, failover_in_progress},
+    rpc::{ClusterRouting, HostRouting, Rpc, Scope},
     rpcs::handler_of,
     tokens, versions,
 };
 
 impl Frontend {
     /// Serves or rejects a call.
-    pub(crate) async fn answer(&self, caller: &Caller) -> Result<Bytes, Status> {
+    pub(crate) async fn serve(&self, caller: &Caller) -> Result<Bytes, Status> {
         let namespace = self.admit(caller).await;
         let known = namespace.as_ref().ok().and_then(Option::as_ref);
-        let count =
-            Count::begin(self, Service::Frontend, caller.rpc, known.map_or(UNKNOWN, |namespace| &namespace.name));
-        caller.follow(known.map(Arc::as_ref));
-        let answer = async {
+        let metrics =
+            CallMetrics::begin(self, Service::Frontend, caller.rpc, known.map_or(UNKNOWN, |namespace| &namespace.name));
+        caller.record_in_span(known.map(Arc::as_ref));
+        let response = async {
             let namespace = namespace?;
-            self.permit_commands(caller, namespace.as_deref()).await?;
+            self.authorize_commands(caller, namespace.as_deref()).await?;
             let frontends = || self.hosts.as_ref().map_or(1, |hosts| hosts.others(config::Service::Frontend).len() + 1);
             self.rates.take(
-                &rates::of_frontend(&self.limits, frontends),
+                &rates::frontend_limits(&self.limits, frontends),
                 (self.clock)(),
                 namespace.as_deref(),
-                wanted(caller),
+                call_class(caller),
             )?;
             match namespace {
-                Some(namespace) => self.place(caller, &namespace).await,
+                Some(namespace) => self.route_to_cluster(caller, &namespace).await,
                 None => self.handle(caller, None).await,
             }
         };
-        let outcome = self.in_time(caller, answer).await.map_err(Status::from);
-        count.end(outcome.as_ref().err().map_or(Code::Ok, Status::code));
+        let outcome = self.with_deadline(caller, response).await.map_err(Status::from);
+        metrics.end(outcome.as_ref().err().map_or(Code::Ok, Status::code));
         if let Err(status) = &outcome {
-            self.refused_workers.note(caller, status);
+            self.refused_workers.record(caller, status);
         }
         outcome
     }
@@ -80,35 +80,36 @@ impl Frontend {
             name => self.namespaces.by_name(name).map(Some).ok_or_else(|| Error::NamespaceNotFound(name.into())),
         };
         match caller.rpc.scope {
-            Scope::Cluster => self.permit_caller(caller, None).await.map(|()| None),
-            Scope::Name(_) => self.permit_caller(caller, Some(&claim.namespace)).await.map(|()| None),
-            Scope::Field(_) | Scope::Begins(_) => {
-                self.permit_caller(caller, Some(&claim.namespace)).await?;
+            Scope::Cluster => self.authorize_caller(caller, None).await.map(|()| None),
+            Scope::Name(_) => self.authorize_caller(caller, Some(&claim.namespace)).await.map(|()| None),
+            Scope::Field(_) | Scope::Creates(_) => {
+                self.authorize_caller(caller, Some(&claim.namespace)).await?;
                 match named()? {
                     None => Err(Error::invalid("Namespace is empty.")),
-                    Some(found) => check_meant(caller, &found).map(|()| Some(found)),
+                    Some(found) => check_namespace_id(caller, &found).map(|()| Some(found)),
                 }
             }
             Scope::Token(_) => {
                 let id = tokens::namespace_of(&claim.token);
-                let of_token = id.as_ref().ok().and_then(|id| self.namespaces.by_id(*id));
+                let token_namespace = id.as_ref().ok().and_then(|id| self.namespaces.by_id(*id));
                 // Authorize both names, since an error about either would reveal whether it exists.
-                let of_token_name = of_token.as_ref().map(|namespace| &namespace.name);
-                let is_news = |name: &&String| of_token_name.is_none_or(|known| !name.is_empty() && *name != known);
-                let named_too = Some(&claim.namespace).filter(is_news);
-                for name in of_token_name.into_iter().chain(named_too) {
-                    self.permit_caller(caller, Some(name)).await?;
+                let token_namespace_name = token_namespace.as_ref().map(|namespace| &namespace.name);
+                let needs_check =
+                    |name: &&String| token_namespace_name.is_none_or(|known| !name.is_empty() && *name != known);
+                let named_too = Some(&claim.namespace).filter(needs_check);
+                for name in token_namespace_name.into_iter().chain(named_too) {
+                    self.authorize_caller(caller, Some(name)).await?;
                 }
                 let named = named()?;
                 if claim.token.is_empty() {
                     return Err(Error::invalid("Task token not set on request."));
                 }
                 let id = id.map_err(|tokens::Malformed| Error::invalid("Error deserializing task token."))?;
-                let of_token = of_token.ok_or_else(|| Error::NamespaceNotFound(id.to_string()))?;
-                if named.is_some_and(|named| named.id != of_token.id) {
+                let token_namespace = token_namespace.ok_or_else(|| Error::NamespaceNotFound(id.to_string()))?;
+                if named.is_some_and(|named| named.id != token_namespace.id) {
                     return Err(Error::invalid("Operation requested with a token from a different namespace."));
                 }
-                Ok(Some(of_token))
+                Ok(Some(token_namespace))
             }
         }
     }
@@ -116,48 +117,48 @@ impl Frontend {
     /// Serves a call in the cluster where it belongs. Clusters may disagree about which one that is, so there are two
     /// attempts: the second goes to the cluster that the first one named. If another cluster has newer information,
     /// this one waits briefly for it.
-    pub(crate) async fn place(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
-        if caller.rpc.place == Place::Wherever {
-            return self.here(caller, namespace).await;
+    pub(crate) async fn route_to_cluster(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
+        if caller.rpc.cluster_routing == ClusterRouting::Both {
+            return self.serve_locally(caller, namespace).await;
         }
-        let mut elsewhere = self.elsewhere(caller, namespace);
-        let mut is_told = false;
+        let mut target = self.forwarding_target(caller, namespace);
+        let mut is_named_active = false;
         for _ in 0..2 {
-            let outcome = match &elsewhere {
-                Some(cluster) => Box::pin(self.forward_while_there(caller, cluster, namespace)).await,
-                None => self.here_soon(caller, namespace, is_told).await,
+            let outcome = match &target {
+                Some(cluster) => Box::pin(self.forward_while_active(caller, cluster, namespace)).await,
+                None => self.serve_once_active(caller, namespace, is_named_active).await,
             };
-            match outcome.as_ref().err().and_then(active_elsewhere) {
+            match outcome.as_ref().err().and_then(reported_active_cluster) {
                 Some(active) if self.may_forward(caller, namespace) => {
-                    is_told = elsewhere.is_some();
-                    elsewhere = (active != self.about.cluster.as_str()).then(|| active.into());
+                    is_named_active = target.is_some();
+                    target = (active != self.cluster_info.cluster.as_str()).then(|| active.into());
                 }
                 _ => return outcome,
             }
         }
-        Err(undecided(&namespace.name))
+        Err(failover_in_progress(&namespace.name))
     }
 
     /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster. A frozen machine
     /// keeps its connections open for half a minute, and the caller would otherwise wait that long.
-    async fn forward_while_there(
+    async fn forward_while_active(
         &self,
         caller: &Caller,
         cluster: &ClusterName,
         namespace: &Arc<Namespace>,
     ) -> Result<Bytes, Error> {
-        let has_left = async {
+        let failed_over = async {
             let mut known = namespace.clone();
             while known.failover_version == namespace.failover_version || known.active == *cluster {
                 known = self.namespaces.changed(&known).await?;
             }
-            sleep(LAST_ANSWER).await;
+            sleep(FORWARD_GRACE_PERIOD).await;
             Some(())
         };
         select! {
             biased;
-            answer = self.forward(caller, cluster, namespace.id) => answer.map_err(Error::from),
-            Some(()) = has_left => {
+            response = self.forward(caller, cluster, namespace.id) => response.map_err(Error::from),
+            Some(()) = failed_over => {
                 let text = format!("cluster {cluster} does not respond, and the namespace has failed over from it; try again");
                 Err(Failure::Unavailable(text).into())
             }
@@ -165,54 +166,60 @@ impl Frontend {
     }
 
     /// Serves a call locally. If only another cluster knows that this one is active, waits until this one knows it too.
-    /// `is_told`: the other cluster's response named this one as active. Otherwise the call may carry a newer failover
+    /// `is_named_active`: the other cluster's response named this one as active. Otherwise the call may carry a newer failover
     /// version.
-    async fn here_soon(&self, caller: &Caller, namespace: &Arc<Namespace>, is_told: bool) -> Result<Bytes, Error> {
-        let outcome = self.here(caller, namespace).await;
-        if outcome.as_ref().err().and_then(active_elsewhere).is_none() {
+    async fn serve_once_active(
+        &self,
+        caller: &Caller,
+        namespace: &Arc<Namespace>,
+        is_named_active: bool,
+    ) -> Result<Bytes, Error> {
+        let outcome = self.serve_locally(caller, namespace).await;
+        if outcome.as_ref().err().and_then(reported_active_cluster).is_none() {
             return outcome;
         }
         let version = FailoverVersion(caller.header(FORWARDED_VERSION).parse().unwrap_or_default());
-        let is_news = |known: &Namespace| match is_told {
-            true => known.is_active_in(&self.about.cluster),
+        let is_current = |known: &Namespace| match is_named_active {
+            true => known.is_active_in(&self.cluster_info.cluster),
             false => version <= known.failover_version,
         };
-        match self.hear(namespace.id, is_news).await {
-            true => self.here(caller, namespace).await,
+        match self.await_namespace_update(namespace.id, is_current).await {
+            true => self.serve_locally(caller, namespace).await,
             false => outcome,
         }
     }
 
     /// Waits briefly for a newer record of a namespace. Returns whether it arrived.
-    async fn hear(&self, id: NamespaceId, is_news: impl Fn(&Namespace) -> bool) -> bool {
-        let heard = async {
-            let mut known = self.namespaces.by_id(id).filter(|known| !is_news(known))?;
-            while !is_news(&known) {
+    async fn await_namespace_update(&self, id: NamespaceId, is_current: impl Fn(&Namespace) -> bool) -> bool {
+        let updated = async {
+            let mut known = self.namespaces.by_id(id).filter(|known| !is_current(known))?;
+            while !is_current(&known) {
                 known = self.namespaces.changed(&known).await?;
             }
             Some(())
         };
-        matches!(timeout(NEWS, heard).await, Ok(Some(())))
+        matches!(timeout(FAILOVER_PROPAGATION_TIMEOUT, updated).await, Ok(Some(())))
     }
 
     /// Serves a call in this cluster.
-    pub(crate) async fn here(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
+    pub(crate) async fn serve_locally(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         check_state(caller.rpc, namespace)?;
-        let is_active = namespace.is_active_in(&self.about.cluster);
+        let is_active = namespace.is_active_in(&self.cluster_info.cluster);
         if !caller.rpc.needs_lease() || !is_active {
             // A caller whose read may be forwarded expects the active cluster's data.
-            let expects_news = is_active && self.may_forward(caller, namespace);
-            if expects_news {
-                self.check_holder(namespace)?;
+            let expects_latest = is_active && self.may_forward(caller, namespace);
+            if expects_latest {
+                self.check_active_cluster(namespace)?;
             }
-            let answer = self.handle(caller, Some(namespace)).await;
-            return answer.map_err(|error| if expects_news { self.doubt(namespace, error) } else { error });
+            let response = self.handle(caller, Some(namespace)).await;
+            return response
+                .map_err(|error| if expects_latest { self.recheck_not_found(namespace, error) } else { error });
         }
         // A poll waits anyway.
         if !caller.rpc.is_poll {
-            self.gain_lease(namespace).await?;
+            self.await_lease(namespace).await?;
         }
-        let answer = self.handle(caller, Some(namespace)).await?;
+        let response = self.handle(caller, Some(namespace)).await?;
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
         match self.check_lease(namespace) {
             // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
@@ -224,78 +231,91 @@ impl Frontend {
                 let text = "the namespace failed over to another cluster during the call; the outcome is unknown";
                 Err(Failure::Unavailable(text.into()).into())
             }
-            checked => checked.map(|()| answer),
+            checked => checked.map(|()| response),
         }
     }
 
     async fn handle(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
         versions::check(caller)?;
         match (&self.hosts, namespace) {
-            (Some(hosts), Some(namespace)) => Box::pin(self.at_home(hosts, caller, namespace)).await,
-            _ => self.at_service(caller, namespace).await,
+            (Some(hosts), Some(namespace)) => Box::pin(self.route_to_owner(hosts, caller, namespace)).await,
+            _ => self.run_handler(caller, namespace).await,
         }
     }
 
     /// Runs the handler on this host, and counts the call for the service that it belongs to as well.
-    pub(crate) async fn at_service(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
-        let service = match caller.rpc.home {
-            Home::Workflow(_)
-            | Home::Schedule(_)
-            | Home::Batch(_)
-            | Home::Activity(_)
-            | Home::ActivityOf(..)
-            | Home::Operation(_)
-            | Home::Task => Service::History,
-            Home::Queue(_) | Home::Question | Home::Root(_) | Home::NexusTask(_) | Home::Workers => Service::Matching,
-            Home::Any | Home::Shard => return handlers::run(handler_of(caller.rpc), self, caller, namespace).await,
+    pub(crate) async fn run_handler(
+        &self,
+        caller: &Caller,
+        namespace: Option<&Arc<Namespace>>,
+    ) -> Result<Bytes, Error> {
+        let service = match caller.rpc.host_routing {
+            HostRouting::Workflow(_)
+            | HostRouting::Schedule(_)
+            | HostRouting::Batch(_)
+            | HostRouting::Activity(_)
+            | HostRouting::ActivityOf(..)
+            | HostRouting::Operation(_)
+            | HostRouting::Task => Service::History,
+            HostRouting::Queue(_)
+            | HostRouting::QueryTask
+            | HostRouting::Root(_)
+            | HostRouting::NexusTask(_)
+            | HostRouting::Workers => Service::Matching,
+            HostRouting::Any | HostRouting::Shard => {
+                return handlers::run(handler_of(caller.rpc), self, caller, namespace).await;
+            }
         };
-        let count = Count::begin(self, service, caller.rpc, namespace.map_or(UNKNOWN, |namespace| &namespace.name));
-        let answer = async {
+        let metrics =
+            CallMetrics::begin(self, service, caller.rpc, namespace.map_or(UNKNOWN, |namespace| &namespace.name));
+        let response = async {
             let limit = if service == Service::Matching { Setting::MatchingRps } else { Setting::HistoryRps };
             self.rates.take_service(&self.limits, limit, self.now())?;
             handlers::run(handler_of(caller.rpc), self, caller, namespace).await
         };
-        let outcome = answer.await.map_err(Status::from);
+        let outcome = response.await.map_err(Status::from);
         // A poll that is redirected to another host did not fail.
-        let failed = outcome.as_ref().err().filter(|status| wanted_at(status).is_none());
-        count.end(failed.map_or(Code::Ok, Status::code));
+        let failed = outcome.as_ref().err().filter(|status| poll_redirect_target(status).is_none());
+        metrics.end(failed.map_or(Code::Ok, Status::code));
         Ok(outcome?)
     }
 
     /// Serves or rejects a call that another host of the cluster has checked and forwarded.
-    pub(crate) async fn answer_inside(&self, caller: &Caller) -> Result<Bytes, Status> {
+    pub(crate) async fn serve_internal(&self, caller: &Caller) -> Result<Bytes, Status> {
         let namespace = match self.admit(caller).await {
             // The other host knows the namespace, so this one will know it shortly.
-            Err(Error::NamespaceNotFound(_)) => Err(Error::Refused(Failure::Moved)),
+            Err(Error::NamespaceNotFound(_)) => Err(Error::Refused(Failure::ShardMoved)),
             admitted => admitted,
         };
-        caller.follow(namespace.as_ref().ok().and_then(Option::as_ref).map(Arc::as_ref));
-        let answer = async { self.at_service(caller, namespace?.as_ref()).await };
-        self.in_time(caller, answer).await.map_err(Status::from)
+        caller.record_in_span(namespace.as_ref().ok().and_then(Option::as_ref).map(Arc::as_ref));
+        let response = async { self.run_handler(caller, namespace?.as_ref()).await };
+        self.with_deadline(caller, response).await.map_err(Status::from)
     }
 
     /// Enforces the caller's deadline.
-    async fn in_time(
+    async fn with_deadline(
         &self,
         caller: &Caller,
-        answer: impl Future<Output = Result<Bytes, Error>>,
+        response: impl Future<Output = Result<Bytes, Error>>,
     ) -> Result<Bytes, Error> {
         match caller.deadline {
-            Some(deadline) => timeout(deadline.since(self.now()), answer).await.unwrap_or(Err(Error::DeadlineExceeded)),
-            None => answer.await,
+            Some(deadline) => {
+                timeout(deadline.since(self.now()), response).await.unwrap_or(Err(Error::DeadlineExceeded))
+            }
+            None => response.await,
         }
     }
 }
 
 /// The rate limit class of a call.
-fn wanted(caller: &Caller) -> What {
+fn call_class(caller: &Caller) -> CallClass {
     if caller.is_operator() {
-        return What::Operation;
+        return CallClass::Operator;
     }
-    let of_runs = caller.rpc.name.strip_suffix("WorkflowExecutions");
-    match of_runs.is_some_and(|verb| ["List", "Count", "Scan"].iter().any(|known| verb.starts_with(known))) {
-        true => What::List,
-        false => What::Other,
+    let prefix = caller.rpc.name.strip_suffix("WorkflowExecutions");
+    match prefix.is_some_and(|verb| ["List", "Count", "Scan"].iter().any(|known| verb.starts_with(known))) {
+        true => CallClass::Visibility,
+        false => CallClass::Other,
     }
 }
 
@@ -307,7 +327,7 @@ fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
         NamespaceState::Deleted => State::Deleted,
     };
     let allowed: &[State] = match rpc.scope {
-        Scope::Begins(_) => &[State::Registered],
+        Scope::Creates(_) => &[State::Registered],
         _ => &[State::Registered, State::Deprecated],
     };
     if allowed.contains(&state) {
@@ -317,7 +337,7 @@ fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
 }
 
 /// The cluster that an error names as the active one.
-fn active_elsewhere(error: &Error) -> Option<String> {
+fn reported_active_cluster(error: &Error) -> Option<String> {
     match error {
         Error::Refused(Failure::NotActive { active, .. }) => Some(active.clone()),
         Error::Status(status) => active_cluster(status),
@@ -326,7 +346,7 @@ fn active_elsewhere(error: &Error) -> Option<String> {
 }
 
 /// Records the metrics of one call. If it is dropped before `end`, the call counts as cancelled.
-struct Count<'a> {
+struct CallMetrics<'a> {
     frontend: &'a Frontend,
     service: Service,
     rpc: &'static Rpc,
@@ -335,7 +355,7 @@ struct Count<'a> {
     code: Code,
 }
 
-impl<'a> Count<'a> {
+impl<'a> CallMetrics<'a> {
     fn begin(frontend: &'a Frontend, service: Service, rpc: &'static Rpc, namespace: &str) -> Self {
         frontend.meter.begin(service, rpc.name, namespace);
         Self { frontend, service, rpc, namespace: namespace.into(), began: frontend.now(), code: Code::Cancelled }
@@ -346,7 +366,7 @@ impl<'a> Count<'a> {
     }
 }
 
-impl Drop for Count<'_> {
+impl Drop for CallMetrics<'_> {
     fn drop(&mut self) {
         let took = self.frontend.now().since(self.began);
         self.frontend.meter.end(self.service, self.rpc.name, &self.namespace, self.code, took);
@@ -354,10 +374,10 @@ impl Drop for Count<'_> {
 }
 
 /// How long a failover may take to propagate between connected clusters.
-const NEWS: Duration = Duration::from_secs(1);
+const FAILOVER_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a cluster may still respond to a forwarded call after the namespace has failed over from it.
-const LAST_ANSWER: Duration = Duration::from_millis(500);
+const FORWARD_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Maximum length of a namespace name, in bytes.
 const MAX_NAME: usize = 1000;

@@ -36,12 +36,12 @@ use crate::{
     fake::{Empty, FakeRun, FakeShards, RUN, World, namespace, serve},
     rpc::Scope,
     rpcs::WORKFLOW,
-    tokens::{TaskOf, TaskToken},
+    tokens::{TaskRef, TaskToken},
 };
 
 #[tokio::test(start_paused = true)]
-async fn the_namespace_is_looked_at_first() {
-    let world = World::alone(|_, _| Ok(Response::Done));
+async fn the_namespace_is_checked_first() {
+    let world = World::standalone(|_, _| Ok(Response::Done));
     let mut old = namespace("old");
     old.state = NamespaceState::Deprecated;
     world.namespaces.put(old);
@@ -84,7 +84,7 @@ async fn the_namespace_is_looked_at_first() {
 
 #[tokio::test(start_paused = true)]
 async fn every_method_of_the_table_has_a_handler() {
-    let world = World::alone(|_, _| Ok(Response::Done));
+    let world = World::standalone(|_, _| Ok(Response::Done));
     let on_namespace = api::SignalWorkflowExecutionRequest { namespace: "orders".into(), ..Default::default() };
     for rpc in WORKFLOW.rpcs() {
         let request = if rpc.scope == Scope::Cluster { Vec::new() } else { on_namespace.encode_to_vec() };
@@ -96,19 +96,19 @@ async fn every_method_of_the_table_has_a_handler() {
 
 /// Workers read the size limits, and reject larger requests themselves.
 #[tokio::test(start_paused = true)]
-async fn what_is_announced_is_what_is_refused() {
+async fn announced_size_limits_follow_the_settings() {
     let blob = Arc::new(AtomicU32::new(5));
-    let said = blob.clone();
+    let configured = blob.clone();
     let world = limited(Arc::new(move |setting, namespace| match (setting, namespace) {
-        (Setting::BlobSize, "orders") => Some(said.load(Relaxed)),
+        (Setting::BlobSize, "orders") => Some(configured.load(Relaxed)),
         (Setting::MemoSize, _) => Some(7),
         _ => None,
     }));
     let announced = async |namespace: &str| {
         let request = api::DescribeNamespaceRequest { namespace: namespace.into(), ..Default::default() };
-        let answer: api::DescribeNamespaceResponse =
+        let response: api::DescribeNamespaceResponse =
             world.call("DescribeNamespace", &request, &[], None).await.unwrap();
-        let limits = answer.namespace_info.unwrap().limits.unwrap();
+        let limits = response.namespace_info.unwrap().limits.unwrap();
         (limits.blob_size_limit_error, limits.memo_size_limit_error)
     };
     assert_eq!((announced("orders").await, announced("other").await), ((5, 7), (2 << 20, 7)));
@@ -117,7 +117,7 @@ async fn what_is_announced_is_what_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operator_is_answered_when_applications_have_used_up_their_rate() {
+async fn operators_are_served_when_applications_have_exhausted_the_rate_limit() {
     let world = limited(Arc::new(|setting, _| (setting == Setting::Rps).then_some(1)));
     let call = async |method: &str, headers: &[(&'static str, &str)]| {
         world.call::<Empty>(method, &Empty {}, headers, None).await.map_err(|status| status.code())
@@ -138,8 +138,8 @@ fn limited(limits: Limits) -> World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nonsense_is_refused() {
-    let world = World::alone(|_, _| Ok(Response::Done));
+async fn undecodable_requests_are_rejected() {
+    let world = World::standalone(|_, _| Ok(Response::Done));
     for rpc in WORKFLOW.rpcs().filter(|rpc| rpc.scope != Scope::Cluster) {
         let (code, _) = world.refusal(rpc.name, vec![0xff; 9]).await;
         assert_eq!(code, Code::Internal, "{}", rpc.name);
@@ -148,7 +148,7 @@ async fn nonsense_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_ends_with_its_deadline() {
-    let world = World::alone(|_, _| panic!("nobody answers"));
+    let world = World::standalone(|_, _| panic!("nobody answers"));
     let request = api::GetWorkflowExecutionHistoryRequest {
         namespace: "orders".into(),
         execution: execution(),
@@ -164,7 +164,7 @@ async fn a_call_ends_with_its_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn polls_are_refused_without_time_to_wait() {
-    let world = World::alone(|_, _| Ok(Response::Done));
+    let world = World::standalone(|_, _| Ok(Response::Done));
     let check = async |timeout: Option<u64>, expected: Result<u128, (Code, &str)>| {
         let began = Instant::now();
         let timeout = timeout.map(Duration::from_millis);
@@ -182,35 +182,35 @@ async fn polls_are_refused_without_time_to_wait() {
 /// At whatever point a poll is cancelled, the next one gets the task, although the shard accepts only one request id
 /// for the start.
 #[tokio::test(start_paused = true)]
-async fn a_poll_that_is_broken_off_loses_no_task() {
+async fn a_cancelled_poll_loses_no_task() {
     let mut started = 0;
-    for looks in 0.. {
+    for polls in 0.. {
         let first = OnceLock::new();
-        let world = World::alone(move |request, view| match &request.call {
+        let world = World::standalone(move |request, view| match &request.call {
             Call::StartWorkflowTask { request_id, .. } if first.get_or_init(|| request_id.clone()) != request_id => {
                 Err(Failure::NotFound("started by another".into()))
             }
-            _ => answer("order", request, view),
+            _ => shard_reply("order", request, view),
         });
         world.shards.put(FakeRun { batches: "1-2 3-3".into(), ..Default::default() });
         world.matching.offer(dispatch(DispatchQueue::Workflow("q".into())), 0);
-        let mut broken_off = Box::pin(polled(&world));
-        for _ in 0..looks {
-            if futures_util::poll!(&mut broken_off).is_ready() {
+        let mut cancelled = Box::pin(polled(&world));
+        for _ in 0..polls {
+            if futures_util::poll!(&mut cancelled).is_ready() {
                 assert!(started > 0, "none was broken off after the start");
                 return;
             }
             tokio::task::yield_now().await;
         }
-        drop(broken_off);
+        drop(cancelled);
         started += world.shards.calls().len();
-        assert_eq!(polled(&world).await.unwrap().started_event_id, 3, "broken off after {looks} looks");
+        assert_eq!(polled(&world).await.unwrap().started_event_id, 3, "broken off after {polls} looks");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_poll_gets_a_task_with_its_history() {
-    let world = World::alone(|request, view| answer("order", request, view));
+    let world = World::standalone(|request, view| shard_reply("order", request, view));
     world.shards.put(FakeRun { batches: "1-2 3-3".into(), ..Default::default() });
     world.matching.offer(dispatch(DispatchQueue::Workflow("q".into())), 0);
     let task = polled(&world).await.unwrap();
@@ -223,8 +223,8 @@ async fn a_poll_gets_a_task_with_its_history() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_history_goes_on_in_pages() {
-    let world = World::alone(|request, view| answer("order", request, view));
+async fn a_long_history_continues_in_pages() {
+    let world = World::standalone(|request, view| shard_reply("order", request, view));
     let batches: Vec<_> = (0..60).map(|n| format!("{}-{}", n * 5 + 1, n * 5 + 5)).collect();
     world.shards.put(FakeRun { batches: batches.join(" "), transient: vec![301, 302], ..Default::default() });
     world.matching.offer(dispatch(DispatchQueue::Workflow("q".into())), 0);
@@ -245,15 +245,15 @@ async fn a_long_history_goes_on_in_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_cannot_be_started_is_not_an_answer() {
+async fn a_task_that_cannot_be_started_does_not_end_the_poll() {
     let refusals = Mutex::new(vec![
         Failure::Unavailable("busy".into()),
         Failure::NotFound("stale".into()),
         Failure::NotActive { namespace: "orders".into(), current: "a".into(), active: "b".into() },
     ]);
-    let world = World::alone(move |request, view| match refusals.lock().unwrap().pop() {
+    let world = World::standalone(move |request, view| match refusals.lock().unwrap().pop() {
         Some(refusal) => Err(refusal),
-        None => answer("order", request, view),
+        None => shard_reply("order", request, view),
     });
     world.shards.put(FakeRun { batches: "1-2 3-3".into(), ..Default::default() });
     let offers = async {
@@ -274,7 +274,7 @@ async fn a_task_that_cannot_be_started_is_not_an_answer() {
 
 #[tokio::test(start_paused = true)]
 async fn activities_come_with_a_token() {
-    let world = World::alone(|_, _| {
+    let world = World::standalone(|_, _| {
         let poll = api::PollActivityTaskQueueResponse {
             activity_id: "a1".into(),
             attempt: 2,
@@ -295,14 +295,14 @@ async fn activities_come_with_a_token() {
 
 #[tokio::test(start_paused = true)]
 async fn a_query_goes_to_the_worker_that_has_the_run_and_then_to_any() {
-    let world = World::alone(|request, view| match &request.call {
+    let world = World::standalone(|request, view| match &request.call {
         Call::Query { .. } => Ok(Response::QueryDirectly(Box::new(direct(view, Some("host"))))),
         Call::ResetSticky => Ok(Response::Done),
         call => panic!("{call:?}"),
     });
     world.shards.put(FakeRun { batches: "1-3 4-4".into(), ..Default::default() });
     let asked = query();
-    let asker = async {
+    let client = async {
         sleep(Duration::from_secs(1)).await;
         world.call::<api::QueryWorkflowResponse>("QueryWorkflow", &asked, &[], minute()).await
     };
@@ -311,33 +311,33 @@ async fn a_query_goes_to_the_worker_that_has_the_run_and_then_to_any() {
         assert_eq!(task.query.as_ref().map(|query| query.query_type.as_str()), Some("state"));
         assert_eq!(task.history.map(|history| history.events.len()), Some(4));
         assert_eq!((task.previous_started_event_id, task.started_event_id), (3, 0));
-        let (method, answer) = ("RespondQueryTaskCompleted", answered(task.task_token));
-        world.call::<Empty>(method, &answer, &[], None).await.unwrap();
-        let again = world.call::<Empty>(method, &answer, &[], None).await.unwrap_err();
+        let (method, response) = ("RespondQueryTaskCompleted", answered(task.task_token));
+        world.call::<Empty>(method, &response, &[], None).await.unwrap();
+        let again = world.call::<Empty>(method, &response, &[], None).await.unwrap_err();
         assert_eq!((again.code(), again.message()), (Code::NotFound, "query task not found, or already expired"));
     };
-    let (answer, ()) = tokio::join!(asker, worker);
-    assert!(answer.unwrap().query_result.is_some());
+    let (response, ()) = tokio::join!(client, worker);
+    assert!(response.unwrap().query_result.is_some());
     assert!(world.shards.calls().iter().any(|request| request.call == Call::ResetSticky));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_query_waits_for_a_worker_that_comes_after_it() {
-    let world = World::alone(|_, view| Ok(Response::QueryDirectly(Box::new(direct(view, None)))));
-    let asked = query();
-    let asker = world.call::<api::QueryWorkflowResponse>("QueryWorkflow", &asked, &[], minute());
+    let world = World::standalone(|_, view| Ok(Response::QueryDirectly(Box::new(direct(view, None)))));
+    let request = query();
+    let client = world.call::<api::QueryWorkflowResponse>("QueryWorkflow", &request, &[], minute());
     let worker = async {
         sleep(Duration::from_secs(58)).await;
         let task = polled(&world).await.unwrap();
         world.call::<Empty>("RespondQueryTaskCompleted", &answered(task.task_token), &[], None).await.unwrap();
     };
-    let (answer, ()) = tokio::join!(asker, worker);
-    assert!(answer.unwrap().query_result.is_some());
+    let (response, ()) = tokio::join!(client, worker);
+    assert!(response.unwrap().query_result.is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_query_that_nobody_can_answer() {
-    let world = World::alone(|_, view| Ok(Response::QueryDirectly(Box::new(direct(view, None)))));
+    let world = World::standalone(|_, view| Ok(Response::QueryDirectly(Box::new(direct(view, None)))));
     let outcome = world.call::<Empty>("QueryWorkflow", &query(), &[], minute()).await.unwrap_err();
     let text = "no poller seen for task queue recently, worker may be down";
     assert_eq!((outcome.code(), outcome.message()), (Code::FailedPrecondition, text));
@@ -346,24 +346,24 @@ async fn a_query_that_nobody_can_answer() {
 #[tokio::test(start_paused = true)]
 async fn a_start_goes_to_the_active_cluster_and_appears_once() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     assert_eq!(pair.start_on_a(&[]).await.unwrap(), "b");
     assert_eq!(pair.calls(), (0, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_insists_is_answered_here() {
+async fn a_caller_can_disable_forwarding() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     let refused = pair.start_on_a(&[("xdc-redirection", "false")]).await.unwrap_err();
     assert_eq!((refused.code(), active_cluster(&refused)), (Code::FailedPrecondition, Some("b".into())));
     assert_eq!(pair.calls(), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_policy_a_call_stays() {
+async fn the_noop_policy_forwards_nothing() {
     let pair = Pair::new(Policy::Noop);
-    pair.everywhere("b");
+    pair.set_active("b");
     assert_eq!(active_cluster(&pair.start_on_a(&[]).await.unwrap_err()), Some("b".into()));
     assert_eq!(pair.calls(), (1, 0));
 }
@@ -372,14 +372,14 @@ async fn without_a_policy_a_call_stays() {
 async fn a_refusal_that_names_the_other_cluster_is_followed_once() {
     // The frontend of a has an older namespace record than its shards.
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     pair.a.world.namespaces.put(active_in("a"));
     assert_eq!(pair.start_on_a(&[]).await.unwrap(), "b");
     assert_eq!(pair.calls(), (1, 1));
 
     // The same in the other direction.
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("a");
+    pair.set_active("a");
     pair.a.world.namespaces.put(active_in("b"));
     assert_eq!(pair.start_on_a(&[]).await.unwrap(), "a");
     assert_eq!(pair.calls(), (1, 1));
@@ -393,35 +393,35 @@ async fn a_refusal_that_names_the_other_cluster_is_followed_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_is_faster_than_the_news_waits_for_them() {
+async fn a_call_that_overtakes_the_failover_waits_for_it() {
     let soon = || sleep(Duration::from_millis(20));
     // The call is forwarded to b, which does not know yet that it is active.
     let pair = Pair::new(Policy::AllApis);
     pair.a.believes_in("b", 2);
     pair.b.believes_in("a", 1);
-    let news = async {
+    let failover = async {
         soon().await;
         pair.b.believes_in("b", 2);
     };
-    let (started, ()) = tokio::join!(pair.start_on_a(&[]), news);
+    let (started, ()) = tokio::join!(pair.start_on_a(&[]), failover);
     assert_eq!((started.unwrap().as_str(), pair.calls()), ("b", (0, 2)));
 
     // The call is forwarded to b, which knows that a is active and says so immediately; a learns of it later.
     let pair = Pair::new(Policy::AllApis);
     pair.a.believes_in("b", 2);
     pair.b.believes_in("a", 11);
-    let news = async {
+    let failover = async {
         soon().await;
         pair.a.believes_in("a", 11);
     };
-    let (started, ()) = tokio::join!(pair.start_on_a(&[]), news);
+    let (started, ()) = tokio::join!(pair.start_on_a(&[]), failover);
     assert_eq!((started.unwrap().as_str(), pair.calls()), ("a", (2, 1)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_is_not_reached_makes_a_call_unavailable() {
+async fn an_unreachable_active_cluster_makes_a_call_unavailable() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     pair.cut();
     assert_eq!(pair.start_on_a(&[]).await.unwrap_err().code(), Code::Unavailable);
 }
@@ -429,7 +429,7 @@ async fn a_cluster_that_is_not_reached_makes_a_call_unavailable() {
 #[tokio::test(start_paused = true)]
 async fn a_poll_on_the_standby_gets_the_active_clusters_task() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     let began = Instant::now();
     let later = async {
         sleep(Duration::from_secs(5)).await;
@@ -441,10 +441,10 @@ async fn a_poll_on_the_standby_gets_the_active_clusters_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_outlives_failovers_in_both_directions() {
+async fn a_poll_survives_failovers_in_both_directions() {
     for (before, after) in [("a", "b"), ("b", "a")] {
         let pair = Pair::new(Policy::AllApis);
-        pair.everywhere(before);
+        pair.set_active(before);
         let began = Instant::now();
         let failover = async {
             sleep(Duration::from_secs(5)).await;
@@ -460,9 +460,9 @@ async fn a_poll_outlives_failovers_in_both_directions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_waits_on_while_the_active_cluster_is_away() {
+async fn a_poll_keeps_waiting_while_the_active_cluster_is_unreachable() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     pair.cut();
     let began = Instant::now();
     let promotion = async {
@@ -483,7 +483,7 @@ async fn a_poll_waits_on_while_the_active_cluster_is_away() {
 #[tokio::test(start_paused = true)]
 async fn a_completion_goes_to_the_active_cluster() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     let task_token = TaskToken { workflow: key("orders"), run: RUN, task: workflow_task() }.encode();
     let request = api::RespondWorkflowTaskCompletedRequest { task_token, ..Default::default() };
     let _: Empty = pair.a.world.call("RespondWorkflowTaskCompleted", &request, &[], minute()).await.unwrap();
@@ -491,22 +491,22 @@ async fn a_completion_goes_to_the_active_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_answer_to_a_query_finds_the_cluster_that_asks() {
+async fn a_query_result_is_forwarded_to_the_querying_cluster() {
     let pair = Pair::new(Policy::AllApis);
-    pair.everywhere("b");
+    pair.set_active("b");
     let (a, b) = (&pair.a.world, &pair.b.world);
-    let asked = query();
-    let asker = async {
+    let request = query();
+    let client = async {
         sleep(Duration::from_secs(1)).await;
-        a.call::<api::QueryWorkflowResponse>("QueryWorkflow", &asked, &[], minute()).await
+        a.call::<api::QueryWorkflowResponse>("QueryWorkflow", &request, &[], minute()).await
     };
     let worker = async {
         let task = polled(a).await.unwrap();
-        let answer = answered(task.task_token);
-        a.call::<Empty>("RespondQueryTaskCompleted", &answer, &[], minute()).await.unwrap();
+        let response = answered(task.task_token);
+        a.call::<Empty>("RespondQueryTaskCompleted", &response, &[], minute()).await.unwrap();
     };
-    let (answer, ()) = tokio::join!(asker, worker);
-    assert!(answer.unwrap().query_result.is_some());
+    let (response, ()) = tokio::join!(client, worker);
+    assert!(response.unwrap().query_result.is_some());
     assert_eq!(b.shards.calls().len(), 1);
 }
 
@@ -541,17 +541,17 @@ struct Member {
 impl Pair {
     fn new(policy: Policy) -> Self {
         let is_cut = Arc::new(AtomicBool::new(false));
-        let ways: [Arc<OnceLock<Channel>>; 2] = Default::default();
-        let member = |name: &'static str, way: &Arc<OnceLock<Channel>>| {
-            let (way, is_cut) = (way.clone(), is_cut.clone());
+        let channels: [Arc<OnceLock<Channel>>; 2] = Default::default();
+        let member = |name: &'static str, slot: &Arc<OnceLock<Channel>>| {
+            let (slot, is_cut) = (slot.clone(), is_cut.clone());
             let unsigned = |channel: &Channel| {
                 PeerChannel::new(channel.clone(), Signature::new("peer".into(), Arc::new(|_, _| {})))
             };
-            Member::new(name, policy, Arc::new(move |_| way.get().filter(|_| !is_cut.load(Relaxed)).map(unsigned)))
+            Member::new(name, policy, Arc::new(move |_| slot.get().filter(|_| !is_cut.load(Relaxed)).map(unsigned)))
         };
-        let (a, b) = (member("a", &ways[0]), member("b", &ways[1]));
-        ways[0].set(serve(b.world.service())).unwrap();
-        ways[1].set(serve(a.world.service())).unwrap();
+        let (a, b) = (member("a", &channels[0]), member("b", &channels[1]));
+        channels[0].set(serve(b.world.service())).unwrap();
+        channels[1].set(serve(a.world.service())).unwrap();
         Self { a, b, is_cut }
     }
 
@@ -559,7 +559,7 @@ impl Pair {
         if name == "a" { &self.a } else { &self.b }
     }
 
-    fn everywhere(&self, active: &str) {
+    fn set_active(&self, active: &str) {
         self.a.believes(active);
         self.b.believes(active);
     }
@@ -594,7 +594,7 @@ impl Member {
         let shards = FakeShards::new(move |request, view| {
             let active = known.lock().unwrap().clone();
             if active == name {
-                return answer(name, request, view);
+                return shard_reply(name, request, view);
             }
             Err(Failure::NotActive { namespace: "orders".into(), current: name.into(), active })
         });
@@ -617,14 +617,14 @@ fn active_in(cluster: &str) -> Namespace {
 }
 
 /// The replies of a cluster's shards. They carry the cluster's name where a field allows it.
-fn answer(name: &str, request: &Request, view: RunView) -> Reply {
+fn shard_reply(name: &str, request: &Request, view: RunView) -> Reply {
     match &request.call {
         Call::Start(_) => {
             let started = api::StartWorkflowExecutionResponse { run_id: name.into(), ..Default::default() };
             Ok(Response::Started(Box::new(started)))
         }
         Call::StartWorkflowTask { .. } => {
-            let TaskOf::Workflow(claim) = workflow_task() else { unreachable!() };
+            let TaskRef::Workflow(claim) = workflow_task() else { unreachable!() };
             Ok(Response::WorkflowTask(Box::new(StartedWorkflowTask {
                 transient: view.transient.clone(),
                 view,
@@ -661,8 +661,8 @@ fn key(namespace_name: &str) -> WorkflowKey {
     WorkflowKey { namespace: namespace(namespace_name).id, workflow: "w".into() }
 }
 
-fn workflow_task() -> TaskOf {
-    TaskOf::Workflow(TaskClaim {
+fn workflow_task() -> TaskRef {
+    TaskRef::Workflow(TaskClaim {
         scheduled: EventId(2),
         started: EventId(3),
         started_time: Timestamp(5),
@@ -671,8 +671,8 @@ fn workflow_task() -> TaskOf {
     })
 }
 
-fn activity() -> TaskOf {
-    TaskOf::Activity {
+fn activity() -> TaskRef {
+    TaskRef::Activity {
         scheduled: EventId(5),
         attempt: 2,
         version: FailoverVersion(1),
@@ -689,7 +689,7 @@ fn dispatch(queue: DispatchQueue) -> Dispatch {
         attempt: 1,
         queue,
         scheduled_time: Timestamp::ZERO,
-        directions: Default::default(),
+        directive: Default::default(),
     }
 }
 
@@ -732,7 +732,7 @@ fn minute() -> Option<Duration> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_whose_namespace_moves_is_told_to_poll_again() {
+async fn a_poll_gets_a_retryable_error_after_a_failover() {
     let shards = FakeShards::new(|_, _| Ok(Response::Done));
     let lease = Arc::new(|_: &Namespace| Err(NoLease { active: Some("b".into()), text: String::new() }));
     let world = World::leased("a", shards, (Policy::Noop, Arc::new(|_| None)), Arc::new(|_, _| None), lease);
@@ -740,6 +740,6 @@ async fn a_worker_whose_namespace_moves_is_told_to_poll_again() {
     let poll =
         api::PollActivityTaskQueueRequest { namespace: "orders".into(), task_queue: queue(), ..Default::default() };
     let soon = Some(Duration::from_secs(2));
-    let told = world.call::<Empty>("PollActivityTaskQueue", &poll, &[], soon).await.unwrap_err();
-    assert_eq!(told.code(), Code::Unavailable, "{told}");
+    let status = world.call::<Empty>("PollActivityTaskQueue", &poll, &[], soon).await.unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status}");
 }

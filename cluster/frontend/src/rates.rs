@@ -16,7 +16,7 @@ pub type Limits = Arc<dyn Fn(Setting, &str) -> Option<u32> + Send + Sync>;
 
 /// The token buckets of this host. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rates(Arc<Mutex<Buckets>>);
+pub(crate) struct RateLimiter(Arc<Mutex<Buckets>>);
 
 #[derive(Debug, Default)]
 struct Buckets {
@@ -25,16 +25,16 @@ struct Buckets {
     operators: Bucket,
     /// For the shards and for the task queues of this host, by their setting.
     services: BTreeMap<Setting, Bucket>,
-    namespaces: BTreeMap<(NamespaceId, What), Bucket>,
+    namespaces: BTreeMap<(NamespaceId, CallClass), Bucket>,
 }
 
 /// The rate limit class of a call.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum What {
+pub(crate) enum CallClass {
     /// A visibility list or count.
-    List,
+    Visibility,
     /// An operator's call.
-    Operation,
+    Operator,
     /// Any other call.
     Other,
 }
@@ -43,28 +43,29 @@ pub(crate) enum What {
 #[derive(Debug, Default)]
 struct Bucket {
     /// When the bucket is full again.
-    full: i64,
+    full_at: i64,
 }
 
-impl Rates {
+impl RateLimiter {
     /// Takes a token for a call. Fails if a limit is exceeded.
     pub(crate) fn take(
         &self,
         limits: &impl Fn(Setting, &str) -> Option<u32>,
         now: Timestamp,
         namespace: Option<&Namespace>,
-        what: What,
+        class: CallClass,
     ) -> Result<(), Error> {
         let host = limits(Setting::Rps, "");
-        if what == What::Operation {
-            return self.take_operation(host, now);
+        if class == CallClass::Operator {
+            return self.take_operator(host, now);
         }
         let own = namespace.and_then(|Namespace { id, name, .. }| {
-            let lists =
-                Some(what).filter(|what| *what == What::List).and_then(|_| limits(Setting::VisibilityRps, name));
-            match lists {
-                Some(rate) => Some(((*id, What::List), rate)),
-                None => Some(((*id, What::Other), limits(Setting::NamespaceRps, name)?)),
+            let visibility_rate = Some(class)
+                .filter(|class| *class == CallClass::Visibility)
+                .and_then(|_| limits(Setting::VisibilityRps, name));
+            match visibility_rate {
+                Some(rate) => Some(((*id, CallClass::Visibility), rate)),
+                None => Some(((*id, CallClass::Other), limits(Setting::NamespaceRps, name)?)),
             }
         });
         if host.is_none() && own.is_none() {
@@ -72,8 +73,8 @@ impl Rates {
         }
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // The namespace's own limit comes first, so calls beyond it do not use up the capacity of other namespaces.
-        if let Some((whose, rate)) = own
-            && !buckets.namespaces.entry(whose).or_default().take(rate, now)
+        if let Some((key, rate)) = own
+            && !buckets.namespaces.entry(key).or_default().take(rate, now)
         {
             return Err(Error::TooManyCalls("namespace rate limit exceeded".into(), Scope::Namespace));
         }
@@ -84,8 +85,8 @@ impl Rates {
     }
 
     /// Takes a token for an operator's call. Operators and applications have separate buckets.
-    fn take_operation(&self, host: Option<u32>, now: Timestamp) -> Result<(), Error> {
-        let Some(rate) = host.map(|rate| (rate / OPERATORS_PART).max(FEWEST_OPERATIONS)) else { return Ok(()) };
+    fn take_operator(&self, host: Option<u32>, now: Timestamp) -> Result<(), Error> {
+        let Some(rate) = host.map(|rate| (rate / OPERATOR_RATE_DIVISOR).max(MIN_OPERATOR_RPS)) else { return Ok(()) };
         let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.operators.take(rate, now) { Ok(()) } else { Err(too_many_for_host()) }
     }
@@ -100,15 +101,15 @@ impl Rates {
 
 /// The limits of one frontend. A cluster-wide limit is divided among the frontends, and overrides the per-frontend
 /// limit.
-pub(crate) fn of_frontend(limits: &Limits, frontends: impl Fn() -> usize) -> impl Fn(Setting, &str) -> Option<u32> {
+pub(crate) fn frontend_limits(limits: &Limits, frontends: impl Fn() -> usize) -> impl Fn(Setting, &str) -> Option<u32> {
     move |setting, namespace| {
-        let whole = match setting {
+        let global = match setting {
             Setting::Rps => limits(Setting::GlobalRps, namespace),
             Setting::NamespaceRps => limits(Setting::GlobalNamespaceRps, namespace),
             _ => None,
         };
-        let share = |whole: u32| (whole / u32::try_from(frontends()).unwrap_or(u32::MAX).max(1)).max(1);
-        whole.filter(|whole| *whole > 0).map(share).or_else(|| limits(setting, namespace))
+        let share = |global: u32| (global / u32::try_from(frontends()).unwrap_or(u32::MAX).max(1)).max(1);
+        global.filter(|global| *global > 0).map(share).or_else(|| limits(setting, namespace))
     }
 }
 
@@ -118,22 +119,22 @@ fn too_many_for_host() -> Error {
 
 impl Bucket {
     fn take(&mut self, rate: u32, now: Timestamp) -> bool {
-        let one = SECOND / i64::from(rate.max(1));
+        let interval = SECOND / i64::from(rate.max(1));
         // If the clock goes back, the bucket stays empty for a second at most.
-        let full = self.full.clamp(now.0, now.0.saturating_add(SECOND)).saturating_add(one);
+        let full = self.full_at.clamp(now.0, now.0.saturating_add(SECOND)).saturating_add(interval);
         let is_allowed = full - now.0 <= SECOND;
         if is_allowed {
-            self.full = full;
+            self.full_at = full;
         }
         is_allowed
     }
 }
 
 /// Operators may make a fifth as many calls as applications, as in Temporal.
-const OPERATORS_PART: u32 = 5;
+const OPERATOR_RATE_DIVISOR: u32 = 5;
 
 /// Minimum rate for operators, in calls per second, because one command makes several calls in a burst.
-const FEWEST_OPERATIONS: u32 = 20;
+const MIN_OPERATOR_RPS: u32 = 20;
 
 /// In nanoseconds.
 const SECOND: i64 = 1_000_000_000;
@@ -151,11 +152,11 @@ mod tests {
         })
     }
 
-    fn taken(rates: &Rates, limits: &Limits, at: i64, name: &str) -> usize {
+    fn taken(rates: &RateLimiter, limits: &Limits, at: i64, name: &str) -> usize {
         let namespace = namespace(name);
         (0..100)
             .take_while(|_| {
-                rates.take(&of_frontend(limits, || 3), Timestamp(at), Some(&namespace), What::Other).is_ok()
+                rates.take(&frontend_limits(limits, || 3), Timestamp(at), Some(&namespace), CallClass::Other).is_ok()
             })
             .count()
     }
@@ -168,13 +169,13 @@ mod tests {
             (Setting::GlobalNamespaceRps, "loud") => Some(30),
             _ => None,
         });
-        let rates = Rates::default();
+        let rates = RateLimiter::default();
         assert_eq!([taken(&rates, &limits, 0, "loud"), taken(&rates, &limits, 0, "other")], [10, 20]);
     }
 
     #[test]
-    fn a_second_at_once_and_then_one_after_the_other() {
-        let (rates, limits) = (Rates::default(), limits(Some(10), None));
+    fn a_burst_of_one_second_is_followed_by_the_steady_rate() {
+        let (rates, limits) = (RateLimiter::default(), limits(Some(10), None));
         assert_eq!(taken(&rates, &limits, 0, "a"), 10);
         assert_eq!(taken(&rates, &limits, SECOND / 10 - 1, "b"), 0);
         assert_eq!(taken(&rates, &limits, SECOND / 10, "b"), 1);
@@ -183,48 +184,54 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_that_is_loud_takes_nothing_from_the_others() {
-        let (rates, limits) = (Rates::default(), limits(Some(10), Some(3)));
+    fn a_noisy_namespace_does_not_starve_others() {
+        let (rates, limits) = (RateLimiter::default(), limits(Some(10), Some(3)));
         assert_eq!(taken(&rates, &limits, 0, "loud"), 3);
         assert_eq!(taken(&rates, &limits, 0, "quiet"), 7);
     }
 
     #[test]
-    fn lists_have_a_limit_of_their_own_if_one_is_set() {
-        let take = |rates: &Rates, limits: &Limits, what| {
+    fn visibility_calls_have_their_own_limit_if_one_is_set() {
+        let take = |rates: &RateLimiter, limits: &Limits, class| {
             let namespace = namespace("loud");
             (0..100)
-                .take_while(|_| rates.take(&of_frontend(limits, || 3), Timestamp(0), Some(&namespace), what).is_ok())
+                .take_while(|_| {
+                    rates.take(&frontend_limits(limits, || 3), Timestamp(0), Some(&namespace), class).is_ok()
+                })
                 .count()
         };
-        let (rates, shared) = (Rates::default(), limits(None, Some(3)));
-        assert_eq!((take(&rates, &shared, What::List), take(&rates, &shared, What::Other)), (3, 0));
+        let (rates, shared) = (RateLimiter::default(), limits(None, Some(3)));
+        assert_eq!((take(&rates, &shared, CallClass::Visibility), take(&rates, &shared, CallClass::Other)), (3, 0));
         let own: Limits = Arc::new(|setting, _| match setting {
             Setting::VisibilityRps => Some(2),
             Setting::NamespaceRps => Some(3),
             _ => None,
         });
-        let rates = Rates::default();
-        assert_eq!((take(&rates, &own, What::List), take(&rates, &own, What::Other)), (2, 3));
+        let rates = RateLimiter::default();
+        assert_eq!((take(&rates, &own, CallClass::Visibility), take(&rates, &own, CallClass::Other)), (2, 3));
     }
 
     #[test]
     fn operators_and_applications_take_nothing_from_each_other() {
-        let rates = Rates::default();
+        let rates = RateLimiter::default();
         let operations = |host| {
             let limits = limits(Some(host), None);
             (0..1000)
-                .take_while(|_| rates.take(&of_frontend(&limits, || 3), Timestamp(0), None, What::Operation).is_ok())
+                .take_while(|_| {
+                    rates.take(&frontend_limits(&limits, || 3), Timestamp(0), None, CallClass::Operator).is_ok()
+                })
                 .count()
         };
         assert_eq!(taken(&rates, &limits(Some(10), None), 0, "a"), 10);
         assert_eq!(operations(10), 20);
         assert_eq!(taken(&rates, &limits(Some(10), None), SECOND, "a"), 10);
-        let rates = Rates::default();
+        let rates = RateLimiter::default();
         let limits = limits(Some(1000), None);
         assert_eq!(
             (0..1000)
-                .take_while(|_| rates.take(&of_frontend(&limits, || 3), Timestamp(0), None, What::Operation).is_ok())
+                .take_while(|_| rates
+                    .take(&frontend_limits(&limits, || 3), Timestamp(0), None, CallClass::Operator)
+                    .is_ok())
                 .count(),
             200
         );
@@ -232,16 +239,16 @@ mod tests {
 
     #[test]
     fn task_queues_have_a_limit_of_their_own() {
-        let rates = Rates::default();
+        let rates = RateLimiter::default();
         let limits: Limits = Arc::new(|setting, _| (setting == Setting::MatchingRps).then_some(3));
-        let answered =
+        let allowed =
             (0..100).take_while(|_| rates.take_service(&limits, Setting::MatchingRps, Timestamp(0)).is_ok()).count();
-        assert_eq!((answered, taken(&rates, &limits, 0, "a")), (3, 100));
+        assert_eq!((allowed, taken(&rates, &limits, 0, "a")), (3, 100));
     }
 
     #[test]
-    fn limits_change_at_once() {
-        let rates = Rates::default();
+    fn changed_limits_apply_immediately() {
+        let rates = RateLimiter::default();
         assert_eq!(taken(&rates, &limits(Some(2), None), 0, "a"), 2);
         assert_eq!(taken(&rates, &limits(None, None), 0, "a"), 100);
         assert_eq!(taken(&rates, &limits(Some(4), None), 2 * SECOND, "a"), 4);

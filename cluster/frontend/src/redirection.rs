@@ -19,7 +19,9 @@ use tonic::{
 use tracing::Instrument;
 
 use crate::{
-    caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION, KEPT, keep},
+    caller::{
+        Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION, PROPAGATED_HEADERS, select_headers,
+    },
     errors::Error,
     frontend::Frontend,
     redirection_policy::Policy,
@@ -29,8 +31,8 @@ use crate::{
 impl Frontend {
     /// Whether calls like this one may be forwarded at all.
     pub(crate) fn may_forward(&self, caller: &Caller, namespace: &Namespace) -> bool {
-        let is_covered = self.policy_of(namespace).covers(caller.rpc.place);
-        is_covered && !caller.was_forwarded() && !caller.insists_on_this_cluster()
+        let is_covered = self.policy_of(namespace).covers(caller.rpc.cluster_routing);
+        is_covered && !caller.was_forwarded() && !caller.disables_forwarding()
     }
 
     /// The forwarding policy currently in effect for a namespace.
@@ -41,9 +43,9 @@ impl Frontend {
     }
 
     /// The cluster to which a call on this namespace is forwarded, if any.
-    pub(crate) fn elsewhere(&self, caller: &Caller, namespace: &Namespace) -> Option<ClusterName> {
-        let is_elsewhere = !namespace.is_active_in(&self.about.cluster);
-        (is_elsewhere && self.may_forward(caller, namespace)).then(|| namespace.active.clone())
+    pub(crate) fn forwarding_target(&self, caller: &Caller, namespace: &Namespace) -> Option<ClusterName> {
+        let is_standby = !namespace.is_active_in(&self.cluster_info.cluster);
+        (is_standby && self.may_forward(caller, namespace)).then(|| namespace.active.clone())
     }
 
     /// Forwards a call and waits for the response.
@@ -59,8 +61,8 @@ impl Frontend {
             )));
         };
         let mut request = Request::new(caller.request.clone());
-        *request.metadata_mut() = headers(&caller.headers, &self.about.cluster);
-        caller.origin.tell(request.metadata_mut());
+        *request.metadata_mut() = headers(&caller.headers, &self.cluster_info.cluster);
+        caller.origin.forward_certificate(request.metadata_mut());
         if let Some(known) = self.namespaces.by_id(namespace).filter(|known| known.active == *cluster) {
             request.metadata_mut().insert(FORWARDED_VERSION, known.failover_version.0.into());
         }
@@ -68,33 +70,34 @@ impl Frontend {
             request.metadata_mut().insert(FORWARDED_NAMESPACE, id);
         }
         if let Some(deadline) = caller.deadline {
-            request.set_timeout(deadline.since(self.now()).min(LONGEST_TIMEOUT));
+            request.set_timeout(deadline.since(self.now()).min(MAX_TIMEOUT));
         }
         let path = PathAndQuery::try_from(format!("/{}", rpcs::path(caller.rpc))).expect("names are letters");
         let span = calls::hop(caller.rpc.name, cluster.as_str(), request.metadata_mut());
         let mut client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
-        let answer = async {
+        let call = async {
             if let Err(cause) = client.ready().await {
                 return Err(unreachable(cluster, &cause));
             }
             match client.unary(request, path, BytesCodec).await {
                 Ok(response) => Ok(response.into_inner()),
-                Err(status) => Err(as_it_was(cluster, status)),
+                Err(status) => Err(relay_status(cluster, status)),
             }
         };
-        answer.instrument(span).await
+        call.instrument(span).await
     }
 }
 
 /// Rejects a call that another cluster forwarded for a different namespace with the same name.
-pub(crate) fn check_meant(caller: &Caller, namespace: &Namespace) -> Result<(), Error> {
-    let (meant, here, name) = (caller.header(FORWARDED_NAMESPACE), namespace.id.to_string(), &namespace.name);
-    if meant.is_empty() || meant == here {
+pub(crate) fn check_namespace_id(caller: &Caller, namespace: &Namespace) -> Result<(), Error> {
+    let (forwarded_id, local_id, name) =
+        (caller.header(FORWARDED_NAMESPACE), namespace.id.to_string(), &namespace.name);
+    if forwarded_id.is_empty() || forwarded_id == local_id {
         return Ok(());
     }
     let by = caller.header(FORWARDED_BY);
     Err(Status::failed_precondition(format!(
-        "namespace {name:?} of cluster {by} has id {meant}, but is a different namespace here, id {here}"
+        "namespace {name:?} of cluster {by} has id {forwarded_id}, but is a different namespace here, id {local_id}"
     ))
     .into())
 }
@@ -102,13 +105,13 @@ pub(crate) fn check_meant(caller: &Caller, namespace: &Namespace) -> Result<(), 
 /// The error for a call that may be forwarded while clusters disagree about which one is active.
 ///
 /// The caller's SDK should retry. It does so after this error, but not after a failed precondition.
-pub(crate) fn undecided(namespace: &str) -> Error {
+pub(crate) fn failover_in_progress(namespace: &str) -> Error {
     Status::unavailable(format!("namespace {namespace} is failing over to another cluster, try again")).into()
 }
 
 /// The headers that are forwarded, and those that mark the call.
 fn headers(given: &MetadataMap, current: &ClusterName) -> MetadataMap {
-    let mut kept = keep(given, &KEPT);
+    let mut kept = select_headers(given, &PROPAGATED_HEADERS);
     kept.insert(FORWARDED, MetadataValue::from_static("true"));
     if let Ok(current) = current.as_str().parse() {
         kept.insert(FORWARDED_BY, current);
@@ -117,18 +120,18 @@ fn headers(given: &MetadataMap, current: &ClusterName) -> MetadataMap {
 }
 
 /// Relays the other cluster's error, or reports that the cluster is unreachable.
-fn as_it_was(cluster: &ClusterName, status: Status) -> Status {
-    let is_ours = std::error::Error::source(&status).is_some();
-    if is_ours && status.code() != Code::DeadlineExceeded {
+fn relay_status(cluster: &ClusterName, status: Status) -> Status {
+    let is_transport_error = std::error::Error::source(&status).is_some();
+    if is_transport_error && status.code() != Code::DeadlineExceeded {
         return unreachable(cluster, &status);
     }
-    let mut told = Status::with_details(status.code(), status.message(), Bytes::copy_from_slice(status.details()));
+    let mut relayed = Status::with_details(status.code(), status.message(), Bytes::copy_from_slice(status.details()));
     for name in ["x-resource-exhausted-cause", "x-resource-exhausted-scope"] {
         if let Some(value) = status.metadata().get(name) {
-            told.metadata_mut().insert(name, value.clone());
+            relayed.metadata_mut().insert(name, value.clone());
         }
     }
-    told
+    relayed
 }
 
 fn unreachable(cluster: &ClusterName, cause: &impl std::error::Error) -> Status {
@@ -137,14 +140,14 @@ fn unreachable(cluster: &ClusterName, cause: &impl std::error::Error) -> Status 
 }
 
 /// The largest timeout, in seconds, that fits into the header.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(99_999_999);
+const MAX_TIMEOUT: Duration = Duration::from_secs(99_999_999);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_call_keeps_the_headers_that_say_who_speaks() {
+    fn a_forwarded_call_keeps_the_headers_that_identify_the_caller() {
         let mut given = MetadataMap::new();
         for (name, value) in [
             ("client-name", "temporal-go"),
@@ -164,11 +167,11 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_told_as_it_was_and_a_broken_way_as_unavailable() {
+    fn a_status_is_relayed_and_a_transport_error_becomes_unavailable() {
         let refused = Status::with_details(Code::NotFound, "gone", Bytes::from_static(b"detail"));
-        let told = as_it_was(&"b".into(), refused);
-        assert_eq!((told.code(), told.message(), told.details()), (Code::NotFound, "gone", &b"detail"[..]));
+        let relayed = relay_status(&"b".into(), refused);
+        assert_eq!((relayed.code(), relayed.message(), relayed.details()), (Code::NotFound, "gone", &b"detail"[..]));
         let broken = Status::from_error(Box::new(std::io::Error::other("connection reset")));
-        assert_eq!(as_it_was(&"b".into(), broken).code(), Code::Unavailable);
+        assert_eq!(relay_status(&"b".into(), broken).code(), Code::Unavailable);
     }
 }

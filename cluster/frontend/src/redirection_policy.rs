@@ -1,6 +1,6 @@
 //! Which calls are forwarded to the cluster where their namespace is active.
 
-use crate::rpc::Place;
+use crate::rpc::ClusterRouting;
 
 /// Which calls are forwarded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -15,12 +15,12 @@ pub enum Policy {
 
 impl Policy {
     /// Whether the policy forwards methods with this cluster routing.
-    pub(crate) fn covers(self, place: Place) -> bool {
-        match (self, place) {
-            (_, Place::Always) => true,
-            (_, Place::Here) | (Self::Noop, _) => false,
-            (Self::SelectedApis, place) => place == Place::ActiveFirst,
-            (Self::AllApis, Place::Active | Place::ActiveFirst | Place::Wherever) => true,
+    pub(crate) fn covers(self, routing: ClusterRouting) -> bool {
+        match (self, routing) {
+            (_, ClusterRouting::Always) => true,
+            (_, ClusterRouting::Local) | (Self::Noop, _) => false,
+            (Self::SelectedApis, routing) => routing == ClusterRouting::Selected,
+            (Self::AllApis, ClusterRouting::Active | ClusterRouting::Selected | ClusterRouting::Both) => true,
         }
     }
 }
@@ -31,9 +31,10 @@ mod tests {
     use crate::rpcs::WORKFLOW;
 
     #[test]
-    fn what_each_policy_passes_on() {
+    fn methods_that_each_policy_forwards() {
         let check = |policy: Policy, expected: &[&str]| {
-            let covered: Vec<_> = WORKFLOW.rpcs().filter(|rpc| policy.covers(rpc.place)).map(|rpc| rpc.name).collect();
+            let covered: Vec<_> =
+                WORKFLOW.rpcs().filter(|rpc| policy.covers(rpc.cluster_routing)).map(|rpc| rpc.name).collect();
             assert_eq!(covered, expected, "{policy:?}");
         };
         check(Policy::Noop, &[]);

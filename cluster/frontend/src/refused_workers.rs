@@ -28,23 +28,23 @@ struct Refused {
 
 impl RefusedWorkers {
     /// Handles a rejected call: if it is a poll that is rejected permanently, logs the worker.
-    pub(crate) fn note(&self, caller: &Caller, status: &Status) {
-        if let Some(Refused { namespace, task_queue, worker, reason }) = self.first(caller, status) {
+    pub(crate) fn record(&self, caller: &Caller, status: &Status) {
+        if let Some(Refused { namespace, task_queue, worker, reason }) = self.first_occurrence(caller, status) {
             tracing::warn!(namespace, task_queue, worker, reason, "a worker gets no tasks: its polls are refused");
         }
     }
 
     /// Returns the worker if it should be logged and has not been logged yet.
-    fn first(&self, caller: &Caller, status: &Status) -> Option<Refused> {
-        let is_for_good =
+    fn first_occurrence(&self, caller: &Caller, status: &Status) -> Option<Refused> {
+        let is_permanent =
             matches!(status.code(), Code::InvalidArgument | Code::FailedPrecondition | Code::Unimplemented);
         // A poll that another cluster or host forwarded is logged there.
-        if !is_for_good || !caller.rpc.is_poll || caller.was_forwarded() {
+        if !is_permanent || !caller.rpc.is_poll || caller.was_forwarded() {
             return None;
         }
         let refused = Refused::read(caller, status)?;
-        let mut named = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        (named.len() < MOST && named.insert(refused.clone())).then_some(refused)
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        (logged.len() < MAX_LOGGED_WORKERS && logged.insert(refused.clone())).then_some(refused)
     }
 }
 
@@ -62,25 +62,25 @@ impl Refused {
             }
         };
         Some(Self {
-            namespace: short(&namespace),
-            task_queue: short(&queue.unwrap_or_default().name),
-            worker: short(&worker),
-            reason: short(status.message()),
+            namespace: truncated(&namespace),
+            task_queue: truncated(&queue.unwrap_or_default().name),
+            worker: truncated(&worker),
+            reason: truncated(status.message()),
         })
     }
 }
 
 /// Truncates a text, which may have been rejected for being too long.
-fn short(text: &str) -> String {
-    text.chars().take(LONGEST).collect()
+fn truncated(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
 }
 
 /// Maximum number of logged workers. Otherwise a worker that changes its name with every poll could fill the memory and
 /// the log.
-const MOST: usize = 1_000;
+const MAX_LOGGED_WORKERS: usize = 1_000;
 
 /// Maximum length of a logged text, in characters.
-const LONGEST: usize = 200;
+const MAX_TEXT_CHARS: usize = 200;
 
 #[cfg(test)]
 mod tests {
@@ -91,26 +91,26 @@ mod tests {
     use crate::rpcs;
 
     #[test]
-    fn a_worker_is_named_once() {
+    fn a_worker_is_logged_once() {
         let workers = RefusedWorkers::default();
-        let unbuilt = Status::unimplemented("workers are not versioned");
-        assert_eq!(named(&workers, "one", &unbuilt).as_deref(), Some("n q one: workers are not versioned"));
-        assert_eq!(named(&workers, "one", &unbuilt), None, "it was named");
-        assert_eq!(named(&workers, "two", &Status::unavailable("later")), None, "it may come again");
-        assert_eq!(named(&workers, "two", &unbuilt).as_deref(), Some("n q two: workers are not versioned"));
-        let long = named(&workers, &"x".repeat(5_000), &unbuilt).expect("another one");
+        let unsupported = Status::unimplemented("workers are not versioned");
+        assert_eq!(logged(&workers, "one", &unsupported).as_deref(), Some("n q one: workers are not versioned"));
+        assert_eq!(logged(&workers, "one", &unsupported), None, "it was named");
+        assert_eq!(logged(&workers, "two", &Status::unavailable("later")), None, "it may come again");
+        assert_eq!(logged(&workers, "two", &unsupported).as_deref(), Some("n q two: workers are not versioned"));
+        let long = logged(&workers, &"x".repeat(5_000), &unsupported).expect("another one");
         assert!(long.len() < 300, "{long}");
     }
 
     #[test]
-    fn so_many_are_named_and_no_more() {
+    fn the_number_of_logged_workers_is_limited() {
         let workers = RefusedWorkers::default();
-        let count =
-            (0..2 * MOST).filter(|worker| named(&workers, &worker.to_string(), &Status::unimplemented("")).is_some());
-        assert_eq!(count.count(), MOST);
+        let count = (0..2 * MAX_LOGGED_WORKERS)
+            .filter(|worker| logged(&workers, &worker.to_string(), &Status::unimplemented("")).is_some());
+        assert_eq!(count.count(), MAX_LOGGED_WORKERS);
     }
 
-    fn named(workers: &RefusedWorkers, worker: &str, status: &Status) -> Option<String> {
+    fn logged(workers: &RefusedWorkers, worker: &str, status: &Status) -> Option<String> {
         let poll = PollWorkflowTaskQueueRequest {
             namespace: "n".into(),
             task_queue: Some(TaskQueue { name: "q".into(), ..Default::default() }),
@@ -123,9 +123,9 @@ mod tests {
             headers: MetadataMap::new(),
             origin: Default::default(),
             deadline: None,
-            is_inside: false,
+            is_internal: false,
         };
-        let refused = workers.first(&caller, status)?;
+        let refused = workers.first_occurrence(&caller, status)?;
         Some(format!("{} {} {}: {}", refused.namespace, refused.task_queue, refused.worker, refused.reason))
     }
 }

@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hosts::{Host, Hosts, Owner, ROOT, Trouble, WANTED_AT, calls, is_moved, wanted_at};
+use hosts::{Host, HostCallError, Hosts, Owner, POLL_REDIRECT, ROOT, calls, is_moved, poll_redirect_target};
 use replicator::{
     activity, batch,
     ids::{NamespaceId, WorkflowKey},
@@ -23,23 +23,26 @@ use tracing::Span;
 use uuid::Uuid;
 
 use crate::{
-    caller::{Caller, FORWARDED, FORWARDED_BY, FORWARDED_VERSION, KEPT, PASSED_BY, REDIRECTION, keep},
+    caller::{
+        Caller, FORWARDED, FORWARDED_BY, FORWARDED_BY_HOST, FORWARDED_VERSION, PROPAGATED_HEADERS, REDIRECTION,
+        select_headers,
+    },
     claim::{field, text},
     errors::Error,
     frontend::Frontend,
     handlers,
-    rpc::{Home, Rpc},
+    rpc::{HostRouting, Rpc},
     rpcs::handler_of,
     tokens::{QueryToken, TaskToken},
 };
 
 impl Caller {
     /// Records the call's namespace and workflow id in its trace span.
-    pub(crate) fn follow(&self, namespace: Option<&Namespace>) {
-        let Some(namespace) = namespace.filter(|_| calls::are_followed()) else { return };
+    pub(crate) fn record_in_span(&self, namespace: Option<&Namespace>) {
+        let Some(namespace) = namespace.filter(|_| calls::is_tracing_enabled()) else { return };
         let span = Span::current();
         span.record("temporalNamespace", &namespace.name);
-        if let Ok(Some(What::Workflow(workflow))) = What::of(self, namespace.id) {
+        if let Ok(Some(RoutingKey::Workflow(workflow))) = RoutingKey::from_call(self, namespace.id) {
             span.record("temporalWorkflowID", tracing::field::display(&workflow.workflow));
         }
     }
@@ -47,43 +50,43 @@ impl Caller {
 
 impl Frontend {
     /// Serves a call on its owning host.
-    pub(crate) async fn at_home(
+    pub(crate) async fn route_to_owner(
         &self,
         hosts: &Hosts,
         caller: &Caller,
         namespace: &Arc<Namespace>,
     ) -> Result<Bytes, Error> {
-        let Some(what) = What::of(caller, namespace.id)? else {
+        let Some(key) = RoutingKey::from_call(caller, namespace.id)? else {
             return handlers::run(handler_of(caller.rpc), self, caller, Some(namespace)).await;
         };
-        let partition = match &what {
-            What::Part(namespace, name) => hosts.read_partition(*namespace, name, self.next_poll()),
-            What::Workflow(_) | What::Queue(..) => ROOT,
+        let partition = match &key {
+            RoutingKey::Partition(namespace, name) => hosts.read_partition(*namespace, name, self.next_poll()),
+            RoutingKey::Workflow(_) | RoutingKey::Queue(..) => ROOT,
         };
-        let give_up_at = self.now() + PATIENCE;
-        let mut wanted: Option<Uuid> = None;
+        let give_up_at = self.now() + ROUTING_TIMEOUT;
+        let mut redirect: Option<Uuid> = None;
         loop {
-            let owner = wanted.take().and_then(|host| hosts.of_life(host));
-            let outcome = match owner.unwrap_or_else(|| what.owner(hosts, partition)) {
-                Owner::Here => self.at_service(caller, Some(namespace)).await,
+            let owner = redirect.take().and_then(|host| hosts.host_by_id(host));
+            let outcome = match owner.unwrap_or_else(|| key.owner(hosts, partition)) {
+                Owner::Local => self.run_handler(caller, Some(namespace)).await,
                 // A poll that has waited long enough returns empty.
-                Owner::There(_) if caller.rpc.is_poll && self.stops() => return Ok(Bytes::new()),
-                Owner::There(host) if caller.rpc.is_poll => select! {
+                Owner::Remote(_) if caller.rpc.is_poll && self.is_stopping() => return Ok(Bytes::new()),
+                Owner::Remote(host) if caller.rpc.is_poll => select! {
                     biased;
-                    outcome = self.pass(&host, caller) => outcome,
+                    outcome = self.forward_to_host(&host, caller) => outcome,
                     // The other host ends the poll as soon as it learns that this one is shutting down. This is the
                     // fallback in case it does not learn of it.
-                    () = self.has_stopped_for(LAST_WORD) => return Ok(Bytes::new()),
+                    () = self.wait_after_stop(POLL_DRAIN_TIMEOUT) => return Ok(Bytes::new()),
                 },
-                Owner::There(host) => self.pass(&host, caller).await,
-                Owner::Nobody => Err(Error::Refused(Failure::Moved)),
+                Owner::Remote(host) => self.forward_to_host(&host, caller).await,
+                Owner::Unassigned => Err(Error::Refused(Failure::ShardMoved)),
             };
-            wanted = outcome.as_ref().err().and_then(sent_to);
+            redirect = outcome.as_ref().err().and_then(redirect_target);
             match outcome {
                 // No time is left to wait on another host, so the poll returns empty.
-                Err(_) if wanted.is_some() && !self.has_time(caller) => return Ok(Bytes::new()),
-                Err(_) if wanted.is_some() => {}
-                Err(error) if is_elsewhere(&error) && self.now() < give_up_at => sleep(PAUSE).await,
+                Err(_) if redirect.is_some() && !self.has_time(caller) => return Ok(Bytes::new()),
+                Err(_) if redirect.is_some() => {}
+                Err(error) if is_misrouted(&error) && self.now() < give_up_at => sleep(RETRY_INTERVAL).await,
                 outcome => return outcome,
             }
         }
@@ -91,28 +94,29 @@ impl Frontend {
 
     /// Whether a poll has time to wait on another host.
     fn has_time(&self, caller: &Caller) -> bool {
-        caller.deadline.is_some_and(|deadline| SHORTEST_WAIT <= deadline.since(self.now()))
+        caller.deadline.is_some_and(|deadline| MIN_REDIRECT_TIME <= deadline.since(self.now()))
     }
 
     /// Forwards a call to a host.
-    pub(crate) async fn pass(&self, host: &Host, caller: &Caller) -> Result<Bytes, Error> {
-        let mut headers = keep(&caller.headers, &[&KEPT[..], &PLACE[..]].concat());
+    pub(crate) async fn forward_to_host(&self, host: &Host, caller: &Caller) -> Result<Bytes, Error> {
+        let mut headers =
+            select_headers(&caller.headers, &[&PROPAGATED_HEADERS[..], &REDIRECTION_HEADERS[..]].concat());
         if let Some(hosts) = &self.hosts {
-            headers.insert(PASSED_BY, hosts.me().to_string().parse().expect("a UUID is a valid header value"));
+            headers.insert(FORWARDED_BY_HOST, hosts.me().to_string().parse().expect("a UUID is a valid header value"));
         }
-        caller.origin.tell(&mut headers);
-        let patience = caller.deadline.map(|deadline| deadline.since(self.now()));
-        match host.pass(caller.rpc.name, caller.request.clone(), headers, patience).await {
-            Ok(answer) => Ok(answer),
-            Err(Trouble::Refused(status)) => Err(as_it_was(&status).into()),
-            Err(trouble) if trouble.is_harmless() || changes_nothing(caller.rpc) => {
+        caller.origin.forward_certificate(&mut headers);
+        let timeout = caller.deadline.map(|deadline| deadline.since(self.now()));
+        match host.forward(caller.rpc.name, caller.request.clone(), headers, timeout).await {
+            Ok(response) => Ok(response),
+            Err(HostCallError::Refused(status)) => Err(relay_status(&status).into()),
+            Err(error) if error.had_no_effect() || is_safe_to_retry(caller.rpc) => {
                 tracing::debug!(
                     host = host.member().address,
                     method = caller.rpc.name,
-                    ?trouble,
+                    trouble = ?error,
                     "retrying a forwarded call"
                 );
-                Err(Error::Refused(Failure::Moved))
+                Err(Error::Refused(Failure::ShardMoved))
             }
             Err(_) => {
                 let text = "lost the connection to the owning host; the outcome of the call is unknown; try again";
@@ -123,66 +127,68 @@ impl Frontend {
 }
 
 /// The target of a call, which determines its owning host.
-enum What {
+enum RoutingKey {
     Workflow(WorkflowKey),
     /// A whole task queue, or its root partition.
     Queue(NamespaceId, String),
     /// Any partition of a task queue.
-    Part(NamespaceId, String),
+    Partition(NamespaceId, String),
 }
 
-impl What {
+impl RoutingKey {
     /// Returns `None` if any host can serve or reject the call.
-    fn of(caller: &Caller, namespace: NamespaceId) -> Result<Option<Self>, Error> {
+    fn from_call(caller: &Caller, namespace: NamespaceId) -> Result<Option<Self>, Error> {
         let request = &caller.request;
         let workflow = |id: String| Self::Workflow(WorkflowKey { namespace, workflow: id.as_str().into() });
         let token = || field(request, TOKEN);
-        Ok(match caller.rpc.home {
-            Home::Any | Home::Shard => None,
-            Home::Workflow(path) => workflow_at(path, request)?.map(workflow),
-            Home::Schedule(_) | Home::Batch(_) | Home::Activity(_) | Home::ActivityOf(..) | Home::Operation(_) => {
-                workflow_named(caller.rpc, request).map(workflow)
-            }
-            Home::Task => TaskToken::decode(&token()?).ok().map(|token| Self::Workflow(token.workflow)),
-            Home::Question => {
+        Ok(match caller.rpc.host_routing {
+            HostRouting::Any | HostRouting::Shard => None,
+            HostRouting::Workflow(path) => workflow_at(path, request)?.map(workflow),
+            HostRouting::Schedule(_)
+            | HostRouting::Batch(_)
+            | HostRouting::Activity(_)
+            | HostRouting::ActivityOf(..)
+            | HostRouting::Operation(_) => target_workflow_id(caller.rpc, request).map(workflow),
+            HostRouting::Task => TaskToken::decode(&token()?).ok().map(|token| Self::Workflow(token.workflow)),
+            HostRouting::QueryTask => {
                 QueryToken::decode(&token()?).ok().map(|token| Self::Queue(token.namespace, token.task_queue))
             }
-            Home::NexusTask(number) => {
+            HostRouting::NexusTask(number) => {
                 QueryToken::decode(&field(request, number)?).ok().map(|token| Self::Queue(namespace, token.task_queue))
             }
-            Home::Workers => Some(Self::Queue(namespace, "/_sys/workers".into())),
-            Home::Root(number) => Some(Self::Queue(namespace, text(&field(request, number)?, QUEUE_NAME)?)),
-            Home::Queue(number) => {
+            HostRouting::Workers => Some(Self::Queue(namespace, "/_sys/workers".into())),
+            HostRouting::Root(number) => Some(Self::Queue(namespace, text(&field(request, number)?, QUEUE_NAME)?)),
+            HostRouting::Queue(number) => {
                 let queue = field(request, number)?;
                 let (name, normal) = (text(&queue, QUEUE_NAME)?, text(&queue, NORMAL_NAME)?);
                 if !normal.is_empty() {
                     return Ok(Some(Self::Queue(namespace, normal)));
                 }
-                let what = if caller.rpc.is_poll { Self::Part } else { Self::Queue };
-                Some(name).filter(|name| !name.is_empty()).map(|name| what(namespace, name))
+                let key = if caller.rpc.is_poll { Self::Partition } else { Self::Queue };
+                Some(name).filter(|name| !name.is_empty()).map(|name| key(namespace, name))
             }
         })
     }
 
     fn owner(&self, hosts: &Hosts, partition: u32) -> Owner {
         match self {
-            Self::Workflow(workflow) => hosts.of_workflow(workflow),
-            Self::Queue(namespace, name) | Self::Part(namespace, name) => {
-                hosts.of_partition(*namespace, name, partition)
+            Self::Workflow(workflow) => hosts.workflow_owner(workflow),
+            Self::Queue(namespace, name) | Self::Partition(namespace, name) => {
+                hosts.partition_owner(*namespace, name, partition)
             }
         }
     }
 }
 
 /// The id of the workflow that a request names.
-pub(crate) fn workflow_named(rpc: &Rpc, request: &Bytes) -> Option<String> {
-    match rpc.home {
-        Home::Workflow(path) => workflow_at(path, request).ok().flatten(),
-        Home::Schedule(field) => Some(schedule::workflow_id(&text(request, field).ok()?)),
-        Home::Batch(field) => Some(batch::workflow_id(&text(request, field).ok()?)),
-        Home::Activity(field) => Some(activity::workflow_id(&text(request, field).ok()?)),
-        Home::Operation(field) => Some(nexus::workflow_id(&text(request, field).ok()?)),
-        Home::ActivityOf(workflow, activity) => match text(request, workflow).ok()? {
+pub(crate) fn target_workflow_id(rpc: &Rpc, request: &Bytes) -> Option<String> {
+    match rpc.host_routing {
+        HostRouting::Workflow(path) => workflow_at(path, request).ok().flatten(),
+        HostRouting::Schedule(field) => Some(schedule::workflow_id(&text(request, field).ok()?)),
+        HostRouting::Batch(field) => Some(batch::workflow_id(&text(request, field).ok()?)),
+        HostRouting::Activity(field) => Some(activity::workflow_id(&text(request, field).ok()?)),
+        HostRouting::Operation(field) => Some(nexus::workflow_id(&text(request, field).ok()?)),
+        HostRouting::ActivityOf(workflow, activity) => match text(request, workflow).ok()? {
             none if none.is_empty() => Some(activity::workflow_id(&text(request, activity).ok()?)),
             workflow => Some(workflow),
         },
@@ -197,43 +203,43 @@ fn workflow_at(path: &[u32], request: &Bytes) -> Result<Option<String>, Error> {
 }
 
 /// The process to which a poll that found no task is redirected.
-fn sent_to(error: &Error) -> Option<Uuid> {
+fn redirect_target(error: &Error) -> Option<Uuid> {
     match error {
-        Error::Wanted(host) => Some(*host),
-        Error::Status(status) => wanted_at(status),
+        Error::PollRedirect(host) => Some(*host),
+        Error::Status(status) => poll_redirect_target(status),
         _ => None,
     }
 }
 
 /// Whether the call had no effect because another host owns its target.
-fn is_elsewhere(error: &Error) -> bool {
+fn is_misrouted(error: &Error) -> bool {
     match error {
-        Error::Refused(Failure::Moved) => true,
+        Error::Refused(Failure::ShardMoved) => true,
         Error::Status(status) => is_moved(status),
         _ => false,
     }
 }
 
 /// Whether a call may be retried even though it may have been executed.
-fn changes_nothing(rpc: &Rpc) -> bool {
+fn is_safe_to_retry(rpc: &Rpc) -> bool {
     rpc.is_poll || ["Get", "Describe", "Query", "Poll"].iter().any(|verb| rpc.name.starts_with(verb))
 }
 
 /// Converts another host's error to the status that the caller gets.
-fn as_it_was(status: &Status) -> Status {
+fn relay_status(status: &Status) -> Status {
     let (code, details) = (status.code(), Bytes::copy_from_slice(status.details()));
-    let mut told = Status::with_details(code, status.message(), details);
-    *told.metadata_mut() =
-        keep(status.metadata(), &["x-resource-exhausted-cause", "x-resource-exhausted-scope", WANTED_AT]);
-    told
+    let mut relayed = Status::with_details(code, status.message(), details);
+    *relayed.metadata_mut() =
+        select_headers(status.metadata(), &["x-resource-exhausted-cause", "x-resource-exhausted-scope", POLL_REDIRECT]);
+    relayed
 }
 
 /// How long a forwarded poll may take to end after this host has begun to shut down. The shutdown must wait longer than
 /// this before it aborts calls, or clients get no response.
-pub const LAST_WORD: Duration = Duration::from_secs(1);
+pub const POLL_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Headers that determine which cluster serves a call.
-const PLACE: [&str; 4] = [REDIRECTION, FORWARDED, FORWARDED_BY, FORWARDED_VERSION];
+const REDIRECTION_HEADERS: [&str; 4] = [REDIRECTION, FORWARDED, FORWARDED_BY, FORWARDED_VERSION];
 
 /// Field number of the task token or query token in every request that has one.
 const TOKEN: u32 = 1;
@@ -245,13 +251,13 @@ const QUEUE_NAME: u32 = 1;
 const NORMAL_NAME: u32 = 3;
 
 /// Delay between retries. A shard or queue moves within a few of these intervals.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a call is retried. If no host owns its target for this long, the target is not merely moving.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ROUTING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A poll with less time left is not redirected, because the other host would reject it.
-const SHORTEST_WAIT: Duration = Duration::from_secs(3);
+const MIN_REDIRECT_TIME: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
@@ -260,10 +266,10 @@ mod tests {
     use replicator::ids::RunId;
 
     use super::*;
-    use crate::{caller::tests::caller, fake::namespace, tokens::TaskOf};
+    use crate::{caller::tests::caller, fake::namespace, tokens::TaskRef};
 
     #[test]
-    fn what_calls_are_about() {
+    fn routing_keys_of_requests() {
         let start = api::StartWorkflowExecutionRequest { workflow_id: "w".into(), ..Default::default() };
         check("StartWorkflowExecution", &start, "workflow w");
         check("StartWorkflowExecution", &api::StartWorkflowExecutionRequest::default(), "any");
@@ -277,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sticky_queue_goes_with_the_one_that_it_falls_back_to() {
+    fn a_sticky_queue_is_routed_with_its_normal_queue() {
         let poll = |name: &str, normal: &str| {
             let task_queue = Some(TaskQueue { name: name.into(), kind: 2, normal_name: normal.into() });
             api::PollWorkflowTaskQueueRequest { task_queue, ..Default::default() }
@@ -291,9 +297,9 @@ mod tests {
     }
 
     #[test]
-    fn tokens_say_what_they_are_about() {
+    fn routing_keys_of_tokens() {
         let workflow = WorkflowKey { namespace: namespace("n").id, workflow: "w".into() };
-        let task = TaskOf::Activity {
+        let task = TaskRef::Activity {
             scheduled: replicator::ids::EventId(5),
             attempt: 1,
             version: replicator::version::FailoverVersion(1),
@@ -304,8 +310,8 @@ mod tests {
         let done = api::RespondActivityTaskCompletedRequest { task_token, ..Default::default() };
         check("RespondActivityTaskCompleted", &done, "workflow w");
         let token = QueryToken { namespace: namespace("n").id, task_queue: "q".into(), query: "7".into() };
-        let answer = api::RespondQueryTaskCompletedRequest { task_token: token.encode(), ..Default::default() };
-        check("RespondQueryTaskCompleted", &answer, "queue q");
+        let response = api::RespondQueryTaskCompletedRequest { task_token: token.encode(), ..Default::default() };
+        check("RespondQueryTaskCompleted", &response, "queue q");
         let nonsense = api::RespondQueryTaskCompletedRequest { task_token: "abc".into(), ..Default::default() };
         check("RespondQueryTaskCompleted", &nonsense, "any");
     }
@@ -313,11 +319,11 @@ mod tests {
     #[track_caller]
     fn check(method: &str, request: &impl Message, expected: &str) {
         let caller = Caller { request: request.encode_to_vec().into(), ..caller(method, &[]) };
-        let found = match What::of(&caller, namespace("n").id).expect("it can be read") {
+        let found = match RoutingKey::from_call(&caller, namespace("n").id).expect("it can be read") {
             None => "any".to_owned(),
-            Some(What::Workflow(workflow)) => format!("workflow {}", workflow.workflow),
-            Some(What::Queue(_, name)) => format!("queue {name}"),
-            Some(What::Part(_, name)) => format!("part of queue {name}"),
+            Some(RoutingKey::Workflow(workflow)) => format!("workflow {}", workflow.workflow),
+            Some(RoutingKey::Queue(_, name)) => format!("queue {name}"),
+            Some(RoutingKey::Partition(_, name)) => format!("part of queue {name}"),
         };
         assert_eq!(found, expected);
     }

@@ -8,11 +8,11 @@ pub(crate) struct Rpc {
     /// The method's name.
     pub(crate) name: &'static str,
     /// Which cluster serves the method.
-    pub(crate) place: Place,
+    pub(crate) cluster_routing: ClusterRouting,
     /// How the request names its namespace.
     pub(crate) scope: Scope,
     /// Which host of the cluster serves the method.
-    pub(crate) home: Home,
+    pub(crate) host_routing: HostRouting,
     /// The role that the caller needs in the namespace or, if the request names none, in the whole cluster. `None` if
     /// anybody may call the method.
     pub(crate) role: Option<Role>,
@@ -26,24 +26,24 @@ pub(crate) struct Rpc {
 
 impl Rpc {
     /// Whether the method addresses a single shard.
-    pub(crate) fn is_of_shard(&self) -> bool {
-        self.home == Home::Shard
+    pub(crate) fn is_shard_scoped(&self) -> bool {
+        self.host_routing == HostRouting::Shard
     }
 }
 
 /// Which cluster serves a call when the namespace is active in another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Place {
+pub(crate) enum ClusterRouting {
     /// The cluster that received the call.
-    Here,
+    Local,
     /// The active cluster, if the policy forwards all APIs.
     Active,
     /// The active cluster, if the policy forwards the selected APIs or all APIs.
-    ActiveFirst,
+    Selected,
     /// The active cluster under any policy, because the caller cannot know which one is active.
     Always,
     /// Both this cluster and the active one, since either may have tasks. The handler does the forwarding.
-    Wherever,
+    Both,
 }
 
 /// How a request names its namespace.
@@ -56,14 +56,14 @@ pub(crate) enum Scope {
     /// In this field; the namespace may be deprecated.
     Field(u32),
     /// In this field. The namespace must not be deprecated, because the call creates something.
-    Begins(u32),
+    Creates(u32),
     /// In the token, and optionally also in this field.
     Token(u32),
 }
 
 /// Which host of a cluster serves a call.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Home {
+pub(crate) enum HostRouting {
     /// Any host. It calls the others if necessary.
     Any,
     /// The owner of the shard that the request names.
@@ -86,7 +86,7 @@ pub(crate) enum Home {
     /// The owner of the task queue in this field.
     Queue(u32),
     /// The host that dispatched the query in the query token.
-    Question,
+    QueryTask,
     /// The owner of the root partition of the task queue in this field. Nexus requests wait there.
     Root(u32),
     /// The host that dispatched the Nexus task whose token is in this field.

@@ -7,16 +7,16 @@
 use authorization::Role;
 
 use crate::{
-    answer::Answer,
     errors::Error,
     handlers::{
         Handler, archived, batch, build_ids, cancel, decode, delete, deployment, describe, describe_deployment,
         history, multi_operation, namespace, nexus, operate_activity, pause, poll_activity, poll_workflow_task, query,
         reachability, reset, respond_activity, respond_workflow_task, schedule, signal, standalone_activity,
-        standalone_operation, start, system, task_queue, task_queue_config, task_queue_parts, terminate, update,
+        standalone_operation, start, system, task_queue, task_queue_config, task_queue_partitions, terminate, update,
         update_options, visibility, worker, workflow_rule,
     },
-    rpc::{Home, Place, Rpc, Scope},
+    response::EncodeResponse,
+    rpc::{ClusterRouting, HostRouting, Rpc, Scope},
 };
 
 /// A method with its handler.
@@ -34,7 +34,7 @@ impl Row {
     }
 
     /// Marks the method as a worker's poll for tasks.
-    const fn for_work(self) -> Self {
+    const fn long_poll(self) -> Self {
         Self { rpc: Rpc { is_poll: true, ..self.rpc }, ..self }
     }
 
@@ -75,14 +75,29 @@ const WRITE: Option<Role> = Some(Role::WRITER);
 const ADMIN: Option<Role> = Some(Role::ADMIN);
 const ANYBODY: Option<Role> = None;
 
-const fn rpc(name: &'static str, place: Place, scope: Scope, home: Home, role: Option<Role>) -> Row {
-    let rpc = Rpc { name, place, scope, home, role, is_poll: false, is_for_peers: false, is_for_witnesses: false };
+const fn rpc(
+    name: &'static str,
+    cluster_routing: ClusterRouting,
+    scope: Scope,
+    host_routing: HostRouting,
+    role: Option<Role>,
+) -> Row {
+    let rpc = Rpc {
+        name,
+        cluster_routing,
+        scope,
+        host_routing,
+        role,
+        is_poll: false,
+        is_for_peers: false,
+        is_for_witnesses: false,
+    };
     Row { rpc, handler: None }
 }
 
 /// A method that is served by the host that receives it.
-const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
-    rpc(name, Place::Here, scope, Home::Any, role)
+const fn local(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
+    rpc(name, ClusterRouting::Local, scope, HostRouting::Any, role)
 }
 
 /// The handler of a method on a namespace. Each handler boxes its own future. Otherwise every call would allocate and
@@ -90,7 +105,9 @@ const fn here(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
 macro_rules! handler {
     ($module:ident::$name:ident) => {
         Handler::Namespace(|frontend, call| {
-            Box::pin(async move { $module::$name(frontend, call, decode(call.caller)?).await.map(Answer::into_bytes) })
+            Box::pin(async move {
+                $module::$name(frontend, call, decode(call.caller)?).await.map(EncodeResponse::into_bytes)
+            })
         })
     };
 }
@@ -101,7 +118,7 @@ macro_rules! on_cluster {
         Handler::Cluster(|frontend, caller| {
             $(let $caller = caller;)?
             Box::pin(async move {
-                $module::$name(frontend, $($caller,)? decode(caller)?).await.map(Answer::into_bytes)
+                $module::$name(frontend, $($caller,)? decode(caller)?).await.map(EncodeResponse::into_bytes)
             })
         })
     };
@@ -114,56 +131,53 @@ const NO_COMPUTE: Handler = Handler::Namespace(|_, _| Box::pin(async { Err(Error
 pub(crate) static WORKFLOW: Service = Service {
     name: "temporal.api.workflowservice.v1.WorkflowService",
     rows: {
-        use Home::{
-            Activity, ActivityOf, Any, Batch, NexusTask, Operation, Question, Queue, Root, Schedule, Task, Workers,
+        use ClusterRouting::{Active, Both, Selected};
+        use HostRouting::{
+            Activity, ActivityOf, Any, Batch, NexusTask, Operation, QueryTask, Queue, Root, Schedule, Task, Workers,
             Workflow,
         };
-        use Place::{Active, ActiveFirst, Wherever};
-        use Scope::{Begins, Cluster, Field, Name, Token};
-        const ID: Home = Workflow(&[2]);
-        const EXECUTION: Home = Workflow(&[2, 1]);
+        use Scope::{Cluster, Creates, Field, Name, Token};
+        const ID: HostRouting = Workflow(&[2]);
+        const EXECUTION: HostRouting = Workflow(&[2, 1]);
         &[
-            here("GetSystemInfo", Cluster, ANYBODY).by(on_cluster!(system::get_system_info)),
-            here("GetClusterInfo", Cluster, READ).by(on_cluster!(system::get_cluster_info)),
-            here("GetSearchAttributes", Cluster, READ).by(on_cluster!(system::get_search_attributes)),
-            here("RegisterNamespace", Name(1), ADMIN).by(on_cluster!(namespace::register)),
-            here("DescribeNamespace", Name(1), READ).by(on_cluster!(namespace::describe)),
-            here("ListNamespaces", Cluster, READ).by(on_cluster!(namespace::list)),
-            here("UpdateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::update, caller)),
-            here("DeprecateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::deprecate)),
-            rpc("StartWorkflowExecution", ActiveFirst, Begins(1), ID, WRITE).by(handler!(start::start)),
-            rpc("SignalWithStartWorkflowExecution", ActiveFirst, Begins(1), ID, WRITE)
+            local("GetSystemInfo", Cluster, ANYBODY).by(on_cluster!(system::get_system_info)),
+            local("GetClusterInfo", Cluster, READ).by(on_cluster!(system::get_cluster_info)),
+            local("GetSearchAttributes", Cluster, READ).by(on_cluster!(system::get_search_attributes)),
+            local("RegisterNamespace", Name(1), ADMIN).by(on_cluster!(namespace::register)),
+            local("DescribeNamespace", Name(1), READ).by(on_cluster!(namespace::describe)),
+            local("ListNamespaces", Cluster, READ).by(on_cluster!(namespace::list)),
+            local("UpdateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::update, caller)),
+            local("DeprecateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::deprecate)),
+            rpc("StartWorkflowExecution", Selected, Creates(1), ID, WRITE).by(handler!(start::start)),
+            rpc("SignalWithStartWorkflowExecution", Selected, Creates(1), ID, WRITE)
                 .by(handler!(start::signal_with_start)),
-            rpc("SignalWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(signal::signal)),
-            rpc("UpdateWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(update::update)),
-            rpc("PollWorkflowExecutionUpdate", ActiveFirst, Field(1), Workflow(&[2, 1, 1]), READ)
+            rpc("SignalWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(signal::signal)),
+            rpc("UpdateWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(update::update)),
+            rpc("PollWorkflowExecutionUpdate", Selected, Field(1), Workflow(&[2, 1, 1]), READ)
                 .by(handler!(update::poll)),
-            rpc("ExecuteMultiOperation", ActiveFirst, Begins(1), Workflow(&[2, 1, 2]), WRITE)
+            rpc("ExecuteMultiOperation", Selected, Creates(1), Workflow(&[2, 1, 2]), WRITE)
                 .by(handler!(multi_operation::execute)),
-            rpc("RequestCancelWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE)
+            rpc("RequestCancelWorkflowExecution", Selected, Field(1), EXECUTION, WRITE)
                 .by(handler!(cancel::request_cancel)),
             rpc("UpdateWorkflowExecutionOptions", Active, Field(1), EXECUTION, WRITE)
                 .by(handler!(update_options::update_options)),
-            rpc("PauseWorkflowExecution", ActiveFirst, Field(1), ID, WRITE).by(handler!(pause::pause)),
-            rpc("UnpauseWorkflowExecution", ActiveFirst, Field(1), ID, WRITE).by(handler!(pause::unpause)),
-            rpc("TerminateWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE)
-                .by(handler!(terminate::terminate)),
-            rpc("ResetWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(reset::reset)),
-            rpc("DeleteWorkflowExecution", ActiveFirst, Field(1), EXECUTION, WRITE).by(handler!(delete::delete)),
-            rpc("QueryWorkflow", ActiveFirst, Field(1), EXECUTION, READ).by(handler!(query::query)),
+            rpc("PauseWorkflowExecution", Selected, Field(1), ID, WRITE).by(handler!(pause::pause)),
+            rpc("UnpauseWorkflowExecution", Selected, Field(1), ID, WRITE).by(handler!(pause::unpause)),
+            rpc("TerminateWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(terminate::terminate)),
+            rpc("ResetWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(reset::reset)),
+            rpc("DeleteWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(delete::delete)),
+            rpc("QueryWorkflow", Selected, Field(1), EXECUTION, READ).by(handler!(query::query)),
             rpc("DescribeWorkflowExecution", Active, Field(1), EXECUTION, READ).by(handler!(describe::describe)),
             rpc("GetWorkflowExecutionHistory", Active, Field(1), EXECUTION, READ).by(handler!(archived::history)),
             rpc("GetWorkflowExecutionHistoryReverse", Active, Field(1), EXECUTION, READ).by(handler!(history::reverse)),
-            rpc("PollWorkflowTaskQueue", Wherever, Field(1), Queue(2), WRITE)
+            rpc("PollWorkflowTaskQueue", Both, Field(1), Queue(2), WRITE)
                 .by(handler!(poll_workflow_task::poll))
-                .for_work(),
+                .long_poll(),
             rpc("RespondWorkflowTaskCompleted", Active, Token(9), Task, WRITE)
                 .by(handler!(respond_workflow_task::completed)),
             rpc("RespondWorkflowTaskFailed", Active, Token(6), Task, WRITE).by(handler!(respond_workflow_task::failed)),
-            rpc("RespondQueryTaskCompleted", Wherever, Token(6), Question, WRITE).by(handler!(query::completed)),
-            rpc("PollActivityTaskQueue", Wherever, Field(1), Queue(2), WRITE)
-                .by(handler!(poll_activity::poll))
-                .for_work(),
+            rpc("RespondQueryTaskCompleted", Both, Token(6), QueryTask, WRITE).by(handler!(query::completed)),
+            rpc("PollActivityTaskQueue", Both, Field(1), Queue(2), WRITE).by(handler!(poll_activity::poll)).long_poll(),
             rpc("RespondActivityTaskCompleted", Active, Token(4), Task, WRITE)
                 .by(handler!(respond_activity::completed)),
             rpc("RespondActivityTaskFailed", Active, Token(4), Task, WRITE).by(handler!(respond_activity::failed)),
@@ -183,14 +197,14 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("UpdateActivityOptions", Active, Field(1), EXECUTION, WRITE)
                 .by(handler!(operate_activity::update_options)),
             rpc("PauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
-                .by(handler!(operate_activity::pause_one)),
+                .by(handler!(operate_activity::pause_execution)),
             rpc("UnpauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
-                .by(handler!(operate_activity::unpause_one)),
+                .by(handler!(operate_activity::unpause_execution)),
             rpc("ResetActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
-                .by(handler!(operate_activity::reset_one)),
+                .by(handler!(operate_activity::reset_execution)),
             rpc("UpdateActivityExecutionOptions", Active, Field(1), ActivityOf(2, 3), WRITE)
-                .by(handler!(operate_activity::update_options_of_one)),
-            rpc("StartActivityExecution", Active, Begins(1), Activity(4), WRITE)
+                .by(handler!(operate_activity::update_execution_options)),
+            rpc("StartActivityExecution", Active, Creates(1), Activity(4), WRITE)
                 .by(handler!(standalone_activity::start)),
             rpc("DescribeActivityExecution", Active, Field(1), Activity(2), READ)
                 .by(handler!(standalone_activity::describe)),
@@ -203,27 +217,27 @@ pub(crate) static WORKFLOW: Service = Service {
                 .by(handler!(standalone_activity::delete)),
             rpc("ListActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone_activity::list)),
             rpc("CountActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone_activity::count)),
-            rpc("PollNexusTaskQueue", Wherever, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).for_work(),
-            rpc("RespondNexusTaskCompleted", Wherever, Field(1), NexusTask(3), WRITE).by(handler!(nexus::completed)),
-            rpc("RespondNexusTaskFailed", Wherever, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),
-            rpc("StartNexusOperationExecution", ActiveFirst, Begins(1), Operation(4), WRITE)
+            rpc("PollNexusTaskQueue", Both, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).long_poll(),
+            rpc("RespondNexusTaskCompleted", Both, Field(1), NexusTask(3), WRITE).by(handler!(nexus::completed)),
+            rpc("RespondNexusTaskFailed", Both, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),
+            rpc("StartNexusOperationExecution", Selected, Creates(1), Operation(4), WRITE)
                 .by(handler!(standalone_operation::start)),
             rpc("DescribeNexusOperationExecution", Active, Field(1), Operation(2), READ)
                 .by(handler!(standalone_operation::describe)),
             rpc("PollNexusOperationExecution", Active, Field(1), Operation(2), READ)
                 .by(handler!(standalone_operation::poll)),
-            rpc("RequestCancelNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE)
+            rpc("RequestCancelNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::request_cancel)),
-            rpc("TerminateNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE)
+            rpc("TerminateNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::terminate)),
-            rpc("DeleteNexusOperationExecution", ActiveFirst, Field(1), Operation(2), WRITE)
+            rpc("DeleteNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::delete)),
             rpc("ListNexusOperationExecutions", Active, Field(1), Any, READ).by(handler!(standalone_operation::list)),
             rpc("CountNexusOperationExecutions", Active, Field(1), Any, READ).by(handler!(standalone_operation::count)),
             rpc("ResetStickyTaskQueue", Active, Field(1), EXECUTION, WRITE).by(handler!(task_queue::reset_sticky)),
-            rpc("ShutdownWorker", Wherever, Field(1), Any, WRITE).by(handler!(worker::shutdown)),
+            rpc("ShutdownWorker", Both, Field(1), Any, WRITE).by(handler!(worker::shutdown)),
             rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ).by(handler!(task_queue::describe)),
-            rpc("ListTaskQueuePartitions", Active, Field(1), Any, READ).by(handler!(task_queue_parts::list)),
+            rpc("ListTaskQueuePartitions", Active, Field(1), Any, READ).by(handler!(task_queue_partitions::list)),
             rpc("UpdateTaskQueueConfig", Active, Field(1), Any, WRITE).by(handler!(task_queue_config::update)),
             rpc("RecordWorkerHeartbeat", Active, Field(1), Workers, WRITE).by(handler!(worker::heartbeat)),
             rpc("DescribeWorker", Active, Field(1), Workers, READ).by(handler!(worker::describe)),
@@ -250,13 +264,13 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("UpdateWorkerBuildIdCompatibility", Active, Field(1), Any, WRITE).by(handler!(build_ids::update_sets)),
             rpc("GetWorkerVersioningRules", Active, Field(1), Any, READ).by(handler!(build_ids::rules)),
             rpc("UpdateWorkerVersioningRules", Active, Field(1), Any, WRITE).by(handler!(build_ids::update_rules)),
-            rpc("GetWorkerTaskReachability", Active, Field(1), Any, READ).by(handler!(reachability::of_builds)),
+            rpc("GetWorkerTaskReachability", Active, Field(1), Any, READ).by(handler!(reachability::get)),
             rpc("CreateWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::create)),
             rpc("DescribeWorkflowRule", Active, Field(1), Any, READ).by(handler!(workflow_rule::describe)),
             rpc("ListWorkflowRules", Active, Field(1), Any, READ).by(handler!(workflow_rule::list)),
             rpc("DeleteWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::delete)),
             rpc("ListArchivedWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(archived::list)),
-            rpc("CreateSchedule", Active, Begins(1), Schedule(2), WRITE).by(handler!(schedule::create)),
+            rpc("CreateSchedule", Active, Creates(1), Schedule(2), WRITE).by(handler!(schedule::create)),
             rpc("DescribeSchedule", Active, Field(1), Schedule(2), READ).by(handler!(schedule::describe)),
             rpc("UpdateSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::update)),
             rpc("PatchSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::patch)),
@@ -265,7 +279,7 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("DeleteSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::delete)),
             rpc("ListSchedules", Active, Field(1), Any, READ).by(handler!(schedule::list)),
             rpc("CountSchedules", Active, Field(1), Any, READ).by(handler!(schedule::count)),
-            rpc("StartBatchOperation", Active, Begins(1), Batch(3), WRITE).by(handler!(batch::start)),
+            rpc("StartBatchOperation", Active, Creates(1), Batch(3), WRITE).by(handler!(batch::start)),
             rpc("StopBatchOperation", Active, Field(1), Batch(2), WRITE).by(handler!(batch::stop)),
             rpc("DescribeBatchOperation", Active, Field(1), Batch(2), READ).by(handler!(batch::describe)),
             rpc("ListBatchOperations", Active, Field(1), Any, READ).by(handler!(batch::list)),
@@ -281,127 +295,133 @@ pub(crate) static WORKFLOW: Service = Service {
 /// The services that operators and other clusters call.
 pub(crate) static OTHERS: [Service; 15] = {
     use Scope::{Cluster, Name};
-    const fn of_shard(name: &'static str) -> Row {
-        rpc(name, Place::Here, Scope::Cluster, Home::Shard, ADMIN).and_peers()
+    const fn shard_scoped(name: &'static str) -> Row {
+        rpc(name, ClusterRouting::Local, Scope::Cluster, HostRouting::Shard, ADMIN).and_peers()
     }
     [
         Service {
             name: "temporal.api.operatorservice.v1.OperatorService",
             rows: &[
-                here("AddOrUpdateRemoteCluster", Cluster, ADMIN),
-                here("RemoveRemoteCluster", Cluster, ADMIN),
-                here("ListClusters", Cluster, ADMIN),
-                here("DeleteNamespace", Name(1), ADMIN),
-                here("AddSearchAttributes", Name(2), ADMIN),
-                here("RemoveSearchAttributes", Name(2), ADMIN),
-                here("ListSearchAttributes", Name(1), READ),
-                here("CreateNexusEndpoint", Cluster, ADMIN),
-                here("UpdateNexusEndpoint", Cluster, ADMIN),
-                here("DeleteNexusEndpoint", Cluster, ADMIN),
-                here("GetNexusEndpoint", Cluster, ADMIN),
-                here("ListNexusEndpoints", Cluster, ADMIN),
+                local("AddOrUpdateRemoteCluster", Cluster, ADMIN),
+                local("RemoveRemoteCluster", Cluster, ADMIN),
+                local("ListClusters", Cluster, ADMIN),
+                local("DeleteNamespace", Name(1), ADMIN),
+                local("AddSearchAttributes", Name(2), ADMIN),
+                local("RemoveSearchAttributes", Name(2), ADMIN),
+                local("ListSearchAttributes", Name(1), READ),
+                local("CreateNexusEndpoint", Cluster, ADMIN),
+                local("UpdateNexusEndpoint", Cluster, ADMIN),
+                local("DeleteNexusEndpoint", Cluster, ADMIN),
+                local("GetNexusEndpoint", Cluster, ADMIN),
+                local("ListNexusEndpoints", Cluster, ADMIN),
             ],
         },
         Service {
             name: NEXUS,
             rows: &[
-                rpc("DispatchNexusTask", Place::Always, Scope::Begins(1), Home::Root(2), WRITE)
+                rpc("DispatchNexusTask", ClusterRouting::Always, Scope::Creates(1), HostRouting::Root(2), WRITE)
                     .by(handler!(nexus::dispatch))
                     .and_peers(),
-                rpc("CompleteNexusOperation", Place::Always, Scope::Field(1), Home::Workflow(&[2, 2]), WRITE)
-                    .by(handler!(nexus::complete_operation))
-                    .and_peers(),
-                here("TellEndpoints", Cluster, ADMIN).and_peers(),
+                rpc(
+                    "CompleteNexusOperation",
+                    ClusterRouting::Always,
+                    Scope::Field(1),
+                    HostRouting::Workflow(&[2, 2]),
+                    WRITE,
+                )
+                .by(handler!(nexus::complete_operation))
+                .and_peers(),
+                local("TellEndpoints", Cluster, ADMIN).and_peers(),
             ],
         },
         Service {
             name: "temporal.server.api.adminservice.v1.AdminService",
             rows: &[
                 // Clusters call this on each other before either knows the other.
-                here("DescribeCluster", Cluster, ANYBODY),
-                here("ListClusters", Cluster, ADMIN),
-                here("AddOrUpdateRemoteCluster", Cluster, ADMIN),
-                here("RemoveRemoteCluster", Cluster, ADMIN),
-                here("GetNamespaceReplicationMessages", Cluster, ADMIN).and_peers(),
-                here("GetNamespace", Cluster, ADMIN).and_peers(),
-                of_shard("StreamWorkflowReplicationMessages"),
-                of_shard("GetWorkflowExecutionRawHistoryV2"),
-                of_shard("DescribeMutableState"),
+                local("DescribeCluster", Cluster, ANYBODY),
+                local("ListClusters", Cluster, ADMIN),
+                local("AddOrUpdateRemoteCluster", Cluster, ADMIN),
+                local("RemoveRemoteCluster", Cluster, ADMIN),
+                local("GetNamespaceReplicationMessages", Cluster, ADMIN).and_peers(),
+                local("GetNamespace", Cluster, ADMIN).and_peers(),
+                shard_scoped("StreamWorkflowReplicationMessages"),
+                shard_scoped("GetWorkflowExecutionRawHistoryV2"),
+                shard_scoped("DescribeMutableState"),
             ],
         },
         Service {
             name: "meridian.status.v1.StatusService",
-            rows: &[here("GetReplicationStatus", Cluster, READ).and_peers()],
+            rows: &[local("GetReplicationStatus", Cluster, READ).and_peers()],
         },
         Service {
             name: "meridian.membership.v1.MembershipService",
             rows: &[
-                here("ListMembers", Cluster, READ),
-                here("ListShards", Cluster, READ),
-                here("SetDraining", Cluster, ADMIN),
+                local("ListMembers", Cluster, READ),
+                local("ListShards", Cluster, READ),
+                local("SetDraining", Cluster, ADMIN),
             ],
         },
         Service {
             name: "meridian.quarantine.v1.QuarantineService",
             rows: &[
-                here("ListQuarantined", Cluster, READ).and_peers(),
-                here("RetryQuarantined", Cluster, ADMIN),
-                here("SkipQuarantined", Cluster, ADMIN),
+                local("ListQuarantined", Cluster, READ).and_peers(),
+                local("RetryQuarantined", Cluster, ADMIN),
+                local("SkipQuarantined", Cluster, ADMIN),
             ],
         },
         Service {
             name: "meridian.divergence.v1.DivergenceService",
-            rows: &[here("DescribeDivergence", Name(1), READ), here("ListDivergences", Name(1), READ)],
+            rows: &[local("DescribeDivergence", Name(1), READ), local("ListDivergences", Name(1), READ)],
         },
         Service {
             name: "meridian.verification.v1.VerificationService",
             rows: &[
-                here("VerifyNamespace", Name(1), READ),
-                here("ListRunDigests", Name(1), READ).and_peers(),
-                here("SumRunDigests", Name(1), READ).and_peers(),
-                here("ListBatchDigests", Name(1), READ).and_peers(),
+                local("VerifyNamespace", Name(1), READ),
+                local("ListRunDigests", Name(1), READ).and_peers(),
+                local("SumRunDigests", Name(1), READ).and_peers(),
+                local("ListBatchDigests", Name(1), READ).and_peers(),
             ],
         },
         Service {
             name: "meridian.visibility.v1.VisibilityService",
-            rows: &[here("RebuildVisibility", Cluster, ADMIN), here("DescribeRebuild", Cluster, ADMIN)],
+            rows: &[local("RebuildVisibility", Cluster, ADMIN), local("DescribeRebuild", Cluster, ADMIN)],
         },
         Service {
             name: "meridian.routing.v1.RoutingService",
-            rows: &[here("TellRoutings", Cluster, ADMIN).and_peers()],
+            rows: &[local("TellRoutings", Cluster, ADMIN).and_peers()],
         },
-        Service { name: "meridian.errand.v1.ErrandService", rows: &[here("Deliver", Cluster, ADMIN).and_peers()] },
+        Service { name: "meridian.errand.v1.ErrandService", rows: &[local("Deliver", Cluster, ADMIN).and_peers()] },
         Service {
             name: "meridian.quorum.v1.MemberService",
-            rows: &[here("Greet", Cluster, ADMIN).and_members(), here("Tell", Cluster, ADMIN).and_members()],
+            rows: &[local("Greet", Cluster, ADMIN).and_members(), local("Tell", Cluster, ADMIN).and_members()],
         },
         Service {
             name: "meridian.quorum.v1.QuorumService",
             rows: &[
-                here("GetQuorum", Cluster, READ).and_peers(),
-                here("AddMember", Cluster, ADMIN),
-                here("RemoveMember", Cluster, ADMIN),
-                here("SetPolicy", Name(1), ADMIN),
-                here("SetPaused", Name(1), ADMIN),
-                here("TakeOver", Name(1), ADMIN),
+                local("GetQuorum", Cluster, READ).and_peers(),
+                local("AddMember", Cluster, ADMIN),
+                local("RemoveMember", Cluster, ADMIN),
+                local("SetPolicy", Name(1), ADMIN),
+                local("SetPaused", Name(1), ADMIN),
+                local("TakeOver", Name(1), ADMIN),
             ],
         },
         Service {
             name: "meridian.drill.v1.DrillService",
             rows: &[
-                here("TellDrill", Cluster, ADMIN).and_peers(),
-                here("ListDrills", Cluster, READ),
-                here("GetDrill", Cluster, READ),
-                here("AbortDrill", Cluster, ADMIN).and_peers(),
+                local("TellDrill", Cluster, ADMIN).and_peers(),
+                local("ListDrills", Cluster, READ),
+                local("GetDrill", Cluster, READ),
+                local("AbortDrill", Cluster, ADMIN).and_peers(),
             ],
         },
         Service {
             name: "meridian.failover.v1.FailoverService",
             rows: &[
-                here("HandOver", Name(1), ADMIN).and_peers(),
-                here("AbortHandover", Name(1), ADMIN).and_peers(),
-                here("PlanFailover", Name(1), READ).and_peers(),
-                here("GetReadiness", Name(1), READ).and_peers(),
+                local("HandOver", Name(1), ADMIN).and_peers(),
+                local("AbortHandover", Name(1), ADMIN).and_peers(),
+                local("PlanFailover", Name(1), READ).and_peers(),
+                local("GetReadiness", Name(1), READ).and_peers(),
             ],
         },
     ]
@@ -450,10 +470,10 @@ mod tests {
         let api = Api::read();
         for service in OTHERS.iter().chain([&WORKFLOW]) {
             let methods = &api.services[service.name];
-            let built: Vec<_> = service.rpcs().map(|rpc| rpc.name).collect();
-            assert!(built.iter().all(|name| methods.contains_key(*name)), "{}", service.name);
+            let implemented: Vec<_> = service.rpcs().map(|rpc| rpc.name).collect();
+            assert!(implemented.iter().all(|name| methods.contains_key(*name)), "{}", service.name);
             if service.name.starts_with("meridian.") {
-                assert_eq!(built.len(), methods.len(), "{}", service.name);
+                assert_eq!(implemented.len(), methods.len(), "{}", service.name);
             }
         }
     }
@@ -481,8 +501,9 @@ mod tests {
             };
             let (namespace, token) = (number("namespace"), number("task_token"));
             match rpc.scope {
-                Scope::Name(field) | Scope::Field(field) | Scope::Begins(field) => {
-                    let of_nexus = if let Home::NexusTask(token) = rpc.home { Some(token) } else { None };
+                Scope::Name(field) | Scope::Field(field) | Scope::Creates(field) => {
+                    let of_nexus =
+                        if let HostRouting::NexusTask(token) = rpc.host_routing { Some(token) } else { None };
                     assert_eq!((namespace, token), (Some(field), of_nexus), "{}", rpc.name);
                 }
                 Scope::Token(field) => assert_eq!((namespace, token), (Some(field), Some(TOKEN)), "{}", rpc.name),
@@ -494,34 +515,36 @@ mod tests {
                     .map(|field| (field.name().to_owned(), field.type_name().to_owned()))
                     .expect("a field of the method")
             };
-            match rpc.home {
-                Home::Workflow(path) => {
+            match rpc.host_routing {
+                HostRouting::Workflow(path) => {
                     let (id, messages) = path.split_last().expect("a path has fields");
-                    let holder =
+                    let parent =
                         messages.iter().fold(message, |message, number| &api.messages[&field_type(message, *number).1]);
-                    assert_eq!(field_type(holder, *id), ("workflow_id".into(), String::new()), "{}", rpc.name);
+                    assert_eq!(field_type(parent, *id), ("workflow_id".into(), String::new()), "{}", rpc.name);
                 }
-                Home::NexusTask(field) => assert_eq!(token, Some(field), "{}", rpc.name),
-                Home::Operation(field) => assert_eq!(field_type(message, field).0, "operation_id", "{}", rpc.name),
-                Home::Queue(field) | Home::Root(field) => {
+                HostRouting::NexusTask(field) => assert_eq!(token, Some(field), "{}", rpc.name),
+                HostRouting::Operation(field) => {
+                    assert_eq!(field_type(message, field).0, "operation_id", "{}", rpc.name)
+                }
+                HostRouting::Queue(field) | HostRouting::Root(field) => {
                     let expected = ("task_queue".into(), ".temporal.api.taskqueue.v1.TaskQueue".into());
                     assert_eq!(field_type(message, field), expected, "{}", rpc.name);
                 }
-                Home::Schedule(field) => {
+                HostRouting::Schedule(field) => {
                     assert_eq!(field_type(message, field), ("schedule_id".into(), String::new()), "{}", rpc.name);
                 }
-                Home::Activity(field) => {
+                HostRouting::Activity(field) => {
                     assert_eq!(field_type(message, field), ("activity_id".into(), String::new()), "{}", rpc.name);
                 }
-                Home::ActivityOf(workflow, activity) => {
+                HostRouting::ActivityOf(workflow, activity) => {
                     let ids = [workflow, activity].map(|field| field_type(message, field).0);
                     assert_eq!(ids, ["workflow_id", "activity_id"], "{}", rpc.name);
                 }
-                Home::Batch(field) => {
+                HostRouting::Batch(field) => {
                     assert_eq!(field_type(message, field), ("job_id".into(), String::new()), "{}", rpc.name);
                 }
-                Home::Task | Home::Question => assert_eq!(token, Some(TOKEN), "{}", rpc.name),
-                Home::Any | Home::Shard | Home::Workers => assert_eq!(token, None, "{}", rpc.name),
+                HostRouting::Task | HostRouting::QueryTask => assert_eq!(token, Some(TOKEN), "{}", rpc.name),
+                HostRouting::Any | HostRouting::Shard | HostRouting::Workers => assert_eq!(token, None, "{}", rpc.name),
             }
         }
     }

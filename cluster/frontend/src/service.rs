@@ -48,39 +48,39 @@ impl NamedService for WorkflowService {
 }
 
 /// The future of an HTTP response.
-pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 impl Service<Request<Body>> for WorkflowService {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Answer {
+    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
         let Some(rpc) = WORKFLOW.find(method(&request)) else {
             return refuse(unimplemented(method(&request)), request);
         };
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_inside: false };
+        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: false };
         Box::pin(async move {
             let mut server = Grpc::new(BytesCodec)
                 .accept_compressed(CompressionEncoding::Gzip)
                 .send_compressed(CompressionEncoding::Gzip)
                 .max_decoding_message_size(MAX_REQUEST);
-            Ok(as_grpc_says_it(server.unary(unary, request).await))
+            Ok(rewrite_size_error(server.unary(unary, request).await))
         })
     }
 }
 
 /// The same methods for the other hosts of the cluster. Forwarded calls are served here or rejected.
 #[derive(Clone)]
-pub struct InsideService {
+pub struct InternalWorkflowService {
     frontend: Frontend,
 }
 
-impl InsideService {
+impl InternalWorkflowService {
     /// The service of this frontend.
     #[must_use]
     pub fn new(frontend: Frontend) -> Self {
@@ -88,24 +88,24 @@ impl InsideService {
     }
 }
 
-impl NamedService for InsideService {
+impl NamedService for InternalWorkflowService {
     const NAME: &'static str = hosts::WORKFLOW_SERVICE;
 }
 
-impl Service<Request<Body>> for InsideService {
+impl Service<Request<Body>> for InternalWorkflowService {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Answer {
+    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
         let Some(rpc) = handled(method(&request)) else {
             return refuse(unimplemented(method(&request)), request);
         };
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_inside: true };
+        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: true };
         Box::pin(async move {
             let mut server = Grpc::new(BytesCodec).max_decoding_message_size(MAX_REQUEST);
             Ok(server.unary(unary, request).await)
@@ -117,7 +117,7 @@ impl Service<Request<Body>> for InsideService {
 struct Unary {
     frontend: Frontend,
     rpc: &'static Rpc,
-    is_inside: bool,
+    is_internal: bool,
 }
 
 impl UnaryService<Bytes> for Unary {
@@ -125,18 +125,18 @@ impl UnaryService<Bytes> for Unary {
     type Future = Pin<Box<dyn Future<Output = Result<tonic::Response<Bytes>, Status>> + Send>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let Self { frontend, rpc, is_inside } = self;
-        let (frontend, rpc, is_inside) = (frontend.clone(), *rpc, *is_inside);
+        let Self { frontend, rpc, is_internal } = self;
+        let (frontend, rpc, is_internal) = (frontend.clone(), *rpc, *is_internal);
         Box::pin(async move {
             let (headers, extensions, request) = request.into_parts();
             let deadline = caller::timeout(&headers).map(|timeout| frontend.now() + timeout);
-            let origin = frontend.origin(&extensions, &headers, is_inside);
-            let caller = Caller { rpc, request, headers, origin, deadline, is_inside };
-            let answer = match is_inside {
-                true => frontend.answer_inside(&caller).await,
-                false => frontend.answer(&caller).await,
+            let origin = frontend.origin(&extensions, &headers, is_internal);
+            let caller = Caller { rpc, request, headers, origin, deadline, is_internal };
+            let result = match is_internal {
+                true => frontend.serve_internal(&caller).await,
+                false => frontend.serve(&caller).await,
             };
-            answer.map(tonic::Response::new)
+            result.map(tonic::Response::new)
         })
     }
 }
@@ -147,23 +147,23 @@ pub(crate) fn method(request: &Request<Body>) -> &str {
 }
 
 /// Rejects a request.
-pub(crate) fn refuse(status: Status, request: Request<Body>) -> Answer {
+pub(crate) fn refuse(status: Status, request: Request<Body>) -> ResponseFuture {
     Box::pin(async move {
-        receive(request).await;
+        drain(request).await;
         Ok(status.into_http())
     })
 }
 
 /// Drains the body of a request that is about to be rejected. HTTP/2 counts data that arrives after the response as an
 /// error, and closes connections with many such errors.
-pub(crate) async fn receive(request: Request<Body>) {
+pub(crate) async fn drain(request: Request<Body>) {
     // A streaming client may wait for the response before it continues.
-    let _received = timeout(PATIENCE, Limited::new(request.into_body(), MAX_REQUEST).collect()).await;
+    let _received = timeout(DRAIN_TIMEOUT, Limited::new(request.into_body(), MAX_REQUEST).collect()).await;
 }
 
 /// Rewrites the error for an oversized request, which is rejected before any handler runs. Client libraries recognise
 /// gRPC's own message for this, and stop retrying.
-fn as_grpc_says_it(response: Response<Body>) -> Response<Body> {
+fn rewrite_size_error(response: Response<Body>) -> Response<Body> {
     let Some(size) = response.extensions().get::<Status>().and_then(refused_size) else { return response };
     let message = format!("grpc: received message larger than max ({size} vs. {MAX_REQUEST})");
     Status::resource_exhausted(message).into_http()
@@ -185,7 +185,7 @@ fn refused_size(status: &Status) -> Option<String> {
 }
 
 /// How long a rejection waits for the end of its request.
-const PATIENCE: Duration = Duration::from_millis(100);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Maximum size of a request.
 pub(crate) const MAX_REQUEST: usize = 4 * 1024 * 1024;
@@ -203,10 +203,10 @@ mod tests {
     use crate::fake::{World, serve};
 
     #[tokio::test]
-    async fn a_method_is_answered_or_refused_by_name() {
-        let channel = serve(World::alone(|request, _| panic!("{request:?}")).service());
-        let answer = call(&channel, "GetSystemInfo", GetSystemInfoRequest {}.encode_to_vec()).await.unwrap();
-        assert_eq!(GetSystemInfoResponse::decode(answer).unwrap().server_version, "1.32.0");
+    async fn a_method_is_served_or_rejected_by_name() {
+        let channel = serve(World::standalone(|request, _| panic!("{request:?}")).service());
+        let result = call(&channel, "GetSystemInfo", GetSystemInfoRequest {}.encode_to_vec()).await.unwrap();
+        assert_eq!(GetSystemInfoResponse::decode(result).unwrap().server_version, "1.32.0");
         for method in ["TriggerWorkflowRule", "FetchWorkerConfig", "Nope"] {
             let refused = call(&channel, method, Vec::new()).await.unwrap_err();
             let expected = format!("{method} is not implemented");
@@ -215,8 +215,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_is_too_large_is_refused_in_words_that_libraries_know() {
-        let channel = serve(World::alone(|request, _| panic!("{request:?}")).service());
+    async fn an_oversized_request_is_rejected_with_the_standard_grpc_message() {
+        let channel = serve(World::standalone(|request, _| panic!("{request:?}")).service());
         let large = ListNamespacesRequest { next_page_token: vec![0; MAX_REQUEST].into(), ..Default::default() };
         let check = async |compress: Option<CompressionEncoding>, size: &str| {
             let mut client = tonic::client::Grpc::new(channel.clone());

@@ -28,12 +28,12 @@ pub struct TaskToken {
     /// Its run.
     pub run: RunId,
     /// The task.
-    pub task: TaskOf,
+    pub task: TaskRef,
 }
 
 /// Which task of the run.
 #[derive(Clone, Debug, PartialEq)]
-pub enum TaskOf {
+pub enum TaskRef {
     /// A workflow task.
     Workflow(TaskClaim),
     /// An attempt of an activity.
@@ -94,14 +94,14 @@ impl TaskToken {
             ..Default::default()
         };
         match &self.task {
-            TaskOf::Workflow(claim) => {
+            TaskRef::Workflow(claim) => {
                 token.scheduled_event_id = claim.scheduled.0;
                 token.started_event_id = claim.started.0;
                 token.started_time = Some(claim.started_time.into());
                 token.attempt = claim.attempt;
                 token.version = claim.version.0;
             }
-            TaskOf::Activity { scheduled, attempt, version, started_time, activity_id } => {
+            TaskRef::Activity { scheduled, attempt, version, started_time, activity_id } => {
                 token.scheduled_event_id = scheduled.0;
                 token.attempt = *attempt;
                 token.start_version = version.0;
@@ -124,7 +124,7 @@ impl TaskToken {
         let run = RunId::parse(&token.run_id).map_err(|_| Malformed)?;
         let scheduled = EventId(token.scheduled_event_id);
         let task = if token.activity_id.is_empty() {
-            TaskOf::Workflow(TaskClaim {
+            TaskRef::Workflow(TaskClaim {
                 scheduled,
                 started: EventId(token.started_event_id),
                 started_time: token.started_time.ok_or(Malformed)?.into(),
@@ -132,7 +132,7 @@ impl TaskToken {
                 version: FailoverVersion(token.version),
             })
         } else {
-            TaskOf::Activity {
+            TaskRef::Activity {
                 scheduled,
                 attempt: token.attempt,
                 version: FailoverVersion(token.start_version),
@@ -147,10 +147,10 @@ impl TaskToken {
     #[must_use]
     pub fn activity(&self) -> Option<ActivityClaim> {
         match self.task {
-            TaskOf::Activity { scheduled, attempt, version, started_time, .. } => {
+            TaskRef::Activity { scheduled, attempt, version, started_time, .. } => {
                 Some(ActivityClaim::Task { scheduled, attempt, version, started_time })
             }
-            TaskOf::Workflow(_) => None,
+            TaskRef::Workflow(_) => None,
         }
     }
 }
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_survive_the_journey() {
+    fn tokens_round_trip() {
         for task in [workflow_task(), activity_task()] {
             let token = TaskToken { task, ..task_token() };
             assert_eq!(TaskToken::decode(&token.encode()), Ok(token.clone()));
@@ -402,8 +402,8 @@ mod tests {
         TaskToken { workflow, run: id(RunId::parse), task: workflow_task() }
     }
 
-    fn workflow_task() -> TaskOf {
-        TaskOf::Workflow(TaskClaim {
+    fn workflow_task() -> TaskRef {
+        TaskRef::Workflow(TaskClaim {
             scheduled: EventId(2),
             started: EventId(3),
             started_time: Timestamp(1_700_000_000_123_456_789),
@@ -412,8 +412,8 @@ mod tests {
         })
     }
 
-    fn activity_task() -> TaskOf {
-        TaskOf::Activity {
+    fn activity_task() -> TaskRef {
+        TaskRef::Activity {
             scheduled: EventId(5),
             attempt: 2,
             version: FailoverVersion(11),

@@ -25,8 +25,8 @@ pub(crate) fn check(caller: &Caller) -> Result<(), Error> {
         return Ok(());
     }
     if let Some((_, supported)) = SUPPORTED_CLIENTS.iter().find(|(known, _)| *known == name) {
-        let parsed =
-            Version::parse(version).map_err(|why| Error::invalid(format!("Unable to parse client version: {why}")))?;
+        let parsed = Version::parse(version)
+            .map_err(|reason| Error::invalid(format!("Unable to parse client version: {reason}")))?;
         if !Range::parse(supported).expect("ours").contains(&parsed) {
             return Err(Error::ClientVersionNotSupported {
                 name: name.into(),
@@ -35,12 +35,15 @@ pub(crate) fn check(caller: &Caller) -> Result<(), Error> {
             });
         }
     }
-    let wanted = caller.header("supported-server-versions");
-    if !wanted.is_empty() {
-        let range = Range::parse(wanted)
-            .map_err(|why| Error::invalid(format!("Unable to parse supported server versions: {why}")))?;
+    let client_supported = caller.header("supported-server-versions");
+    if !client_supported.is_empty() {
+        let range = Range::parse(client_supported)
+            .map_err(|reason| Error::invalid(format!("Unable to parse supported server versions: {reason}")))?;
         if !range.contains(&Version::parse(SERVER_VERSION).expect("ours")) {
-            return Err(Error::ServerVersionNotSupported { version: SERVER_VERSION.into(), wanted: wanted.into() });
+            return Err(Error::ServerVersionNotSupported {
+                version: SERVER_VERSION.into(),
+                client_supported: client_supported.into(),
+            });
         }
     }
     Ok(())
@@ -165,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_version_or_range() {
+    fn malformed_versions_and_ranges_are_rejected() {
         for text in ["", "abc", "1", "1.2", "1.2.3.4", "1.2.x", "1..2", "-1.2.3", "99999999999999999999.0.0"] {
             assert!(Version::parse(text).is_err(), "{text}");
         }

@@ -16,14 +16,14 @@ pub(crate) type Key = (NamespaceId, String);
 
 /// The workers known to this host.
 pub(crate) struct Workers {
-    reports: Mutex<Reports>,
+    heartbeats: Mutex<Heartbeats>,
     /// The workers that most recently announced their shutdown.
-    leaving: watch::Sender<VecDeque<Key>>,
+    shutting_down: watch::Sender<VecDeque<Key>>,
 }
 
 /// `by_age` has exactly one entry for each entry of `by_key`.
 #[derive(Default)]
-struct Reports {
+struct Heartbeats {
     by_key: BTreeMap<Key, (Timestamp, Arc<WorkerHeartbeat>)>,
     by_age: BTreeSet<(Timestamp, Key)>,
     bytes: usize,
@@ -31,97 +31,97 @@ struct Reports {
 
 impl Default for Workers {
     fn default() -> Self {
-        Self { reports: Mutex::default(), leaving: watch::Sender::new(VecDeque::new()) }
+        Self { heartbeats: Mutex::default(), shutting_down: watch::Sender::new(VecDeque::new()) }
     }
 }
 
 impl Workers {
     /// Records a worker's heartbeat.
-    pub(crate) fn hear(&self, now: Timestamp, namespace: NamespaceId, heartbeat: WorkerHeartbeat) {
-        let (mut reports, key) = (self.fresh(now), (namespace, heartbeat.worker_instance_key.clone()));
-        reports.remove(&key);
+    pub(crate) fn record_heartbeat(&self, now: Timestamp, namespace: NamespaceId, heartbeat: WorkerHeartbeat) {
+        let (mut heartbeats, key) = (self.lock_and_evict(now), (namespace, heartbeat.worker_instance_key.clone()));
+        heartbeats.remove(&key);
         if heartbeat.status() != WorkerStatus::Shutdown {
-            reports.bytes += weight(&heartbeat);
-            reports.by_age.insert((now, key.clone()));
-            reports.by_key.insert(key, (now, Arc::new(heartbeat)));
+            heartbeats.bytes += estimated_size(&heartbeat);
+            heartbeats.by_age.insert((now, key.clone()));
+            heartbeats.by_key.insert(key, (now, Arc::new(heartbeat)));
         }
     }
 
     /// The last heartbeat of a worker.
     pub(crate) fn get(&self, now: Timestamp, key: &Key) -> Option<Arc<WorkerHeartbeat>> {
-        self.fresh(now).by_key.get(key).map(|(_, heartbeat)| heartbeat.clone())
+        self.lock_and_evict(now).by_key.get(key).map(|(_, heartbeat)| heartbeat.clone())
     }
 
     /// The workers of a namespace, starting at the given key.
     pub(crate) fn list(&self, now: Timestamp, first: &Key) -> Vec<Arc<WorkerHeartbeat>> {
-        let reports = self.fresh(now);
-        let ours = reports.by_key.range(first..).take_while(|((namespace, _), _)| *namespace == first.0);
+        let heartbeats = self.lock_and_evict(now);
+        let ours = heartbeats.by_key.range(first..).take_while(|((namespace, _), _)| *namespace == first.0);
         ours.map(|(_, (_, heartbeat))| heartbeat.clone()).collect()
     }
 
-    fn fresh(&self, now: Timestamp) -> MutexGuard<'_, Reports> {
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((heard, key)) = reports.by_age.first().cloned()
-            && (MEMORY < now.since(heard) || MOST_BYTES < reports.bytes)
+    fn lock_and_evict(&self, now: Timestamp) -> MutexGuard<'_, Heartbeats> {
+        let mut heartbeats = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
+        while let Some((received_at, key)) = heartbeats.by_age.first().cloned()
+            && (HEARTBEAT_TTL < now.since(received_at) || MAX_BYTES < heartbeats.bytes)
         {
-            reports.remove(&key);
+            heartbeats.remove(&key);
         }
-        reports
+        heartbeats
     }
 
     /// Records that a worker is shutting down.
-    pub(crate) fn see_off(&self, key: Key) {
-        self.leaving.send_modify(|leaving| {
-            leaving.truncate(MOST_LEAVING);
-            leaving.push_front(key);
+    pub(crate) fn record_shutdown(&self, key: Key) {
+        self.shutting_down.send_modify(|shutting_down| {
+            shutting_down.truncate(MAX_SHUTDOWNS);
+            shutting_down.push_front(key);
         });
     }
 
     /// Waits until a worker has announced its shutdown.
-    pub(crate) async fn leaves(&self, key: &Key) {
+    pub(crate) async fn wait_for_shutdown(&self, key: &Key) {
         // The sender lives as long as `self`.
-        let _ = self.leaving.subscribe().wait_for(|leaving| leaving.contains(key)).await;
+        let _ = self.shutting_down.subscribe().wait_for(|shutting_down| shutting_down.contains(key)).await;
     }
 }
 
-impl Reports {
+impl Heartbeats {
     fn remove(&mut self, key: &Key) {
-        if let Some((key, (heard, heartbeat))) = self.by_key.remove_entry(key) {
-            self.by_age.remove(&(heard, key));
-            self.bytes -= weight(&heartbeat);
+        if let Some((key, (received_at, heartbeat))) = self.by_key.remove_entry(key) {
+            self.by_age.remove(&(received_at, key));
+            self.bytes -= estimated_size(&heartbeat);
         }
     }
 }
 
-fn weight(heartbeat: &WorkerHeartbeat) -> usize {
+fn estimated_size(heartbeat: &WorkerHeartbeat) -> usize {
     size_of::<WorkerHeartbeat>() + heartbeat.encoded_len()
 }
 
 /// How long a heartbeat is kept.
-const MEMORY: Duration = Duration::from_secs(300);
+const HEARTBEAT_TTL: Duration = Duration::from_secs(300);
 
 /// Above this total size, the oldest heartbeats are evicted.
-const MOST_BYTES: usize = 128 << 20;
+const MAX_BYTES: usize = 128 << 20;
 
 /// How many shutdowns are remembered. They are needed only for polls that were in flight.
-const MOST_LEAVING: usize = 256;
+const MAX_SHUTDOWNS: usize = 256;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_is_listed_in_its_namespace_for_five_minutes_after_its_last_report() {
+    fn a_worker_is_listed_in_its_namespace_for_five_minutes_after_its_last_heartbeat() {
         let (workers, at) = (Workers::default(), |seconds: i64| Timestamp::from_millis(seconds * 1000));
         let [ours, theirs] = [1, 2].map(|number| NamespaceId::from_bytes([number; 16]));
         for (time, namespace, key) in [(0, ours, "a"), (0, ours, "b"), (100, ours, "b"), (100, theirs, "c")] {
-            workers.hear(
+            workers.record_heartbeat(
                 at(time),
                 namespace,
                 WorkerHeartbeat { worker_instance_key: key.into(), ..Default::default() },
             );
         }
         assert_eq!([300, 301, 401].map(|time| workers.list(at(time), &(ours, String::new())).len()), [2, 1, 0]);
-        assert_eq!(workers.fresh(at(401)).bytes, 0);
+        assert_eq!(workers.lock_and_evict(at(401)).bytes, 0);
     }
 }

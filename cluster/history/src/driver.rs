@@ -28,37 +28,37 @@ use tonic::Status;
 use tracing::{Instrument, Span, info_span};
 
 use crate::{
-    event::{Ask, Event},
-    neighbours::Neighbours,
-    ports::{Occasion, Ports},
-    recent::Recent,
-    room::{Share, Waiting},
+    event::{Event, QuarantineRequest},
+    memory::{MemoryShare, Reservation},
+    ports::{AcquireReason, Ports},
+    recent::RecentBatches,
+    router::ShardRouter,
     watches::Watches,
 };
 
 /// The result of an asynchronous operation: a response from the store or a peer, or the departure of a caller.
-enum Answer {
+enum Completion {
     /// The result of a read.
     Loaded(LoadId, Loaded),
     /// The outcome of a write.
     Committed(TransactionId, CommitOutcome),
     /// The shard belongs to another host.
-    NotOurs,
+    NotOwner,
     /// The caller of a query has stopped waiting.
-    Gone(WorkflowKey, RequestId),
+    CallerGone(WorkflowKey, RequestId),
     /// Whether a run was archived.
     Archived(NamespaceId, TaskKey, bool),
     /// The outcome of an external request to another workflow.
-    Called(CallId, Option<io::Answer>),
+    Called(CallId, Option<io::CallOutcome>),
     /// The result of a request to a Nexus handler or a callback receiver.
     Delivered(OutboundId, Box<Delivery>),
 }
 
 /// Whether the shard stays on this host.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Hold {
+enum ShardOwnership {
     /// The shard is owned or about to be acquired. The value is the reason for the next acquisition.
-    Kept(Occasion),
+    Owned(AcquireReason),
     /// The shard is being released: it decides nothing more, and finishes the writes in flight.
     Releasing,
 }
@@ -69,44 +69,44 @@ pub(crate) struct Driver {
     ports: Ports,
     /// Reads and writes in flight, and callers that may stop waiting. The shard's task polls them itself. The store's
     /// threads do the work, so a completion needs neither its own task nor a second wake-up.
-    underway: FuturesUnordered<Pin<Box<dyn Future<Output = Answer> + Send>>>,
-    recent: Arc<Mutex<Recent>>,
+    in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = Completion> + Send>>>,
+    recent: Arc<Mutex<RecentBatches>>,
     watches: Arc<Watches>,
-    callers: BTreeMap<RequestId, (oneshot::Sender<Reply>, Option<Waiting>)>,
+    callers: BTreeMap<RequestId, (oneshot::Sender<Reply>, Option<Reservation>)>,
     /// Traced calls, with their workflows.
-    followed: BTreeMap<RequestId, (WorkflowKey, Span)>,
-    share: Share,
-    neighbours: Neighbours,
+    traced: BTreeMap<RequestId, (WorkflowKey, Span)>,
+    share: MemoryShare,
+    router: ShardRouter,
     streams: BTreeMap<StreamKey, (u64, mpsc::UnboundedSender<Frame>)>,
     /// The history batches of the writes in flight.
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
     next_request: u64,
-    hold: Hold,
+    ownership: ShardOwnership,
 }
 
 impl Driver {
     pub(crate) fn new(
         shard: Shard,
         ports: Ports,
-        recent: Arc<Mutex<Recent>>,
+        recent: Arc<Mutex<RecentBatches>>,
         watches: Arc<Watches>,
-        share: Share,
-        neighbours: Neighbours,
+        share: MemoryShare,
+        router: ShardRouter,
     ) -> Self {
         Self {
             shard,
             ports,
-            underway: FuturesUnordered::new(),
+            in_flight: FuturesUnordered::new(),
             recent,
             watches,
             callers: BTreeMap::new(),
-            followed: BTreeMap::new(),
+            traced: BTreeMap::new(),
             share,
-            neighbours,
+            router,
             streams: BTreeMap::new(),
             writing: BTreeMap::new(),
             next_request: 0,
-            hold: Hold::Kept(Occasion::Given),
+            ownership: ShardOwnership::Owned(AcquireReason::Assigned),
         }
     }
 
@@ -128,13 +128,13 @@ impl Driver {
             let clock = Arc::clone(&self.ports.clock);
             let sleep = async move {
                 match timeout {
-                    Some(due) => tokio::time::sleep(due.next_look(clock())).await,
+                    Some(due) => tokio::time::sleep(due.sleep_duration(clock())).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
-                Some(answer) = self.underway.next(), if !self.underway.is_empty() => self.take(answer),
+                Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => self.handle_completion(answer),
                 event = inbox.recv() => match event {
                     None | Some(Event::Stop) => return,
                     Some(event) => self.handle(event),
@@ -144,15 +144,15 @@ impl Driver {
                     let now = (self.ports.clock)();
                     self.shard.handle_topology(now, view.federation.topology.clone());
                 }
-                () = self.share.pressed() => {
-                    self.keep_to_share();
-                    self.shard.trim();
+                () = self.share.under_pressure() => {
+                    self.apply_memory_limits();
+                    self.shard.trim_cache();
                 }
                 () = sleep => self.shard.handle_timeout((self.ports.clock)()),
             }
             self.drain();
-            self.keep_to_share();
-            if self.hold == Hold::Releasing && !self.shard.is_writing() {
+            self.apply_memory_limits();
+            if self.ownership == ShardOwnership::Releasing && !self.shard.is_writing() {
                 return self.end(inbox);
             }
         }
@@ -163,53 +163,55 @@ impl Driver {
         inbox.close();
         while let Ok(event) = inbox.try_recv() {
             if let Event::Request(_, caller, ..) = event {
-                let _ = caller.send(Err(Failure::Moved));
+                let _ = caller.send(Err(Failure::ShardMoved));
             }
         }
         for (caller, _) in std::mem::take(&mut self.callers).into_values() {
-            let _ = caller.send(Err(Failure::Moved));
+            let _ = caller.send(Err(Failure::ShardMoved));
         }
         self.watches.end(self.shard.id());
         tracing::info!(shard = self.shard.id().0, "shard released");
     }
 
     /// Reports the shard's memory use, and applies its current limits.
-    fn keep_to_share(&mut self) {
-        let limit = self.share.set((self.ports.clock)(), self.shard.cache());
-        self.shard.limit_cache(limit);
-        self.shard.limit_tail(self.share.batches());
+    fn apply_memory_limits(&mut self) {
+        let limit = self.share.set((self.ports.clock)(), self.shard.cache_stats());
+        self.shard.set_cache_limit(limit);
+        self.shard.set_tail_limit(self.share.batch_limit());
     }
 
     fn release(&mut self) {
         self.shard.release();
-        self.hold = Hold::Releasing;
+        self.ownership = ShardOwnership::Releasing;
     }
 
-    fn take(&mut self, answer: Answer) {
+    fn handle_completion(&mut self, answer: Completion) {
         let now = (self.ports.clock)();
         match answer {
-            Answer::Loaded(id, loaded) => self.shard.handle_loaded(now, id, loaded),
-            Answer::Committed(id, outcome) => {
+            Completion::Loaded(id, loaded) => self.shard.handle_loaded(now, id, loaded),
+            Completion::Committed(id, outcome) => {
                 let batches = self.writing.remove(&id).unwrap_or_default();
                 if outcome == CommitOutcome::Committed {
                     let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-                    batches.iter().for_each(|batch| recent.add(batch, self.share.batches()));
+                    batches.iter().for_each(|batch| recent.add(batch, self.share.batch_limit()));
                 }
-                if let Hold::Kept(occasion) = &mut self.hold
+                if let ShardOwnership::Owned(reason) = &mut self.ownership
                     && outcome == CommitOutcome::ShardOwnershipLost
                 {
-                    *occasion = Occasion::Lost;
+                    *reason = AcquireReason::Lost;
                 }
                 self.shard.handle_commit(now, id, outcome);
             }
-            Answer::NotOurs => self.release(),
-            Answer::Archived(namespace, key, is_there) => self.shard.handle_archived(now, namespace, key, is_there),
-            Answer::Called(id, answer) => self.shard.handle_called(now, id, answer),
-            Answer::Delivered(id, delivery) => self.shard.handle_delivery(now, id, *delivery),
-            Answer::Gone(workflow, id) => {
-                self.followed.remove(&id);
+            Completion::NotOwner => self.release(),
+            Completion::Archived(namespace, key, is_archived) => {
+                self.shard.handle_archived(now, namespace, key, is_archived)
+            }
+            Completion::Called(id, answer) => self.shard.handle_call_outcome(now, id, answer),
+            Completion::Delivered(id, delivery) => self.shard.handle_delivery(now, id, *delivery),
+            Completion::CallerGone(workflow, id) => {
+                self.traced.remove(&id);
                 if self.callers.remove(&id).is_some() {
-                    self.shard.handle_gone(&workflow, id);
+                    self.shard.handle_caller_gone(&workflow, id);
                 }
             }
         }
@@ -219,29 +221,31 @@ impl Driver {
         let now = (self.ports.clock)();
         match event {
             // The caller may have stopped waiting.
-            Event::Request(_, caller, ..) if self.hold == Hold::Releasing => drop(caller.send(Err(Failure::Moved))),
-            Event::Request(request, caller, waiting, span, gone) => {
-                let id = self.expect_reply(caller, Some(waiting));
+            Event::Request(_, caller, ..) if self.ownership == ShardOwnership::Releasing => {
+                drop(caller.send(Err(Failure::ShardMoved)))
+            }
+            Event::Request(request, caller, reservation, span, gone) => {
+                let id = self.expect_reply(caller, Some(reservation));
                 if let Some(gone) = gone {
                     let workflow = request.workflow.clone();
-                    self.underway.push(Box::pin(async move {
+                    self.in_flight.push(Box::pin(async move {
                         let _ = gone.await;
-                        Answer::Gone(workflow, id)
+                        Completion::CallerGone(workflow, id)
                     }));
                 }
                 if !span.is_disabled() {
-                    self.followed.insert(id, (request.workflow.clone(), span));
+                    self.traced.insert(id, (request.workflow.clone(), span));
                 }
-                if let (Call::CompleteWorkflowTask(..) | Call::StartOperation(_), Some(courier)) =
-                    (&request.call, &self.ports.courier)
+                if let (Call::CompleteWorkflowTask(..) | Call::StartOperation(_), Some(sender)) =
+                    (&request.call, &self.ports.outbound_sender)
                 {
-                    self.shard.know_endpoints(courier.endpoints());
+                    self.shard.set_endpoints(sender.endpoints());
                 }
-                self.shard.know_routings((self.ports.routings)());
+                self.shard.set_routings((self.ports.routings)());
                 self.shard.handle_request(now, id, *request);
             }
             Event::Namespace(namespace) => self.shard.handle_namespace(now, *namespace),
-            Event::Limits(limits) => self.shard.limit_runs(limits),
+            Event::Limits(limits) => self.shard.set_run_limits(limits),
             Event::StreamOpened(key, number, frames) => {
                 self.streams.insert(key, (number, frames));
                 self.shard.handle_stream(now, key, StreamEvent::Opened);
@@ -256,36 +260,36 @@ impl Driver {
             // A newer stream has replaced this one.
             Event::StreamFrame(..) | Event::StreamClosed(..) => {}
             Event::WatchHandover(namespace, to) => self.shard.watch_handover(namespace, to),
-            Event::Standings(caller) => {
-                let _ = caller.send(self.shard.standings().collect());
+            Event::ReplicationLag(caller) => {
+                let _ = caller.send(self.shard.peer_statuses().collect());
             }
             // The shard cannot know before it has read its record, so it does not reply.
-            Event::IsSeeded(namespace, caller) if self.shard.is_ready() => {
-                let _ = caller.send(self.shard.is_seeded(namespace));
+            Event::IsResynced(namespace, caller) if self.shard.is_ready() => {
+                let _ = caller.send(self.shard.is_synced(namespace));
             }
-            Event::IsSeeded(..) => {}
+            Event::IsResynced(..) => {}
             Event::Confirmation(namespace, caller) => {
-                if let Some(confirmation) = self.shard.confirmation(now, namespace) {
+                if let Some(confirmation) = self.shard.poll_confirmation(now, namespace) {
                     let _ = caller.send(confirmation);
                 }
             }
-            Event::Unheard(namespace, caller) => {
-                let _ = caller.send(self.shard.unheard(namespace));
+            Event::MissingWriters(namespace, caller) => {
+                let _ = caller.send(self.shard.unquiesced_peers(namespace));
             }
-            Event::Unarchived(caller) => drop(caller.send(self.shard.unarchived().collect())),
-            Event::Quarantine(ask) => self.answer(now, ask),
-            Event::OfferAgain => self.shard.offer_again(now),
-            Event::Doubt => self.shard.doubt(now),
+            Event::Unarchived(caller) => drop(caller.send(self.shard.archival_backlog().collect())),
+            Event::Quarantine(ask) => self.handle_quarantine(now, ask),
+            Event::OfferAgain => self.shard.redispatch_tasks(now),
+            Event::Reacquire => self.shard.reacquire(now),
             Event::Release => self.release(),
             Event::Stop => {}
         }
     }
 
-    fn answer(&mut self, now: Timestamp, ask: Ask) {
-        match ask {
-            Ask::List(caller) => drop(caller.send(self.shard.quarantined().collect())),
-            Ask::Retry(task, caller) => drop(caller.send(self.shard.retry_quarantined(now, task))),
-            Ask::Skip(tasks, caller) => {
+    fn handle_quarantine(&mut self, now: Timestamp, request: QuarantineRequest) {
+        match request {
+            QuarantineRequest::List(caller) => drop(caller.send(self.shard.quarantined().collect())),
+            QuarantineRequest::Retry(task, caller) => drop(caller.send(self.shard.retry_quarantined(now, task))),
+            QuarantineRequest::Skip(tasks, caller) => {
                 let id = self.expect_reply(caller, None);
                 self.shard.skip_quarantined(id, &tasks);
             }
@@ -293,10 +297,10 @@ impl Driver {
     }
 
     /// Registers a caller, and returns the id under which the shard will reply.
-    fn expect_reply(&mut self, caller: oneshot::Sender<Reply>, waiting: Option<Waiting>) -> RequestId {
+    fn expect_reply(&mut self, caller: oneshot::Sender<Reply>, reservation: Option<Reservation>) -> RequestId {
         self.next_request += 1;
         let id = RequestId(self.next_request);
-        self.callers.insert(id, (caller, waiting));
+        self.callers.insert(id, (caller, reservation));
         id
     }
 
@@ -311,28 +315,30 @@ impl Driver {
                 Output::Load(id, load) => self.load(id, load),
                 Output::Commit(transaction) => self.commit(*transaction),
                 Output::Reply(id, reply) => {
-                    self.followed.remove(&id);
+                    self.traced.remove(&id);
                     // The caller may have stopped waiting.
                     if let Some((caller, _)) = self.callers.remove(&id) {
                         let _ = caller.send(*reply);
                     }
                 }
                 Output::Call(id, request) => {
-                    let answer = self.neighbours.call(*request);
-                    self.underway.push(Box::pin(async move { Answer::Called(id, answer.await) }));
+                    let answer = self.router.call(*request);
+                    self.in_flight.push(Box::pin(async move { Completion::Called(id, answer.await) }));
                 }
                 Output::Outbound(id, request) => {
-                    if let Some(courier) = self.ports.courier.clone() {
-                        let delivery = courier.send(id.run.workflow.namespace, request);
-                        self.underway.push(Box::pin(async move { Answer::Delivered(id, Box::new(delivery.await)) }));
+                    if let Some(sender) = self.ports.outbound_sender.clone() {
+                        let delivery = sender.send(id.run.workflow.namespace, request);
+                        self.in_flight
+                            .push(Box::pin(async move { Completion::Delivered(id, Box::new(delivery.await)) }));
                     }
                 }
                 Output::Archive(key, run) => {
                     let namespace = run.workflow.namespace;
                     let done =
                         OptionFuture::from(self.ports.archiver.as_ref().map(|archive| archive(self.shard.id(), run)));
-                    self.underway
-                        .push(Box::pin(async move { Answer::Archived(namespace, key, done.await.unwrap_or(true)) }));
+                    self.in_flight.push(Box::pin(async move {
+                        Completion::Archived(namespace, key, done.await.unwrap_or(true))
+                    }));
                 }
                 Output::Dispatch(dispatch) => self.ports.sink.offer(dispatch),
                 Output::Withdraw(run, scheduled) => self.ports.sink.withdraw(run, scheduled),
@@ -357,48 +363,48 @@ impl Driver {
 
     fn load(&mut self, id: LoadId, load: Load) {
         let (shard, store) = (self.shard.id(), Arc::clone(&self.ports.store));
-        if let (Load::AcquireShard { .. }, Some(claim), Hold::Kept(occasion)) =
-            (&load, &self.ports.claim, &mut self.hold)
+        if let (Load::AcquireShard { .. }, Some(claim), ShardOwnership::Owned(reason)) =
+            (&load, &self.ports.claim, &mut self.ownership)
         {
-            let claimed = claim(shard, std::mem::replace(occasion, Occasion::Renewal));
-            self.underway.push(Box::pin(async move {
+            let claimed = claim(shard, std::mem::replace(reason, AcquireReason::Renewal));
+            self.in_flight.push(Box::pin(async move {
                 match claimed.await {
-                    true => Answer::Loaded(id, store.load(shard, load).await),
-                    false => Answer::NotOurs,
+                    true => Completion::Loaded(id, store.load(shard, load).await),
+                    false => Completion::NotOwner,
                 }
             }));
             return;
         }
         let view = self.ports.clusters.borrow().clone();
-        self.underway.push(Box::pin(async move {
+        self.in_flight.push(Box::pin(async move {
             let loaded = match load {
                 Load::PeerHistory { from, run, after, before } => peer_history(&view, from, &run, after, before).await,
                 load => store.load(shard, load).await,
             };
-            Answer::Loaded(id, loaded)
+            Completion::Loaded(id, loaded)
         }));
     }
 
     fn commit(&mut self, transaction: Transaction) {
         let (id, store) = (transaction.id, Arc::clone(&self.ports.store));
         self.writing.insert(id, transaction.history.clone());
-        let span = self.span_of_write(&transaction);
+        let span = self.write_span(&transaction);
         let write = async move {
             let outcome = store.commit(transaction).await.unwrap_or_else(|unavailable| {
                 tracing::warn!(reason = %unavailable, "the store cannot write");
                 CommitOutcome::Unavailable
             });
-            Answer::Committed(id, outcome)
+            Completion::Committed(id, outcome)
         };
-        self.underway.push(Box::pin(write.instrument(span)));
+        self.in_flight.push(Box::pin(write.instrument(span)));
     }
 
     /// The span of a write is a child of the first traced caller that waits for its workflow. Other callers served by
     /// the same write get no span.
-    fn span_of_write(&self, transaction: &Transaction) -> Span {
+    fn write_span(&self, transaction: &Transaction) -> Span {
         let run = transaction.runs.first().map(|write| &write.run);
-        let is_of = |(workflow, _): &&(WorkflowKey, Span)| run.is_some_and(|run| run.workflow == *workflow);
-        match self.followed.values().find(is_of) {
+        let is_same_workflow = |(workflow, _): &&(WorkflowKey, Span)| run.is_some_and(|run| run.workflow == *workflow);
+        match self.traced.values().find(is_same_workflow) {
             Some((_, caller)) => {
                 let (shard, runs) = (self.shard.id().0, transaction.runs.len());
                 info_span!(target: CALLS, parent: caller, "write", otel.kind = "client", shard, runs)
@@ -434,26 +440,26 @@ async fn peer_history(
         ..GetWorkflowExecutionRawHistoryV2Request::default()
     };
     let mut client = peer.admin();
-    let mut whole = None;
+    let mut merged = None;
     loop {
         let asked = client.get_workflow_execution_raw_history_v2(request.clone());
-        let answer = tokio::time::timeout(FETCH, asked).await;
-        let page = match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the peer does not respond"))) {
+        let response = tokio::time::timeout(FETCH_TIMEOUT, asked).await;
+        let page = match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("the peer does not respond"))) {
             Ok(page) => page.into_inner(),
             Err(status) if status.code() == tonic::Code::NotFound => return Loaded::PeerNotFound,
             Err(status) => return Loaded::Failed(status.message().to_owned()),
         };
         request.next_page_token = page.next_page_token.clone();
-        match &mut whole {
-            None => whole = Some(page),
-            Some(whole) => whole.history_batches.extend(page.history_batches),
+        match &mut merged {
+            None => merged = Some(page),
+            Some(merged) => merged.history_batches.extend(page.history_batches),
         }
         if request.next_page_token.is_empty() {
-            return whole.map_or(Loaded::PeerNotFound, |page| Loaded::PeerHistory(Box::new(page)));
+            return merged.map_or(Loaded::PeerNotFound, |page| Loaded::PeerHistory(Box::new(page)));
         }
     }
 }
 
 /// Timeout for fetching one page of events from a peer. After it, the tasks that need the events are quarantined, so
 /// that the stream can proceed.
-const FETCH: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);

@@ -20,7 +20,7 @@ use proto::temporal::{
 use replicator::{
     ids::{ClusterId, EventId, NamespaceId, RunId, ShardId, WorkflowKey},
     io::{Call, Failure, Frame, Request as Ask, Response as Answer, RunView, StreamKey, StreamRole},
-    stream::outgoing::items,
+    stream::outgoing::versions_to_wire,
     version::{FailoverVersion, VersionHistoryItem},
 };
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 use crate::{
     event::Event,
     history::History,
-    streams::{HEADERS, Open},
+    streams::{HEADERS, OpenStream},
 };
 
 /// Serves peers. Clones share all state.
@@ -67,7 +67,7 @@ impl ReplicationEndpoint for Endpoint {
         &self,
         request: Request<MessageStream<admin::StreamWorkflowReplicationMessagesRequest>>,
     ) -> Result<Response<MessageStream<admin::StreamWorkflowReplicationMessagesResponse>>, Status> {
-        let [reader, reader_shard, source, source_shard] = numbers(request.metadata())?;
+        let [reader, reader_shard, source, source_shard] = stream_headers(request.metadata())?;
         let view = self.metadata.clusters().view();
         let me = view.federation.topology.current_id();
         let peer = view.peer(ClusterId(reader));
@@ -88,7 +88,7 @@ impl ReplicationEndpoint for Endpoint {
             return Err(Status::invalid_argument(format!("shard {reader_shard} does not follow shard {shard}")));
         }
 
-        if let Some(caller) = Introduction::of(request.metadata())?.filter(|caller| caller.id != peer.id) {
+        if let Some(caller) = Introduction::from_metadata(request.metadata())?.filter(|caller| caller.id != peer.id) {
             return Err(Status::failed_precondition(format!(
                 "cluster {} opened a stream as cluster {}",
                 caller.name, peer.name
@@ -100,9 +100,9 @@ impl ReplicationEndpoint for Endpoint {
             return Err(Status::unavailable(format!("shard {shard} is moving to another host")));
         };
         let (frames, outgoing) = mpsc::unbounded_channel();
-        let open = Open::new(key, events.clone(), frames);
+        let open = OpenStream::new(key, events.clone(), frames);
         let mut acks = request.into_inner();
-        let hears = open.clone();
+        let ack_stream = open.clone();
         let disconnected = disconnected(self.metadata.clusters().watch(), peer.id);
         (self.history.ports().spawn)(Box::pin(async move {
             use admin::stream_workflow_replication_messages_request::Attributes;
@@ -112,7 +112,7 @@ impl ReplicationEndpoint for Endpoint {
                     biased;
                     () = &mut disconnected => {
                         // The shard closes its end, which ends the stream.
-                        let _ = events.send(Event::StreamClosed(key, hears.number));
+                        let _ = events.send(Event::StreamClosed(key, ack_stream.number));
                         return;
                     }
                     message = acks.next() => message,
@@ -120,7 +120,7 @@ impl ReplicationEndpoint for Endpoint {
                 let Some(Ok(message)) = message else { return };
                 if let Some(Attributes::SyncReplicationState(state)) = message.attributes {
                     let frame = Box::new(Frame::Ack(state));
-                    let _ = events.send(Event::StreamFrame(key, hears.number, frame));
+                    let _ = events.send(Event::StreamFrame(key, ack_stream.number, frame));
                 }
             }
         }));
@@ -150,18 +150,18 @@ impl ReplicationEndpoint for Endpoint {
         let view = self.view(namespace, &execution).await?;
         let after = bound(request.start_event_id, request.start_event_version);
         let before = bound(request.end_event_id, request.end_event_version);
-        let (branch, events) = view.histories.filling((after, before));
+        let (branch, events) = view.histories.events_for_gap((after, before));
         let branch = branch.clone();
         let first = match request.next_page_token.as_ref().try_into() {
             Ok(token) => EventId(i64::from_be_bytes(token)),
             Err(_) => events.start,
         };
-        let items = items(&branch.versions);
+        let items = versions_to_wire(&branch.versions);
         let meridian = Some(HistoryExtension {
             start_request_id: view.start_request_id.clone(),
             reset_request_id: view.reset_request_id.clone(),
         });
-        let on_branch = RunView { histories: single(&branch), ..view };
+        let on_branch = RunView { histories: single_branch(&branch), ..view };
         let page = self.history.events(&on_branch, first, events.end, page_size).await.map_err(status)?;
         let nodes = page.batches.iter().map(|batch| {
             let events = HistoryMessage::decode(batch.clone()).map(|history| history.events).unwrap_or_default();
@@ -195,7 +195,7 @@ impl ReplicationEndpoint for Endpoint {
                 .iter()
                 .map(|branch| history::VersionHistory {
                     branch_token: branch.branch.token(),
-                    items: items(&branch.versions),
+                    items: versions_to_wire(&branch.versions),
                 })
                 .collect(),
         };
@@ -234,7 +234,7 @@ async fn disconnected(mut clusters: watch::Receiver<Arc<View>>, peer: ClusterId)
 }
 
 /// Version histories that contain only this branch.
-fn single(branch: &replicator::version::histories::BranchHistory) -> replicator::version::VersionHistories {
+fn single_branch(branch: &replicator::version::histories::BranchHistory) -> replicator::version::VersionHistories {
     replicator::version::VersionHistories::new(branch.branch.clone(), branch.versions.clone())
 }
 
@@ -244,7 +244,7 @@ fn bound(event: i64, version: i64) -> Option<VersionHistoryItem> {
     (event > 0 && version > 0).then_some(item)
 }
 
-fn numbers(metadata: &MetadataMap) -> Result<[i32; 4], Status> {
+fn stream_headers(metadata: &MetadataMap) -> Result<[i32; 4], Status> {
     let mut numbers = [0; 4];
     for (name, number) in HEADERS.into_iter().zip(&mut numbers) {
         let text = metadata.get(name).and_then(|value| value.to_str().ok());

@@ -6,7 +6,7 @@ use replicator::{
     ids::{NamespaceId, TaskId},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::Namespace,
-    shard::{Confirmation, Standing},
+    shard::{ConfirmationStatus, PeerReplicationStatus},
     time::Timestamp,
     version::ClusterName,
     workflow::transaction::limits::Limits,
@@ -14,13 +14,13 @@ use replicator::{
 use tokio::sync::{mpsc, oneshot};
 use tracing::Span;
 
-use crate::room::Waiting;
+use crate::memory::Reservation;
 
 /// Everything that can wake a shard.
 pub(crate) enum Event {
     /// A caller's request, with its memory reservation. The span is the caller's, if calls are traced. A query also has
     /// a channel that closes when its caller stops waiting.
-    Request(Box<Request>, oneshot::Sender<Reply>, Waiting, Span, Option<oneshot::Receiver<()>>),
+    Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<oneshot::Receiver<()>>),
     /// A namespace is new or has changed.
     Namespace(Box<Namespace>),
     /// The run limits have changed.
@@ -35,21 +35,21 @@ pub(crate) enum Event {
     /// A namespace is to be handed over to the named cluster.
     WatchHandover(NamespaceId, ClusterName),
     /// Asks for the replication lag of each peer.
-    Standings(oneshot::Sender<Vec<Standing>>),
+    ReplicationLag(oneshot::Sender<Vec<PeerReplicationStatus>>),
     /// Asks whether the shard has completed a resync of a namespace.
-    IsSeeded(NamespaceId, oneshot::Sender<bool>),
+    IsResynced(NamespaceId, oneshot::Sender<bool>),
     /// Asks how the writes of a namespace are confirmed.
-    Confirmation(NamespaceId, oneshot::Sender<Confirmation>),
+    Confirmation(NamespaceId, oneshot::Sender<ConfirmationStatus>),
     /// Asks which clusters' writes to a namespace may be missing.
-    Unheard(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
+    MissingWriters(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
     /// Asks which runs are waiting for archival.
     Unarchived(oneshot::Sender<Vec<(NamespaceId, usize, Timestamp)>>),
     /// An operator's request about the quarantine.
-    Quarantine(Ask),
+    Quarantine(QuarantineRequest),
     /// Matching has lost some tasks.
     OfferAgain,
     /// Other hosts declared this host dead, so the shard must be reacquired.
-    Doubt,
+    Reacquire,
     /// The shard moves to another host.
     Release,
     /// The process is about to end.
@@ -57,7 +57,7 @@ pub(crate) enum Event {
 }
 
 /// An operator's request about the quarantine of one shard.
-pub(crate) enum Ask {
+pub(crate) enum QuarantineRequest {
     /// List the tasks.
     List(oneshot::Sender<Vec<QuarantinedTask>>),
     /// Retry this task now. The reply says whether it is the first of its run.

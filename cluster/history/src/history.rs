@@ -10,7 +10,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
-    shard::{Confirmation, Standing},
+    shard::{ConfirmationStatus, PeerReplicationStatus},
     time::Timestamp,
     version::ClusterName,
     workflow::transaction::limits::Limits,
@@ -20,10 +20,10 @@ use tokio::sync::oneshot;
 
 use crate::{
     event::Event,
+    memory::Memory,
     page::Events,
     ports::Ports,
-    recent::Recent,
-    room::Memory,
+    recent::RecentBatches,
     shards::{Handle, Shards},
     watches::{RunWatch, Watches},
 };
@@ -45,7 +45,7 @@ impl History {
     }
 
     /// Sets the shards that this host owns. New ones are acquired, and serve requests as soon as they can. Removed ones
-    /// finish their writes, and their waiting callers get [`Failure::Moved`].
+    /// finish their writes, and their waiting callers get [`Failure::ShardMoved`].
     pub fn hold(&self, shards: &BTreeSet<ShardId>) {
         self.shards.hold(shards);
     }
@@ -75,7 +75,7 @@ impl History {
 
     /// A message about the shards that keep failing, if there are any.
     #[must_use]
-    pub fn trouble(&self) -> Option<String> {
+    pub fn failure_summary(&self) -> Option<String> {
         match self.failing()[..] {
             [] => None,
             [shard] => Some(format!("shard {} keeps failing", shard.0)),
@@ -92,7 +92,7 @@ impl History {
 
     /// Sends a request to the workflow's shard and waits for the reply. Whatever the reply acknowledges is durable.
     ///
-    /// This always returns: [`Failure::Moved`] if the shard is not on this host, [`Failure::Unavailable`] if it has
+    /// This always returns: [`Failure::ShardMoved`] if the shard is not on this host, [`Failure::Unavailable`] if it has
     /// stopped, and [`Failure::ResourceExhausted`] if too many requests are pending on this host. If the caller stops
     /// waiting, a query is cancelled; any other request is still executed.
     pub async fn call(&self, request: Request) -> Reply {
@@ -141,7 +141,8 @@ impl History {
         let mut batches = Vec::new();
         let mut from = Some(EventId::FIRST);
         while let Some(start) = from {
-            let page = self.ports.store.read_history(shard, &view.run.workflow, branch, start, end, PAGE).await;
+            let page =
+                self.ports.store.read_history(shard, &view.run.workflow, branch, start, end, EVENT_PAGE_SIZE).await;
             let page = page.map_err(failure)?;
             batches.extend(page.batches.into_iter().filter(|batch| batch.node.next > first).map(|batch| batch.events));
             from = page.next;
@@ -177,32 +178,32 @@ impl History {
     /// Has every shard report through [`Ports::handover`] when `to` has caught up enough to take over a namespace.
     pub fn watch_handover(&self, namespace: NamespaceId, to: &ClusterName) {
         // A shard that has stopped reports nothing, and the handover times out.
-        self.shards.tell(|| Event::WatchHandover(namespace, to.clone()));
+        self.shards.broadcast(|| Event::WatchHandover(namespace, to.clone()));
     }
 
     /// Matching has lost some tasks: have every shard offer its tasks again.
     pub fn offer_again(&self) {
-        self.shards.tell(|| Event::OfferAgain);
+        self.shards.broadcast(|| Event::OfferAgain);
     }
 
     /// The replication lag of each peer, from every shard that replies. Counts at most `limit` tasks that are only in
-    /// the store. If there are more, [`Standing::stored`] remains set.
-    pub async fn standings(&self, limit: usize) -> BTreeMap<ShardId, Vec<Standing>> {
-        let mut standings = self.ask(Event::Standings).await;
-        for (shard, of_shard) in &mut standings {
+    /// the store. If there are more, [`PeerReplicationStatus::uncounted_through`] remains set.
+    pub async fn replication_lag(&self, limit: usize) -> BTreeMap<ShardId, Vec<PeerReplicationStatus>> {
+        let mut lags = self.query_shards(Event::ReplicationLag).await;
+        for (shard, shard_lags) in &mut lags {
             // A shard without a range id is waiting for its store. A read would wait, too.
-            for standing in of_shard.iter_mut().filter(|standing| standing.has_range()) {
-                self.count_stored(*shard, standing, limit).await;
+            for lag in shard_lags.iter_mut().filter(|lag| lag.has_range()) {
+                self.count_stored(*shard, lag, limit).await;
             }
         }
-        standings
+        lags
     }
 
     /// Counts the tasks that a peer lacks and that are not in memory.
-    async fn count_stored(&self, shard: ShardId, standing: &mut Standing, limit: usize) {
-        let (mut after, mut counted) = (standing.acked, 0);
-        while let Some(last) = standing.stored {
-            let page = (limit - counted).min(BACKLOG);
+    async fn count_stored(&self, shard: ShardId, lag: &mut PeerReplicationStatus, limit: usize) {
+        let (mut after, mut counted) = (lag.acked, 0);
+        while let Some(last) = lag.uncounted_through {
+            let page = (limit - counted).min(BACKLOG_PAGE_SIZE);
             if page == 0 {
                 return;
             }
@@ -210,65 +211,65 @@ impl History {
                 return;
             };
             counted += rows.len();
-            let is_all = rows.len() < page || rows.last().is_some_and(|row| row.task.key.id >= last);
+            let is_complete = rows.len() < page || rows.last().is_some_and(|row| row.task.key.id >= last);
             after = rows.last().map_or(after, |row| row.task.key.id);
-            for row in rows.iter().filter(|row| row.task.key.id <= last && row.task.is_for(standing.peer)) {
-                standing.exposures.entry(row.task.run.workflow.namespace).or_default().add(row);
+            for row in rows.iter().filter(|row| row.task.key.id <= last && row.task.is_for(lag.peer)) {
+                lag.unreplicated.entry(row.task.run.workflow.namespace).or_default().add(row);
             }
-            standing.stored = standing.stored.filter(|_| !is_all);
+            lag.uncounted_through = lag.uncounted_through.filter(|_| !is_complete);
         }
     }
 
     /// For every shard that replies: whether it has completed a resync of a namespace.
-    pub async fn told(&self, namespace: NamespaceId) -> BTreeMap<ShardId, bool> {
-        self.ask(|answer| Event::IsSeeded(namespace, answer)).await
+    pub async fn resynced(&self, namespace: NamespaceId) -> BTreeMap<ShardId, bool> {
+        self.query_shards(|reply_to| Event::IsResynced(namespace, reply_to)).await
     }
 
     /// For every shard that replies: how the writes of a namespace are confirmed.
-    pub async fn confirmations(&self, namespace: NamespaceId) -> BTreeMap<ShardId, Confirmation> {
-        self.ask(|answer| Event::Confirmation(namespace, answer)).await
+    pub async fn confirmations(&self, namespace: NamespaceId) -> BTreeMap<ShardId, ConfirmationStatus> {
+        self.query_shards(|reply_to| Event::Confirmation(namespace, reply_to)).await
     }
 
     /// Clusters whose writes to a namespace may be missing in some shard. Neither this cluster nor the active one is
     /// among them.
-    pub async fn unheard(&self, namespace: NamespaceId) -> BTreeSet<ClusterName> {
-        let unheard = self.ask(|answer| Event::Unheard(namespace, answer)).await;
-        unheard.into_values().flatten().collect()
+    pub async fn missing_writers(&self, namespace: NamespaceId) -> BTreeSet<ClusterName> {
+        let writers = self.query_shards(|reply_to| Event::MissingWriters(namespace, reply_to)).await;
+        writers.into_values().flatten().collect()
     }
 
     /// For each shard and namespace: how many runs are waiting for archival, and since when.
     pub async fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
-        self.ask(Event::Unarchived).await.into_values().flatten()
+        self.query_shards(Event::Unarchived).await.into_values().flatten()
     }
 
     /// Has every shard reacquired: other hosts declared this host dead, and may have taken its shards.
-    pub fn doubt(&self) {
-        self.shards.tell(|| Event::Doubt);
+    pub fn reacquire(&self) {
+        self.shards.broadcast(|| Event::Reacquire);
     }
 
     /// Sends a request to every shard of this host. Stopped shards do not reply.
-    pub(crate) async fn ask<T>(&self, event: impl Fn(oneshot::Sender<T>) -> Event) -> BTreeMap<ShardId, T> {
-        let mut answers = BTreeMap::new();
+    pub(crate) async fn query_shards<T>(&self, event: impl Fn(oneshot::Sender<T>) -> Event) -> BTreeMap<ShardId, T> {
+        let mut replies = BTreeMap::new();
         for (shard, handle) in self.shards.all() {
-            let (answer, reply) = oneshot::channel();
-            if handle.events.send(event(answer)).is_ok()
+            let (reply_to, reply) = oneshot::channel();
+            if handle.events.send(event(reply_to)).is_ok()
                 && let Ok(reply) = reply.await
             {
-                answers.insert(shard, reply);
+                replies.insert(shard, reply);
             }
         }
-        answers
+        replies
     }
 
     /// The memory use of this host's shards.
     #[must_use]
     pub fn memory(&self) -> Memory {
-        self.shards.room().memory()
+        self.shards.budget().memory()
     }
 
     /// Limit the bytes that the workflows of all shards take in memory; `None`: the default.
     pub fn limit_cache(&self, bytes: Option<usize>) {
-        self.shards.room().limit_cache(bytes);
+        self.shards.budget().limit_cache(bytes);
     }
 
     /// Limits how large runs may grow while this cluster is active.
@@ -302,7 +303,7 @@ impl History {
     }
 }
 
-pub(crate) fn lock(recent: &Mutex<Recent>) -> MutexGuard<'_, Recent> {
+pub(crate) fn lock(recent: &Mutex<RecentBatches>) -> MutexGuard<'_, RecentBatches> {
     recent.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -315,7 +316,7 @@ fn failure(error: HistoryError) -> Failure {
 }
 
 /// Tasks per read when counting a peer's backlog.
-const BACKLOG: usize = 128;
+const BACKLOG_PAGE_SIZE: usize = 128;
 
 /// Events per read when a range begins within a batch.
-const PAGE: usize = 1000;
+const EVENT_PAGE_SIZE: usize = 1000;

@@ -3,8 +3,8 @@
 //!
 //! [`History`] is the handle for the other parts of the process. Each shard in `shards` has a task that owns it
 //! (`driver`). `streams` dials peers and serves their streams. `recent` caches what was just written, so that it is not
-//! read again. `watches` wakes callers that wait for a run to change. `neighbours` forwards external requests between
-//! workflows. `room` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
+//! read again. `watches` wakes callers that wait for a run to change. `router` forwards external requests between
+//! workflows. `memory` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
 //! task receives.
 
@@ -12,20 +12,20 @@ mod driver;
 mod endpoint;
 mod event;
 mod history;
-mod neighbours;
+mod memory;
 mod page;
 mod ports;
 mod quarantine;
 mod recent;
 mod restarts;
-mod room;
+mod router;
 mod shards;
 mod streams;
 mod watches;
 
 pub use endpoint::Endpoint;
 pub use history::History;
+pub use memory::Memory;
 pub use page::Events;
-pub use ports::{Archiver, CallElsewhere, Claim, Courier, Occasion, Ports, TaskSink};
-pub use room::Memory;
+pub use ports::{AcquireReason, Archiver, Claim, OutboundSender, Ports, RemoteCall, TaskSink};
 pub use watches::{Ended, RunWatch};

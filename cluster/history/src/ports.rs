@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use metadata::clusters::View;
 use replicator::{
     ids::{EventId, NamespaceId, RunKey, ShardId},
-    io::{Answer, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request},
+    io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request},
     nexus::Endpoints,
     routing::Routings,
     stream::BacklogLimit,
@@ -26,19 +26,19 @@ pub trait TaskSink: Send + Sync + 'static {
 
 /// Asks whether a shard may be acquired. `true`: its last owner has released it, or is unreachable. `false`: it belongs
 /// to another host.
-pub type Claim = Arc<dyn Fn(ShardId, Occasion) -> BoxFuture<'static, bool> + Send + Sync>;
+pub type Claim = Arc<dyn Fn(ShardId, AcquireReason) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Forwards an external request to the host or cluster of its target workflow. `None`: it must be retried.
-pub type CallElsewhere = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Answer>> + Send + Sync>;
+pub type RemoteCall = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<CallOutcome>> + Send + Sync>;
 
 /// Ensures that a closed run of a shard is in the archives of its namespace. `false`: it must be retried.
 pub type Archiver = Arc<dyn Fn(ShardId, RunKey) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Why a shard is being acquired.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Occasion {
+pub enum AcquireReason {
     /// This host is its new owner.
-    Given,
+    Assigned,
     /// Another host acquired it, although it belongs to this host.
     Lost,
     /// It belongs to this host, and needs a new range id.
@@ -46,7 +46,7 @@ pub enum Occasion {
 }
 
 /// Sends the outbound requests of runs to Nexus handlers and callback receivers.
-pub trait Courier: Send + Sync {
+pub trait OutboundSender: Send + Sync {
     /// The current Nexus endpoints.
     fn endpoints(&self) -> Arc<Endpoints>;
 
@@ -81,9 +81,9 @@ pub struct Ports {
     pub run_limits: Limits,
     /// Calls a workflow whose shard is on another host, or whose namespace is active in another cluster. `None`: there
     /// are no other hosts or clusters.
-    pub call_elsewhere: Option<CallElsewhere>,
+    pub remote_call: Option<RemoteCall>,
     /// `None`: there are no Nexus endpoints, and callbacks stay pending.
-    pub courier: Option<Arc<dyn Courier>>,
+    pub outbound_sender: Option<Arc<dyn OutboundSender>>,
     /// `None`: this cluster has no archives, and no run waits for archival.
     pub archiver: Option<Archiver>,
     /// Returns the current worker deployments.

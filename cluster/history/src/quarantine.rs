@@ -9,15 +9,15 @@ use replicator::{
 use tokio::sync::oneshot;
 
 use crate::{
-    event::{Ask, Event},
+    event::{Event, QuarantineRequest},
     history::History,
 };
 
 impl History {
     /// The quarantined tasks of every shard that replies, in order of arrival.
     pub async fn quarantined(&self) -> BTreeMap<ShardId, Vec<QuarantinedTask>> {
-        let mut found = self.ask(|answer| Event::Quarantine(Ask::List(answer))).await;
-        found.values_mut().for_each(|of_shard| of_shard.sort_by_key(|kept| kept.task));
+        let mut found = self.query_shards(|reply_to| Event::Quarantine(QuarantineRequest::List(reply_to))).await;
+        found.values_mut().for_each(|tasks| tasks.sort_by_key(|entry| entry.task));
         found
     }
 
@@ -27,10 +27,14 @@ impl History {
     ///
     /// [`Failure::Unavailable`] when the shard has stopped.
     pub async fn retry_quarantined(&self, shard: ShardId, task: TaskId) -> Result<bool, Failure> {
-        let (answer, reply) = oneshot::channel();
-        let sent = self.handle(shard).ok_or(Failure::Moved)?.events.send(Event::Quarantine(Ask::Retry(task, answer)));
-        sent.map_err(|_| gone())?;
-        reply.await.map_err(|_| gone())
+        let (reply_to, reply) = oneshot::channel();
+        let sent = self
+            .handle(shard)
+            .ok_or(Failure::ShardMoved)?
+            .events
+            .send(Event::Quarantine(QuarantineRequest::Retry(task, reply_to)));
+        sent.map_err(|_| shutting_down())?;
+        reply.await.map_err(|_| shutting_down())
     }
 
     /// Removes tasks of a shard without applying them, all in one write. Once they are removed, returns those that
@@ -40,16 +44,20 @@ impl History {
     ///
     /// [`Failure::Unavailable`] when the outcome is unknown.
     pub async fn skip_quarantined(&self, shard: ShardId, tasks: Vec<TaskId>) -> Result<Vec<TaskId>, Failure> {
-        let (answer, reply) = oneshot::channel();
-        let sent = self.handle(shard).ok_or(Failure::Moved)?.events.send(Event::Quarantine(Ask::Skip(tasks, answer)));
-        sent.map_err(|_| gone())?;
-        match reply.await.unwrap_or_else(|_| Err(gone()))? {
+        let (reply_to, reply) = oneshot::channel();
+        let sent = self
+            .handle(shard)
+            .ok_or(Failure::ShardMoved)?
+            .events
+            .send(Event::Quarantine(QuarantineRequest::Skip(tasks, reply_to)));
+        sent.map_err(|_| shutting_down())?;
+        match reply.await.unwrap_or_else(|_| Err(shutting_down()))? {
             Response::Skipped(tasks) => Ok(tasks),
             _ => Err(Failure::Unavailable("unexpected response type".into())),
         }
     }
 }
 
-fn gone() -> Failure {
+fn shutting_down() -> Failure {
     Failure::Unavailable("the shard is shutting down".into())
 }

@@ -13,13 +13,13 @@ use crate::page::Events;
 
 /// The newest batches of a shard. The oldest are evicted first.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentBatches {
     batches: BTreeMap<(BranchId, EventId), (EventId, Bytes)>,
     order: VecDeque<(BranchId, EventId)>,
     bytes: usize,
 }
 
-impl Recent {
+impl RecentBatches {
     /// Adds a durable batch. At most `limit` bytes are kept.
     pub(crate) fn add(&mut self, write: &HistoryWrite, limit: usize) {
         let key = (write.branch, write.node);

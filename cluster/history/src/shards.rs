@@ -24,11 +24,11 @@ use tracing::{Level, Span};
 use crate::{
     driver::{CALLS, Driver},
     event::Event,
-    neighbours::{CallHere, Neighbours},
+    memory::{MemoryBudget, MemoryShare},
     ports::Ports,
-    recent::Recent,
+    recent::RecentBatches,
     restarts::Panics,
-    room::{Room, Share},
+    router::{LocalCall, ShardRouter},
     streams,
     watches::Watches,
 };
@@ -38,7 +38,7 @@ pub(crate) struct Shards {
     count: u32,
     ports: Ports,
     watches: Arc<Watches>,
-    room: Arc<Room>,
+    budget: Arc<MemoryBudget>,
     state: RwLock<State>,
     /// Shards call each other on behalf of their workflows.
     myself: Weak<Self>,
@@ -55,7 +55,7 @@ struct State {
     /// Also kept for shards that start later.
     limits: Arc<Limits>,
     /// How often each shard has started on this host. No two starts may generate the same ids.
-    lives: BTreeMap<ShardId, u64>,
+    starts: BTreeMap<ShardId, u64>,
     /// The recent panics of each shard that had any.
     panics: BTreeMap<ShardId, Panics>,
     /// All panics since the process started.
@@ -67,7 +67,7 @@ struct State {
 /// One shard, as seen from outside its task.
 pub(crate) struct Handle {
     pub(crate) events: mpsc::UnboundedSender<Event>,
-    pub(crate) recent: Arc<Mutex<Recent>>,
+    pub(crate) recent: Arc<Mutex<RecentBatches>>,
     /// Closes when its task has ended.
     ended: watch::Receiver<()>,
 }
@@ -75,16 +75,16 @@ pub(crate) struct Handle {
 impl Shards {
     pub(crate) fn new(count: u32, ports: Ports, watches: Arc<Watches>) -> Arc<Self> {
         let state = State { limits: Arc::new(ports.run_limits.clone()), ..State::default() };
-        let (room, state) = (Arc::new(Room::new()), RwLock::new(state));
-        Arc::new_cyclic(|myself| Self { count, ports, watches, room, state, myself: myself.clone() })
+        let (budget, state) = (Arc::new(MemoryBudget::new()), RwLock::new(state));
+        Arc::new_cyclic(|myself| Self { count, ports, watches, budget, state, myself: myself.clone() })
     }
 
     /// Sends a request to the workflow's shard and waits for the reply ([`crate::History::call`]).
     pub(crate) async fn call(&self, request: Request) -> Reply {
-        let (answer, reply) = oneshot::channel();
+        let (reply_to, reply) = oneshot::channel();
         let (namespace, workflow) = (request.workflow.namespace, &request.workflow.workflow);
-        let handle = self.get(shard_of(namespace, workflow, self.count)).ok_or(Failure::Moved)?;
-        let Some(waiting) = self.room.admit(request.weight()) else {
+        let handle = self.get(shard_of(namespace, workflow, self.count)).ok_or(Failure::ShardMoved)?;
+        let Some(reservation) = self.budget.admit(request.estimated_size()) else {
             let message = "too many requests are pending on this host".into();
             return Err(Failure::ResourceExhausted { message, cause: ResourceExhaustedCause::SystemOverloaded.into() });
         };
@@ -92,13 +92,13 @@ impl Shards {
         // The channel closes when this call returns or is dropped.
         let (_waits, gone) = oneshot::channel();
         let gone = request.call.may_wait().then_some(gone);
-        let sent = handle.events.send(Event::Request(Box::new(request), answer, waiting, span, gone));
-        sent.map_err(|_| Failure::Moved)?;
+        let sent = handle.events.send(Event::Request(Box::new(request), reply_to, reservation, span, gone));
+        sent.map_err(|_| Failure::ShardMoved)?;
         reply.await.unwrap_or_else(|_| Err(Failure::Unavailable("the shard is shutting down".into())))
     }
 
     /// [`Self::call`] for the shards themselves. It does not keep them alive.
-    fn call_here(&self) -> CallHere {
+    fn local_call(&self) -> LocalCall {
         let myself = self.myself.clone();
         Arc::new(move |request| {
             let myself = myself.clone();
@@ -110,8 +110,8 @@ impl Shards {
     }
 
     /// The memory budget that the shards share.
-    pub(crate) fn room(&self) -> &Arc<Room> {
-        &self.room
+    pub(crate) fn budget(&self) -> &Arc<MemoryBudget> {
+        &self.budget
     }
 
     pub(crate) fn count(&self) -> u32 {
@@ -131,19 +131,19 @@ impl Shards {
     }
 
     /// Sets the shards that this host owns.
-    pub(crate) fn hold(&self, wanted: &BTreeSet<ShardId>) {
+    pub(crate) fn hold(&self, desired: &BTreeSet<ShardId>) {
         let mut state = self.write();
-        let unwanted: Vec<_> = state.held.extract_if(.., |shard, _| !wanted.contains(shard)).collect();
-        for (shard, handle) in unwanted {
+        let to_release: Vec<_> = state.held.extract_if(.., |shard, _| !desired.contains(shard)).collect();
+        for (shard, handle) in to_release {
             // The shard may have stopped by itself.
             let _ = handle.events.send(Event::Release);
             state.leaving.insert(shard, handle.ended.clone());
         }
-        for shard in wanted {
+        for shard in desired {
             // If another host acquired the shard, its task has ended by itself.
             let is_backing_off = state.panics.get(shard).is_some_and(|panics| Instant::now() < panics.restart);
             if state.held.get(shard).is_none_or(|handle| handle.events.is_closed() && !is_backing_off) {
-                self.begin(&mut state, *shard);
+                self.start(&mut state, *shard);
             }
         }
     }
@@ -163,7 +163,7 @@ impl Shards {
             let Some(shards) = myself.upgrade() else { return };
             let mut state = shards.write();
             if !state.is_stopping && state.held.get(&id).is_some_and(|handle| handle.events.is_closed()) {
-                shards.begin(&mut state, id);
+                shards.start(&mut state, id);
             }
         }));
     }
@@ -182,22 +182,22 @@ impl Shards {
     /// Stops every shard, because the process is ending.
     pub(crate) fn stop(&self) {
         self.write().is_stopping = true;
-        self.tell(|| Event::Stop);
+        self.broadcast(|| Event::Stop);
     }
 
-    fn begin(&self, state: &mut State, id: ShardId) {
+    fn start(&self, state: &mut State, id: ShardId) {
         let (events, inbox) = mpsc::unbounded_channel();
         let (alive, ended) = watch::channel(());
-        let recent = Arc::new(Mutex::new(Recent::default()));
+        let recent = Arc::new(Mutex::new(RecentBatches::default()));
         let topology = self.ports.clusters.borrow().federation.topology.clone();
-        let life = state.lives.entry(id).or_default();
-        let seed = self.ports.seed ^ u64::from(id.0).rotate_left(32) ^ life.wrapping_mul(LIFE);
-        *life += 1;
+        let start_count = state.starts.entry(id).or_default();
+        let seed = self.ports.seed ^ u64::from(id.0).rotate_left(32) ^ start_count.wrapping_mul(SEED_MULTIPLIER);
+        *start_count += 1;
         let shard = Shard::new(id, topology, seed).with_backlog_limit(self.ports.backlog_limit);
-        let shard = if self.ports.claim.is_some() { shard.with_rivals() } else { shard };
-        let (watches, share) = (Arc::clone(&self.watches), Share::new(Arc::clone(&self.room)));
-        let neighbours = Neighbours { here: self.call_here(), elsewhere: self.ports.call_elsewhere.clone() };
-        let driver = Driver::new(shard, self.ports.clone(), Arc::clone(&recent), watches, share, neighbours);
+        let shard = if self.ports.claim.is_some() { shard.with_multiple_hosts() } else { shard };
+        let (watches, share) = (Arc::clone(&self.watches), MemoryShare::new(Arc::clone(&self.budget)));
+        let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
+        let driver = Driver::new(shard, self.ports.clone(), Arc::clone(&recent), watches, share, router);
         for namespace in state.namespaces.values() {
             // The shard's task has not started, so this cannot fail.
             let _ = events.send(Event::Namespace(Box::new(namespace.clone())));
@@ -243,7 +243,7 @@ impl Shards {
     }
 
     /// Send an event to every shard.
-    pub(crate) fn tell(&self, event: impl Fn() -> Event) {
+    pub(crate) fn broadcast(&self, event: impl Fn() -> Event) {
         for handle in self.read().held.values() {
             // The shard may have stopped.
             let _ = handle.events.send(event());
@@ -281,4 +281,4 @@ impl Shards {
 }
 
 /// Makes the random seed of one start of a shard differ from that of the next.
-const LIFE: u64 = 0x9e37_79b9_7f4a_7c15;
+const SEED_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

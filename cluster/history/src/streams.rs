@@ -56,8 +56,9 @@ pub(crate) async fn follow_clusters(
             }
             let (alive, gone) = watch::channel(true);
             for (ours, theirs) in pairs(count, peer.shard_count).into_iter().filter(|(ours, _)| *ours == shard) {
-                let way = Way { ports: ports.clone(), peer: peer.clone(), ours, theirs, events: events.clone() };
-                (ports.spawn)(Box::pin(way.follow(gone.clone())));
+                let dialer =
+                    StreamDialer { ports: ports.clone(), peer: peer.clone(), ours, theirs, events: events.clone() };
+                (ports.spawn)(Box::pin(dialer.follow(gone.clone())));
             }
             followed.insert(peer.id, (peer.address.clone(), alive));
         }
@@ -77,7 +78,7 @@ fn pairs(ours: u32, theirs: u32) -> Vec<(ShardId, ShardId)> {
 }
 
 /// Dials the stream between a local shard and a shard of a peer.
-struct Way {
+struct StreamDialer {
     ports: Ports,
     peer: Peer,
     ours: ShardId,
@@ -85,11 +86,11 @@ struct Way {
     events: Events,
 }
 
-impl Way {
+impl StreamDialer {
     /// Keep a stream open until the peer or the shard is gone.
     async fn follow(self, mut gone: watch::Receiver<bool>) {
         let (peer, shard) = (&self.peer.name, self.ours.0);
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             let ended = tokio::select! {
                 biased;
@@ -98,16 +99,16 @@ impl Way {
             };
             match ended {
                 // The stream had opened, so the failure may be transient: reset the backoff.
-                Ok(()) => pause = FIRST_PAUSE,
+                Ok(()) => backoff = INITIAL_BACKOFF,
                 Err(status) => {
                     tracing::debug!(%peer, shard, reason = status.message(), "no replication stream");
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
                 }
             }
             tokio::select! {
                 biased;
                 _ = gone.changed() => return,
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff) => {}
             }
         }
     }
@@ -128,7 +129,7 @@ impl Way {
         let mut incoming = peer.admin().stream_workflow_replication_messages(request).await?.into_inner();
 
         let key = StreamKey { cluster: peer.id, shard: *theirs, role: StreamRole::Target };
-        let _open = Open::new(key, events.clone(), frames);
+        let _open = OpenStream::new(key, events.clone(), frames);
         loop {
             let message = match incoming.next().await {
                 Some(Ok(message)) => message,
@@ -151,13 +152,13 @@ impl Way {
 }
 
 /// A stream that its shard considers open until this is dropped.
-pub(crate) struct Open {
+pub(crate) struct OpenStream {
     key: StreamKey,
     pub(crate) number: u64,
     events: Events,
 }
 
-impl Open {
+impl OpenStream {
     /// Notifies the shard that a stream is open, and where to send frames for its other end.
     pub(crate) fn new(key: StreamKey, events: Events, frames: mpsc::UnboundedSender<Frame>) -> Arc<Self> {
         let number = next_number();
@@ -167,7 +168,7 @@ impl Open {
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenStream {
     fn drop(&mut self) {
         let _ = self.events.send(Event::StreamClosed(self.key, self.number));
     }
@@ -192,9 +193,9 @@ pub(crate) const HEADERS: [&str; 4] = [
 ];
 
 /// Initial backoff before a broken stream is dialled again. It grows while dialling fails.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// The maximum backoff, and so the longest time for which the return of a peer goes unnoticed.
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

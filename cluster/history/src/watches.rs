@@ -17,11 +17,11 @@ pub(crate) struct Watches {
     runs: Mutex<BTreeMap<RunKey, (ShardId, Weak<Channel>)>>,
 }
 
-type Channel = watch::Sender<News>;
+type Channel = watch::Sender<Update>;
 
 /// The latest update of a watched run.
 #[derive(Clone)]
-enum News {
+enum Update {
     None,
     Changed(Notification),
     Ended,
@@ -37,9 +37,9 @@ impl Watches {
         let mut runs = self.lock();
         let known = runs.get(run).and_then(|(_, channel)| channel.upgrade());
         // The watchers of an ended channel are about to find out. A new watcher gets a new channel.
-        let known = known.filter(|channel| !matches!(*channel.borrow(), News::Ended));
+        let known = known.filter(|channel| !matches!(*channel.borrow(), Update::Ended));
         let channel = known.unwrap_or_else(|| {
-            let channel = Arc::new(watch::Sender::new(News::None));
+            let channel = Arc::new(watch::Sender::new(Update::None));
             runs.insert(run.clone(), (shard, Arc::downgrade(&channel)));
             channel
         });
@@ -52,7 +52,7 @@ impl Watches {
     pub(crate) fn notify(&self, notification: Notification) {
         let channel = self.lock().get(&notification.run).and_then(|(_, channel)| channel.upgrade());
         if let Some(channel) = channel {
-            channel.send_replace(News::Changed(notification));
+            channel.send_replace(Update::Changed(notification));
         }
     }
 
@@ -60,11 +60,11 @@ impl Watches {
     pub(crate) fn end(&self, shard: ShardId) {
         let ended: Vec<_> = {
             let runs = self.lock();
-            let of_shard = runs.values().filter(|(of, _)| *of == shard);
-            of_shard.filter_map(|(_, channel)| channel.upgrade()).collect()
+            let in_shard = runs.values().filter(|(of, _)| *of == shard);
+            in_shard.filter_map(|(_, channel)| channel.upgrade()).collect()
         };
         for channel in ended {
-            channel.send_replace(News::Ended);
+            channel.send_replace(Update::Ended);
         }
     }
 
@@ -76,7 +76,7 @@ impl Watches {
 /// Waits for changes of one run.
 pub struct RunWatch {
     run: RunKey,
-    changes: watch::Receiver<News>,
+    changes: watch::Receiver<Update>,
     /// Keeps the channel alive for as long as it has a watcher.
     channel: Arc<Channel>,
     watches: Arc<Watches>,
@@ -92,9 +92,9 @@ impl RunWatch {
         loop {
             self.changes.changed().await.map_err(|watch::Closed| Ended)?;
             match self.changes.borrow_and_update().clone() {
-                News::None => {}
-                News::Changed(notification) => return Ok(notification),
-                News::Ended => return Err(Ended),
+                Update::None => {}
+                Update::Changed(notification) => return Ok(notification),
+                Update::Ended => return Err(Ended),
             }
         }
     }

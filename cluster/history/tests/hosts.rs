@@ -12,8 +12,8 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use history::{Claim, Ended, History, Occasion, Ports, TaskSink};
-use metadata::{Metadata, Own};
+use history::{AcquireReason, Claim, Ended, History, Ports, TaskSink};
+use metadata::{LocalCluster, Metadata};
 use proto::temporal::api::{
     common::v1::WorkflowType,
     query::v1::WorkflowQuery,
@@ -24,7 +24,7 @@ use replicator::{
     entropy::Entropy,
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowKey},
     io::{Call, Dispatch, Failure, Reply, Request, Response},
-    namespace::{Carried, Namespace, NamespaceState, ReplicationState},
+    namespace::{ExtraConfig, Namespace, NamespaceState, ReplicationState},
     stream::BacklogLimit,
     time::{Timestamp, proto_duration},
     version::FailoverVersion,
@@ -37,10 +37,10 @@ use uuid::Uuid;
 const SHARDS: u32 = 4;
 
 #[tokio::test]
-async fn a_shard_answers_where_it_is_held_and_nowhere_else() {
+async fn only_the_owner_of_a_shard_serves_it() {
     let world = World::new().await;
     let (one, two) = (world.host(1, None), world.host(2, None));
-    assert_eq!(ask(&one, "w").await, Err(Failure::Moved), "nobody has it yet");
+    assert_eq!(ask(&one, "w").await, Err(Failure::ShardMoved), "nobody has it yet");
     one.hold_all();
     check(ask(&one, "w").await, "not found");
 
@@ -48,7 +48,7 @@ async fn a_shard_answers_where_it_is_held_and_nowhere_else() {
     one.hold(&rest);
     assert_eq!(one.held(), rest);
     one.released(&Vec::from_iter(mine.clone())).await;
-    assert_eq!(ask(&one, "w").await, Err(Failure::Moved));
+    assert_eq!(ask(&one, "w").await, Err(Failure::ShardMoved));
     two.hold(&mine);
     check(ask(&two, "w").await, "not found");
 
@@ -58,7 +58,7 @@ async fn a_shard_answers_where_it_is_held_and_nowhere_else() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_run_learns_that_its_shard_is_gone() {
+async fn watchers_are_notified_when_the_shard_is_released() {
     let world = World::new().await;
     let one = world.host(1, None);
     one.hold_all();
@@ -72,15 +72,15 @@ async fn who_waits_for_a_run_learns_that_its_shard_is_gone() {
 }
 
 #[tokio::test]
-async fn a_shard_that_may_not_be_taken_is_not() {
+async fn a_shard_is_not_acquired_if_its_claim_is_denied() {
     let world = World::new().await;
-    let claim: Claim = Arc::new(|_, occasion| {
-        assert_eq!(occasion, Occasion::Given);
+    let claim: Claim = Arc::new(|_, reason| {
+        assert_eq!(reason, AcquireReason::Assigned);
         async { false }.boxed()
     });
     let one = world.host(1, Some(claim));
     one.hold_all();
-    assert_eq!(ask(&one, "w").await, Err(Failure::Moved));
+    assert_eq!(ask(&one, "w").await, Err(Failure::ShardMoved));
     one.released(&(1..=SHARDS).map(ShardId).collect::<Vec<_>>()).await;
     assert_eq!(one.held(), BTreeSet::new());
 }
@@ -111,7 +111,7 @@ async fn a_timer_is_not_late_when_the_clock_jumps() {
 /// A workflow has no worker. One caller sends a query and gives up. The next query is accepted, and a worker that then
 /// polls gets only that one.
 #[tokio::test]
-async fn a_question_is_forgotten_with_its_caller() {
+async fn a_query_is_dropped_with_its_caller() {
     let world = World::new().await;
     let one = world.host(1, None);
     one.hold_all();
@@ -127,7 +127,7 @@ async fn a_question_is_forgotten_with_its_caller() {
     let ask = |query_type: &str| {
         let query = Some(WorkflowQuery { query_type: query_type.into(), ..Default::default() });
         let question = QueryWorkflowRequest { query, ..Default::default() }.into();
-        call(Call::Query { question, deadline: Timestamp::MAX })
+        call(Call::Query { query: question, deadline: Timestamp::MAX })
     };
     assert_eq!(ask("first").now_or_never(), None);
     let mut second = Box::pin(ask("second"));
@@ -187,9 +187,9 @@ impl World {
             spawn: spawner(),
             dial: Arc::new(|_| Endpoint::from_static("http://nobody.invalid:1").connect_lazy()),
             seed: 1,
-            tell: None,
+            notify_hosts: None,
         };
-        let own = Own {
+        let own = LocalCluster {
             configured_peers: Default::default(),
             history_archival: Default::default(),
             visibility_archival: Default::default(),
@@ -223,8 +223,8 @@ impl World {
             refresh_namespace: Arc::new(|_, _| {}),
             backlog_limit: BacklogLimit::default(),
             run_limits: Default::default(),
-            call_elsewhere: None,
-            courier: None,
+            remote_call: None,
+            outbound_sender: None,
             archiver: None,
             routings: Arc::new(Arc::default),
             claim,
@@ -249,7 +249,7 @@ impl TaskSink for Worker {
 fn namespace() -> Namespace {
     Namespace {
         resumed_in: None,
-        partner: None,
+        sync_replica: None,
         kept_until: None,
         id: namespace_id(),
         name: "n".into(),
@@ -258,7 +258,7 @@ fn namespace() -> Namespace {
         owner_email: String::new(),
         data: BTreeMap::new(),
         retention: Duration::from_secs(86_400),
-        carried: Carried::default(),
+        extra_config: ExtraConfig::default(),
         is_global: false,
         active: "a".into(),
         clusters: vec!["a".into()],

@@ -19,14 +19,14 @@ static PROPAGATOR: OnceLock<Propagator> = OnceLock::new();
 
 /// Installs the propagator that adds trace context to calls to other hosts. Only the first call in a process has an
 /// effect.
-pub fn propagate_by(propagator: Propagator) {
+pub fn set_propagator(propagator: Propagator) {
     // A propagator that is already installed is kept.
     let _second = PROPAGATOR.set(propagator);
 }
 
 /// Whether calls are traced.
 #[must_use]
-pub fn are_followed() -> bool {
+pub fn is_tracing_enabled() -> bool {
     tracing::enabled!(target: TARGET, Level::INFO)
 }
 
@@ -45,10 +45,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_nobody_follows_calls_nothing_is_said_of_them() {
-        propagate_by(|headers| drop(headers.insert("traceparent", "a trace".parse().expect("text"))));
+    fn no_trace_context_is_propagated_when_tracing_is_disabled() {
+        set_propagator(|headers| drop(headers.insert("traceparent", "a trace".parse().expect("text"))));
         let mut headers = MetadataMap::new();
         assert!(hop("StartWorkflowExecution", "127.0.0.1:1", &mut headers).is_disabled());
-        assert!(headers.is_empty() && !are_followed());
+        assert!(headers.is_empty() && !is_tracing_enabled());
     }
 }

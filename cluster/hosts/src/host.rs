@@ -9,7 +9,7 @@ use proto::meridian::internal::v1::host_service_client::HostServiceClient;
 use tonic::{Request, Status, client::Grpc, metadata::MetadataMap, transport::Channel};
 use tracing::Instrument;
 
-use crate::{calls, codec::BytesCodec, trouble::Trouble};
+use crate::{calls, codec::BytesCodec, error::HostCallError};
 
 /// Creates a channel to a host. The channel connects on first use.
 pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
@@ -43,70 +43,73 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// [`Trouble`].
-    pub async fn pass(
+    /// [`HostCallError`].
+    pub async fn forward(
         &self,
         method: &str,
         request: Bytes,
         headers: MetadataMap,
-        patience: Option<Duration>,
-    ) -> Result<Bytes, Trouble> {
+        timeout: Option<Duration>,
+    ) -> Result<Bytes, HostCallError> {
         let mut message = Request::new(request);
         *message.metadata_mut() = headers;
-        if let Some(patience) = patience {
-            message.set_timeout(patience.min(LONGEST_TIMEOUT));
+        if let Some(timeout) = timeout {
+            message.set_timeout(timeout.min(MAX_TIMEOUT));
         }
         let path = PathAndQuery::try_from(format!("/{WORKFLOW_SERVICE}/{method}"));
-        let path =
-            path.map_err(|_| Trouble::Refused(Status::internal(format!("{method:?} is not a valid method name"))))?;
+        let path = path
+            .map_err(|_| HostCallError::Refused(Status::internal(format!("{method:?} is not a valid method name"))))?;
         let mut client = Grpc::new(self.channel()).max_decoding_message_size(usize::MAX);
         let span = calls::hop(method, &self.member.address, message.metadata_mut());
-        let answer = async move {
+        let response = async move {
             client.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
             client.unary(message, path, BytesCodec).await.map(tonic::Response::into_inner)
         };
-        self.ask(answer).instrument(span).await
+        self.await_response(response).instrument(span).await
     }
 
     /// Make one of the internal calls between hosts.
     ///
     /// # Errors
     ///
-    /// [`Trouble`].
+    /// [`HostCallError`].
     pub async fn call<T, A>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         message: T,
         call: impl AsyncFnOnce(HostServiceClient<Channel>, Request<T>) -> Result<tonic::Response<A>, Status>,
-    ) -> Result<A, Trouble> {
+    ) -> Result<A, HostCallError> {
         let mut request = Request::new(message);
-        request.set_timeout(patience.min(LONGEST_TIMEOUT));
+        request.set_timeout(timeout.min(MAX_TIMEOUT));
         let span = calls::hop(short_name::<T>(), &self.member.address, request.metadata_mut());
         let client = HostServiceClient::new(self.channel()).max_decoding_message_size(usize::MAX);
-        let answer = async {
-            match tokio::time::timeout(patience, call(client, request)).await {
-                Ok(answer) => Ok(answer?.into_inner()),
+        let response = async {
+            match tokio::time::timeout(timeout, call(client, request)).await {
+                Ok(response) => Ok(response?.into_inner()),
                 Err(elapsed) => Err(Status::from_error(Box::new(elapsed))),
             }
         };
-        self.ask(answer).instrument(span).await
+        self.await_response(response).instrument(span).await
     }
 
     /// Waits for the host's response, for as long as the host remains a member.
     ///
     /// # Errors
     ///
-    /// [`Trouble`].
-    pub async fn ask<A>(&self, answer: impl Future<Output = Result<A, Status>>) -> Result<A, Trouble> {
+    /// [`HostCallError`].
+    pub async fn await_response<A>(
+        &self,
+        response: impl Future<Output = Result<A, Status>>,
+    ) -> Result<A, HostCallError> {
         tokio::select! {
             biased;
-            answer = answer => answer.map_err(Trouble::of),
-            () = self.gone() => Err(Trouble::Lost),
+            response = response => response.map_err(HostCallError::from_status),
+            () = self.wait_until_gone() => Err(HostCallError::Lost),
         }
     }
 
     /// Waits until the host is no longer a member. A restarted host counts as a different host.
-    pub async fn gone(&self) {
+    pub async fn wait_until_gone(&self) {
         let is_gone = |view: &Arc<View>| view.at(&self.member.address).is_none_or(|now| now.id != self.member.id);
         let mut views = self.views.clone();
         if views.wait_for(is_gone).await.is_err() {
@@ -121,4 +124,4 @@ fn short_name<T>() -> &'static str {
 }
 
 /// The largest timeout that the header can carry.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(99_999_999);
+const MAX_TIMEOUT: Duration = Duration::from_secs(99_999_999);

@@ -3,23 +3,23 @@
 //! method, like calls between clusters, or as one of the few internal calls ([`proto::meridian::internal::v1`]).
 //!
 //! The member list comes from [`membership`] and may be briefly stale. A host that receives a misrouted call therefore
-//! rejects it ([`Trouble`]), and the caller looks up the owner and retries.
+//! rejects it ([`HostCallError`]), and the caller looks up the owner and retries.
 
 pub mod calls;
 mod codec;
+mod error;
 mod host;
 mod keys;
 mod partitions;
 mod rings;
-mod trouble;
 pub mod wire;
 
 pub use membership::Service;
 
 pub use crate::{
     codec::BytesCodec,
+    error::{HostCallError, MOVED, POLL_REDIRECT, is_moved, poll_redirect_target},
     host::{Dial, Host, WORKFLOW_SERVICE},
     partitions::{PartitionCounts, Partitions, ROOT},
     rings::{Hosts, Owner},
-    trouble::{MOVED, Trouble, WANTED_AT, is_moved, wanted_at},
 };

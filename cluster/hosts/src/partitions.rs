@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use membership::{Member, Presence, Service, View, stir};
+use membership::{Member, Presence, Service, View, mix64};
 use replicator_types::ids::{EventId, NamespaceId, RunKey};
 use uuid::Uuid;
 
@@ -32,7 +32,7 @@ pub struct PartitionCounts {
 
 impl Default for PartitionCounts {
     fn default() -> Self {
-        Self { read: PARTITIONS, write: PARTITIONS }
+        Self { read: DEFAULT_PARTITIONS, write: DEFAULT_PARTITIONS }
     }
 }
 
@@ -56,17 +56,17 @@ impl Hosts {
 
     /// The owner of a partition of the task queues with this name.
     #[must_use]
-    pub fn of_partition(&self, namespace: NamespaceId, queue: &str, partition: u32) -> Owner {
+    pub fn partition_owner(&self, namespace: NamespaceId, queue: &str, partition: u32) -> Owner {
         let view = self.view();
         let owners = view.owners(Service::Matching, &keys::queue(namespace, queue));
-        let member = owners.get(place(partition, owners.len()));
-        member.map_or(Owner::Nobody, |member| self.way_to(&view, member))
+        let member = owners.get(owner_rank(partition, owners.len()));
+        member.map_or(Owner::Unassigned, |member| self.route_to(&view, member))
     }
 
     /// Whether this host owns a partition.
     #[must_use]
     pub fn is_my_partition(&self, namespace: NamespaceId, queue: &str, partition: u32) -> bool {
-        matches!(self.of_partition(namespace, queue, partition), Owner::Here)
+        matches!(self.partition_owner(namespace, queue, partition), Owner::Local)
     }
 
     /// Whether this host owns any partition of the task queues with this name.
@@ -79,12 +79,12 @@ impl Hosts {
     /// This host's fraction of a queue-wide rate limit, in proportion to its read partitions. Never zero, because
     /// pollers with a stale view may still poll here.
     #[must_use]
-    pub fn share(&self, namespace: NamespaceId, queue: &str) -> f64 {
+    pub fn rate_share(&self, namespace: NamespaceId, queue: &str) -> f64 {
         let view = self.view();
         let read = (self.partitions)(namespace, queue).read;
         let hosts = view.owners(Service::Matching, &keys::queue(namespace, queue)).len();
         let mine = match self.rank(&view, namespace, queue) {
-            Some(rank) => (0..read).filter(|partition| place(*partition, hosts) == rank).count(),
+            Some(rank) => (0..read).filter(|partition| owner_rank(*partition, hosts) == rank).count(),
             None => 0,
         };
         mine.max(1) as f64 / f64::from(read)
@@ -92,7 +92,7 @@ impl Hosts {
 
     /// The other hosts that own partitions of the task queues with this name.
     #[must_use]
-    pub fn other_parts(&self, namespace: NamespaceId, queue: &str) -> Vec<Host> {
+    pub fn other_partition_owners(&self, namespace: NamespaceId, queue: &str) -> Vec<Host> {
         let view = self.view();
         let counts = (self.partitions)(namespace, queue);
         let owners = view.owners(Service::Matching, &keys::queue(namespace, queue));
@@ -106,7 +106,7 @@ impl Hosts {
         let view = self.view();
         let owners = view.owners(Service::Matching, &keys::queue(namespace, queue));
         let read = (self.partitions)(namespace, queue).read;
-        (0..read).filter_map(|partition| owners.get(place(partition, owners.len()))).copied().cloned().collect()
+        (0..read).filter_map(|partition| owners.get(owner_rank(partition, owners.len()))).copied().cloned().collect()
     }
 
     /// The id of this process.
@@ -116,7 +116,7 @@ impl Hosts {
     }
 
     /// Waits until a process announces that it is about to stop, or is gone.
-    pub async fn leaves(&self, id: Uuid) {
+    pub async fn wait_until_leaving(&self, id: Uuid) {
         let presence = |view: &View| view.all().find(|member| member.id == id).map(|member| member.presence);
         let mut views = self.membership().watch();
         // A call from a host may arrive before gossip has announced that host. If the channel is closed, this host is
@@ -127,9 +127,9 @@ impl Hosts {
 
     /// The host with this process id, if it is a member.
     #[must_use]
-    pub fn of_life(&self, id: Uuid) -> Option<Owner> {
+    pub fn host_by_id(&self, id: Uuid) -> Option<Owner> {
         let view = self.view();
-        view.all().find(|member| member.id == id).map(|member| self.way_to(&view, member))
+        view.all().find(|member| member.id == id).map(|member| self.route_to(&view, member))
     }
 
     /// This host's rank among the owners of the task queues with this name. `None` if it does not run matching, is
@@ -141,19 +141,19 @@ impl Hosts {
 }
 
 /// The rank, among `owners` hosts, of the host that owns a partition.
-fn place(partition: u32, owners: usize) -> usize {
+fn owner_rank(partition: u32, owners: usize) -> usize {
     (partition as usize).checked_rem(owners).unwrap_or_default()
 }
 
 /// Maps `number` to one of `count` values, about uniformly.
 fn pick(number: u64, count: u32) -> u32 {
     // Without the addition, 0 would always map to 0.
-    let z = stir(number.wrapping_add(0x9e37_79b9_7f4a_7c15));
+    let z = mix64(number.wrapping_add(0x9e37_79b9_7f4a_7c15));
     u32::try_from(z % u64::from(count.max(1))).expect("less than the count")
 }
 
 /// Default number of partitions.
-const PARTITIONS: u32 = 4;
+const DEFAULT_PARTITIONS: u32 = 4;
 
 #[cfg(test)]
 mod tests {
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn no_host_has_two_partitions_while_another_has_none() {
-        assert_eq!([0, 1, 2, 3].map(|partition| place(partition, 3)), [0, 1, 2, 0]);
-        assert_eq!([0, 1, 2, 3].map(|partition| place(partition, 1)), [0; 4]);
-        assert_eq!(place(3, 0), 0);
+        assert_eq!([0, 1, 2, 3].map(|partition| owner_rank(partition, 3)), [0, 1, 2, 0]);
+        assert_eq!([0, 1, 2, 3].map(|partition| owner_rank(partition, 1)), [0; 4]);
+        assert_eq!(owner_rank(3, 0), 0);
     }
 }

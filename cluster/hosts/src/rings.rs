@@ -31,11 +31,11 @@ pub struct Hosts {
 #[derive(Clone)]
 pub enum Owner {
     /// This host.
-    Here,
+    Local,
     /// Another host.
-    There(Host),
+    Remote(Host),
     /// No host runs the required service.
-    Nobody,
+    Unassigned,
 }
 
 impl Hosts {
@@ -78,20 +78,20 @@ impl Hosts {
 
     /// Whether this host owns a singleton job, which one host runs for the whole cluster.
     #[must_use]
-    pub fn is_my_duty(&self, duty: &str) -> bool {
+    pub fn is_my_singleton(&self, singleton: &str) -> bool {
         let view = self.view();
-        view.is_mine(dutiful(&view), duty.as_bytes())
+        view.is_mine(singleton_service(&view), singleton.as_bytes())
     }
 
     /// The owner of a singleton job.
     #[must_use]
-    pub fn of_duty(&self, duty: &str) -> Owner {
-        self.owner(dutiful(&self.view()), duty.as_bytes())
+    pub fn singleton_owner(&self, singleton: &str) -> Owner {
+        self.owner(singleton_service(&self.view()), singleton.as_bytes())
     }
 
     /// The owner of a shard.
     #[must_use]
-    pub fn of_shard(&self, shard: ShardId) -> Owner {
+    pub fn shard_owner(&self, shard: ShardId) -> Owner {
         self.owner(Service::History, &keys::shard(shard))
     }
 
@@ -103,15 +103,15 @@ impl Hosts {
 
     /// The owner of a workflow.
     #[must_use]
-    pub fn of_workflow(&self, workflow: &WorkflowKey) -> Owner {
-        self.of_shard(shard_of(workflow.namespace, &workflow.workflow, self.shards))
+    pub fn workflow_owner(&self, workflow: &WorkflowKey) -> Owner {
+        self.shard_owner(shard_of(workflow.namespace, &workflow.workflow, self.shards))
     }
 
     /// The owner of the root partition of the task queues with this name. Queries wait there, as does work for sticky
     /// queues.
     #[must_use]
-    pub fn of_queue(&self, namespace: NamespaceId, normal: &str) -> Owner {
-        self.of_partition(namespace, normal, ROOT)
+    pub fn queue_owner(&self, namespace: NamespaceId, normal: &str) -> Owner {
+        self.partition_owner(namespace, normal, ROOT)
     }
 
     /// The other hosts that run a service, including those that are about to stop.
@@ -132,13 +132,13 @@ impl Hosts {
     fn owner(&self, service: Service, key: &[u8]) -> Owner {
         let view = self.view();
         match view.owner(service, key) {
-            None => Owner::Nobody,
-            Some(member) => self.way_to(&view, member),
+            None => Owner::Unassigned,
+            Some(member) => self.route_to(&view, member),
         }
     }
 
-    pub(crate) fn way_to(&self, view: &View, member: &Member) -> Owner {
-        if member.id == view.me().id { Owner::Here } else { Owner::There(self.host(member)) }
+    pub(crate) fn route_to(&self, view: &View, member: &Member) -> Owner {
+        if member.id == view.me().id { Owner::Local } else { Owner::Remote(self.host(member)) }
     }
 
     pub(crate) fn host(&self, member: &Member) -> Host {
@@ -159,7 +159,7 @@ impl Hosts {
 
 /// The service whose hosts run singleton jobs: normally the worker service. A cluster often has only one worker host.
 /// When that host is gone, history hosts take over, because otherwise no host would receive changes from peers.
-fn dutiful(view: &View) -> Service {
-    let has_takers = view.members(Service::Worker).any(|member| !member.is_draining());
-    if has_takers { Service::Worker } else { Service::History }
+fn singleton_service(view: &View) -> Service {
+    let has_workers = view.members(Service::Worker).any(|member| !member.is_draining());
+    if has_workers { Service::Worker } else { Service::History }
 }

@@ -4,7 +4,7 @@ use proto::meridian::internal::v1::{self as wire, Kind, change};
 use replicator_types::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue},
-    routing::{Affinity, Directions, Version},
+    routing::{Affinity, DispatchDirective, Version},
     time::Timestamp,
 };
 
@@ -57,16 +57,16 @@ pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
         normal_queue: normal,
         scheduled_time: Some(dispatch.scheduled_time.into()),
         partition,
-        priority: dispatch.directions.priority.clone(),
-        pinned: match &dispatch.directions.affinity {
+        priority: dispatch.directive.priority.clone(),
+        pinned: match &dispatch.directive.affinity {
             Affinity::Pinned(version) => version.to_string(),
             _ => String::new(),
         },
-        build_id: match &dispatch.directions.affinity {
+        build_id: match &dispatch.directive.affinity {
             Affinity::Build(build) => Some(build.as_ref().map_or("", Version::build).into()),
             _ => None,
         },
-        prefers_ramp: dispatch.directions.affinity == Affinity::Ramp,
+        prefers_ramp: dispatch.directive.affinity == Affinity::Ramp,
     };
     wire::Change { change: Some(change::Change::Offered(task)) }
 }
@@ -102,7 +102,7 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
                 Kind::Nexus | Kind::Unspecified => return Err(Malformed("kind")),
             };
             let free = if task.prefers_ramp { Affinity::Ramp } else { Affinity::Target };
-            let free = task.build_id.map_or(free, |build| Affinity::Build(Version::of_build(&build)));
+            let free = task.build_id.map_or(free, |build| Affinity::Build(Version::from_build_id(&build)));
             let affinity = Version::parse(&task.pinned).map_or(free, Affinity::Pinned);
             let dispatch = Dispatch {
                 run: read_run(task.run)?,
@@ -110,7 +110,7 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
                 attempt: task.attempt,
                 queue,
                 scheduled_time: task.scheduled_time.map(Timestamp::from).ok_or(Malformed("scheduled_time"))?,
-                directions: Directions { priority: task.priority, affinity },
+                directive: DispatchDirective { priority: task.priority, affinity },
             };
             Ok(Change::Offered(dispatch, task.partition))
         }
@@ -120,7 +120,7 @@ pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
 
 /// The demand for pollers at one host's partitions of a queue.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Want {
+pub struct PollerDemand {
     /// Namespace of the queue.
     pub namespace: NamespaceId,
     /// The kind of the queue.
@@ -135,13 +135,13 @@ pub struct Want {
 
 /// Converts poller demand to its wire form.
 #[must_use]
-pub fn want(want: Want) -> wire::Want {
+pub fn demand(demand: PollerDemand) -> wire::Want {
     wire::Want {
-        namespace_id: want.namespace.to_string(),
-        kind: want.kind.into(),
-        queue: want.queue,
-        version: want.version.map(|version| version.to_string()).unwrap_or_default(),
-        pollers: want.pollers,
+        namespace_id: demand.namespace.to_string(),
+        kind: demand.kind.into(),
+        queue: demand.queue,
+        version: demand.version.map(|version| version.to_string()).unwrap_or_default(),
+        pollers: demand.pollers,
     }
 }
 
@@ -150,17 +150,23 @@ pub fn want(want: Want) -> wire::Want {
 /// # Errors
 ///
 /// [`Malformed`].
-pub fn read_want(want: wire::Want) -> Result<Want, Malformed> {
-    let namespace = NamespaceId::parse(&want.namespace_id).map_err(|_| Malformed("namespace_id"))?;
-    let kind = match want.kind() {
+pub fn read_demand(demand: wire::Want) -> Result<PollerDemand, Malformed> {
+    let namespace = NamespaceId::parse(&demand.namespace_id).map_err(|_| Malformed("namespace_id"))?;
+    let kind = match demand.kind() {
         kind @ (Kind::Workflow | Kind::Activity | Kind::Nexus) => kind,
         // A sticky queue is not partitioned.
         Kind::Sticky | Kind::Unspecified => return Err(Malformed("kind")),
     };
-    if want.queue.is_empty() {
+    if demand.queue.is_empty() {
         return Err(Malformed("queue"));
     }
-    Ok(Want { namespace, kind, queue: want.queue, version: Version::parse(&want.version), pollers: want.pollers })
+    Ok(PollerDemand {
+        namespace,
+        kind,
+        queue: demand.queue,
+        version: Version::parse(&demand.version),
+        pollers: demand.pollers,
+    })
 }
 
 #[cfg(test)]
@@ -168,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_understood() {
+    fn changes_round_trip() {
         for queue in [
             DispatchQueue::Workflow("q".into()),
             DispatchQueue::Sticky("one".into(), "q".into()),
@@ -180,7 +186,7 @@ mod tests {
                 attempt: 2,
                 queue,
                 scheduled_time: Timestamp::from_millis(1_700_000_000_000),
-                directions: Directions {
+                directive: DispatchDirective {
                     priority: Some(Default::default()),
                     affinity: Affinity::Pinned(Version::new("shop", "1.0:a")),
                 },
@@ -192,21 +198,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wanted_is_understood() {
+    fn poller_demand_round_trips() {
         let namespace = example().workflow.namespace;
         for kind in [Kind::Workflow, Kind::Activity, Kind::Nexus] {
-            let wanted = Want { namespace, kind, queue: "q".into(), version: Version::parse("shop:1"), pollers: 3 };
-            assert_eq!(read_want(want(wanted.clone())), Ok(wanted.clone()));
-            let sticky = wire::Want { kind: Kind::Sticky.into(), ..want(wanted.clone()) };
-            assert_eq!(read_want(sticky), Err(Malformed("kind")));
-            let nowhere = wire::Want { namespace_id: "x".into(), ..want(wanted.clone()) };
-            assert_eq!(read_want(nowhere), Err(Malformed("namespace_id")));
-            assert_eq!(read_want(want(Want { queue: String::new(), ..wanted })), Err(Malformed("queue")));
+            let original =
+                PollerDemand { namespace, kind, queue: "q".into(), version: Version::parse("shop:1"), pollers: 3 };
+            assert_eq!(read_demand(demand(original.clone())), Ok(original.clone()));
+            let sticky = wire::Want { kind: Kind::Sticky.into(), ..demand(original.clone()) };
+            assert_eq!(read_demand(sticky), Err(Malformed("kind")));
+            let nowhere = wire::Want { namespace_id: "x".into(), ..demand(original.clone()) };
+            assert_eq!(read_demand(nowhere), Err(Malformed("namespace_id")));
+            assert_eq!(read_demand(demand(PollerDemand { queue: String::new(), ..original })), Err(Malformed("queue")));
         }
     }
 
     #[test]
-    fn what_says_nothing_is_named() {
+    fn malformed_fields_are_named() {
         check(|_| {}, None);
         check(|task| task.run = None, Some("run"));
         check(|task| task.run.as_mut().unwrap().run_id.clear(), Some("run.run_id"));
@@ -225,7 +232,7 @@ mod tests {
             attempt: 1,
             queue: DispatchQueue::Workflow("q".into()),
             scheduled_time: Timestamp::ZERO,
-            directions: Directions::default(),
+            directive: DispatchDirective::default(),
         };
         let Some(change::Change::Offered(mut task)) = offered(&dispatch, 0).change else { panic!("it is offered") };
         damage(&mut task);

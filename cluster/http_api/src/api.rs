@@ -16,18 +16,18 @@ use tonic::{Code, Status, body::Body};
 use tower::{Service, ServiceExt as _};
 
 use crate::{
+    cors::Cors,
     format::Format,
     headers, openapi,
-    origins::Origins,
-    reading::{Mistake, no_object, read},
-    refusal::{answer, refused},
-    routes::{Found, Route, find},
+    reading::{FieldError, expected_object, read},
+    responses::{json_response, status_response},
+    routes::{Route, RouteMatch, find},
     tree,
     writing::write,
 };
 
 /// The response to an HTTP request.
-pub type Answer = Response<Full<Bytes>>;
+pub type HttpResponse = Response<Full<Bytes>>;
 
 /// Serves the methods of the public API over HTTP. Clones share state.
 #[derive(Clone)]
@@ -58,63 +58,63 @@ where
     }
 
     /// Handles a request.
-    pub async fn answer<B>(&self, request: Request<B>) -> Answer
+    pub async fn handle<B>(&self, request: Request<B>) -> HttpResponse
     where
         B: http_body_util::BodyExt<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
     {
         let (head, body) = request.into_parts();
-        let origins = Origins::of(&head, &self.policy.origins);
-        if let Some(answer) = origins.leave() {
-            return answer;
+        let origins = Cors::from_request(&head, &self.policy.origins);
+        if let Some(response) = origins.preflight_response() {
+            return response;
         }
         if head.method == Method::GET
-            && let Some(text) = openapi::at(head.uri.path())
+            && let Some(text) = openapi::spec_at(head.uri.path())
         {
-            return origins.mark(Response::new(Full::new(text.clone())));
+            return origins.add_headers(Response::new(Full::new(text.clone())));
         }
         let query: Vec<(String, String)> =
             form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-        let format = Format::named(&head.headers, ACCEPT).and_asked(&query);
-        let is_known = origins.is_allowed();
-        let answer = match self.called(head, query, body, format, is_known).await {
-            Ok(tree) => answer(StatusCode::OK, &tree, format),
-            Err(status) => refused(&status, format),
+        let format = Format::from_header(&head.headers, ACCEPT).with_query(&query);
+        let is_allowed_origin = origins.is_allowed();
+        let response = match self.dispatch(head, query, body, format, is_allowed_origin).await {
+            Ok(tree) => json_response(StatusCode::OK, &tree, format),
+            Err(status) => status_response(&status, format),
         };
-        origins.mark(answer)
+        origins.add_headers(response)
     }
 
-    async fn called<B>(
+    async fn dispatch<B>(
         &self,
         head: Parts,
         query: Vec<(String, String)>,
         body: B,
         format: Format,
-        is_known: bool,
+        is_allowed_origin: bool,
     ) -> Result<Value, Status>
     where
         B: http_body_util::BodyExt<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
     {
-        self.admit(&head, is_known)?;
+        self.admit(&head, is_allowed_origin)?;
         let (route, fields) = match find(&head.method, head.uri.path()) {
-            Found::Method(route, fields) => (route, fields),
-            Found::OtherVerb => return Err(Status::unimplemented("Method Not Allowed")),
-            Found::Nothing => return Err(Status::not_found("Not Found")),
+            RouteMatch::Method(route, fields) => (route, fields),
+            RouteMatch::OtherVerb => return Err(Status::unimplemented("Method Not Allowed")),
+            RouteMatch::Nothing => return Err(Status::not_found("Not Found")),
         };
-        let body = if route.has_body() { whole(body).await? } else { Bytes::new() };
-        let has_shorthand = Format::named(&head.headers, CONTENT_TYPE).has_shorthand;
+        let body = if route.has_body() { read_body(body).await? } else { Bytes::new() };
+        let has_shorthand = Format::from_header(&head.headers, CONTENT_TYPE).has_shorthand;
         let request = framed(&message(route, &body, fields, query, has_shorthand)?)?;
         let response = self.call(route, head, request).await?;
-        let response = DynamicMessage::decode(route.response.clone(), response).map_err(unreadable)?;
-        write(&response, format.has_shorthand).map_err(unreadable)
+        let response = DynamicMessage::decode(route.response.clone(), response).map_err(encoding_error)?;
+        write(&response, format.has_shorthand).map_err(encoding_error)
     }
 
-    /// Rejects requests for a host that is not allowed, and cross-origin changes. `is_known` means that the request
+    /// Rejects requests for a host that is not allowed, and cross-origin changes. `is_allowed_origin` means that the request
     /// comes from a page of an allowed origin.
     ///
     /// # Errors
     ///
     /// `PermissionDenied`, with the reason.
-    pub fn admit(&self, head: &Parts, is_known: bool) -> Result<(), Status> {
+    pub fn admit(&self, head: &Parts, is_allowed_origin: bool) -> Result<(), Status> {
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let host = head.uri.authority().map(|authority| authority.as_str()).or(header(HOST.as_str()));
         if !(self.policy.allows_host)(host.unwrap_or_default()) {
@@ -123,7 +123,7 @@ where
         // Browsers set this header themselves. Without this check, any page that a person opens could start workflows
         // here.
         let is_foreign = header("sec-fetch-site").is_some_and(|site| !["none", "same-origin"].contains(&site));
-        if is_foreign && !is_known && head.method != Method::GET {
+        if is_foreign && !is_allowed_origin && head.method != Method::GET {
             return Err(Status::permission_denied("a page of another origin may not change anything"));
         }
         Ok(())
@@ -135,7 +135,7 @@ where
         *call.method_mut() = Method::POST;
         *call.version_mut() = Version::HTTP_2;
         *call.uri_mut() = Uri::from(route.rpc.clone());
-        *call.headers_mut() = headers::of_call(&head.headers, &self.policy.headers, self.policy.version);
+        *call.headers_mut() = headers::for_grpc_call(&head.headers, &self.policy.headers, self.policy.version);
         // The extensions identify the caller's connection and certificate.
         *call.extensions_mut() = head.extensions;
         let Ok(response) = self.services.clone().oneshot(call).await;
@@ -148,17 +148,17 @@ where
             Some(status) if status.code() != Code::Ok => Err(status),
             _ => {
                 let mut message = body.to_bytes();
-                if message.len() < FRAME {
+                if message.len() < FRAME_HEADER_LEN {
                     return Err(Status::internal("the method returned no response"));
                 }
-                Ok(message.split_off(FRAME))
+                Ok(message.split_off(FRAME_HEADER_LEN))
             }
         }
     }
 }
 
 /// Reads the body of a request, unless it is too large.
-async fn whole<B>(body: B) -> Result<Bytes, Status>
+async fn read_body<B>(body: B) -> Result<Bytes, Status>
 where
     B: http_body_util::BodyExt<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>>,
 {
@@ -172,7 +172,7 @@ where
 /// Encodes a message as a gRPC frame.
 fn framed(message: &DynamicMessage) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(FRAME + length);
+    let mut frame = BytesMut::with_capacity(FRAME_HEADER_LEN + length);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(length).map_err(|_| Status::resource_exhausted("the request is too large"))?);
     frame.extend(message.encode_to_vec());
@@ -187,7 +187,7 @@ fn message(
     query: Vec<(String, String)>,
     has_shorthand: bool,
 ) -> Result<DynamicMessage, Status> {
-    let wrong = |mistake: Mistake| Status::invalid_argument(mistake.to_string());
+    let wrong = |mistake: FieldError| Status::invalid_argument(mistake.to_string());
     let mut tree = match body.trim_ascii() {
         [] => Value::Object(Map::new()),
         body => {
@@ -196,9 +196,9 @@ fn message(
         }
     };
     if !tree.is_object() {
-        return Err(wrong(no_object(&tree).of("the request")));
+        return Err(wrong(expected_object(&tree).within("the request")));
     }
-    if !route.has_all_in_its_body() {
+    if !route.body_is_whole_request() {
         let mut texts = BTreeMap::<String, Vec<String>>::new();
         for (name, text) in query {
             texts.entry(name).or_default().push(text);
@@ -213,12 +213,12 @@ fn message(
     read(&route.request, tree, has_shorthand).map_err(wrong)
 }
 
-fn unreadable(error: impl std::fmt::Display) -> Status {
+fn encoding_error(error: impl std::fmt::Display) -> Status {
     Status::internal(format!("the response cannot be written as JSON: {error}"))
 }
 
 /// Bytes before a gRPC message: the compression flag and the length.
-const FRAME: usize = 5;
+const FRAME_HEADER_LEN: usize = 5;
 
 /// Maximum body size, the same as for a gRPC request.
 const MAX_BODY: usize = 4 << 20;

@@ -13,7 +13,7 @@ pub(crate) struct Format {
 
 impl Format {
     /// The format that a header selects, using Temporal's media types.
-    pub(crate) fn named(headers: &HeaderMap, header: HeaderName) -> Self {
+    pub(crate) fn from_header(headers: &HeaderMap, header: HeaderName) -> Self {
         let text = headers.get(header).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let options = text.split([';', ',']).next().unwrap_or_default().trim();
         let has = |option: &str| options.split('+').skip(1).any(|named| named == option);
@@ -21,7 +21,7 @@ impl Format {
     }
 
     /// Applies the format options in a request's query.
-    pub(crate) fn and_asked(self, query: &[(String, String)]) -> Self {
+    pub(crate) fn with_query(self, query: &[(String, String)]) -> Self {
         let asks = |name: &str| query.iter().any(|(asked, _)| asked == name);
         Self {
             is_pretty: self.is_pretty || asks("pretty"),
@@ -45,7 +45,7 @@ mod tests {
             let headers = HeaderMap::from_iter([(ACCEPT, accepted.parse().unwrap())]);
             let query: Vec<_> = query.iter().map(|name| ((*name).to_owned(), String::new())).collect();
             let expected = Format { is_pretty, has_shorthand };
-            assert_eq!(Format::named(&headers, ACCEPT).and_asked(&query), expected, "{accepted} {query:?}");
+            assert_eq!(Format::from_header(&headers, ACCEPT).with_query(&query), expected, "{accepted} {query:?}");
         };
         check("application/json", &[], false, true);
         check("*/*", &["query"], false, true);

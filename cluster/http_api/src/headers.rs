@@ -2,45 +2,45 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_TYPE};
 
-/// Builds the headers of the gRPC call. `more` are additional names from the configuration; a trailing `*` matches by
+/// Builds the headers of the gRPC call. `extra` are additional names from the configuration; a trailing `*` matches by
 /// prefix. `version` is this server's version, used as the client version of a caller that sends none.
-pub(crate) fn of_call(given: &HeaderMap, more: &[String], version: &'static str) -> HeaderMap {
+pub(crate) fn for_grpc_call(given: &HeaderMap, extra: &[String], version: &'static str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
-        let named = match name.as_str().strip_prefix(METADATA) {
-            Some(rest) => HeaderName::try_from(rest).ok().filter(|name| !is_of_transport(name.as_str())),
-            None => Some(name.clone()).filter(|name| goes_on(name.as_str(), more)),
+        let named = match name.as_str().strip_prefix(METADATA_PREFIX) {
+            Some(rest) => HeaderName::try_from(rest).ok().filter(|name| !is_transport_header(name.as_str())),
+            None => Some(name.clone()).filter(|name| is_forwarded(name.as_str(), extra)),
         };
         if let Some(named) = named {
             headers.append(named, value.clone());
         }
     }
-    for (name, usual) in [("client-name", "temporal-server-http"), ("client-version", version)] {
-        headers.entry(name).or_insert(HeaderValue::from_static(usual));
+    for (name, default) in [("client-name", "temporal-server-http"), ("client-version", version)] {
+        headers.entry(name).or_insert(HeaderValue::from_static(default));
     }
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     headers.insert("te", HeaderValue::from_static("trailers"));
     headers
 }
 
-fn goes_on(name: &str, more: &[String]) -> bool {
+fn is_forwarded(name: &str, extra: &[String]) -> bool {
     let is_meant = |pattern: &String| match pattern.strip_suffix('*') {
         Some(start) => name.get(..start.len()).is_some_and(|begins| begins.eq_ignore_ascii_case(start)),
         None => pattern.eq_ignore_ascii_case(name),
     };
-    ALWAYS.contains(&name) || !is_of_transport(name) && more.iter().any(is_meant)
+    ALWAYS_FORWARDED.contains(&name) || !is_transport_header(name) && extra.iter().any(is_meant)
 }
 
 /// Whether a header belongs to the transport. The caller may not set those: the gRPC call has its own.
-fn is_of_transport(name: &str) -> bool {
+fn is_transport_header(name: &str) -> bool {
     name.starts_with("grpc-") || ["connection", "content-length", "content-type", "host", "te"].contains(&name)
 }
 
 /// Headers with this prefix are forwarded without it.
-const METADATA: &str = "grpc-metadata-";
+const METADATA_PREFIX: &str = "grpc-metadata-";
 
 /// Headers that are always forwarded.
-const ALWAYS: [&str; 9] = [
+const ALWAYS_FORWARDED: [&str; 9] = [
     "authorization",
     "authorization-extras",
     "client-name",
@@ -58,20 +58,20 @@ mod tests {
     use super::*;
 
     /// Checks the headers of the call, except for those that every call has.
-    fn check(given: &[(&str, &str)], more: &[&str], expected: &[(&str, &str)]) {
+    fn check(given: &[(&str, &str)], extra: &[&str], expected: &[(&str, &str)]) {
         let headers = |all: &[(&str, &str)]| {
             let all = all.iter().map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap()));
             all.collect::<HeaderMap>()
         };
-        let more: Vec<_> = more.iter().map(|&name| name.to_owned()).collect();
-        let mut call = of_call(&headers(given), &more, "1.32.0");
+        let extra: Vec<_> = extra.iter().map(|&name| name.to_owned()).collect();
+        let mut call = for_grpc_call(&headers(given), &extra, "1.32.0");
         assert_eq!(call.remove("content-type").unwrap(), "application/grpc");
         assert_eq!(call.remove("te").unwrap(), "trailers");
         assert_eq!(call, headers(expected), "{given:?}");
     }
 
     #[test]
-    fn callers_who_say_nothing_are_named() {
+    fn client_name_and_version_have_defaults() {
         check(
             &[("accept", "x"), ("cookie", "x")],
             &[],
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on() {
+    fn forwarded_headers() {
         let own = [("client-name", "mine"), ("client-version", "1.2.3")];
         let known = [("authorization", "Bearer x"), ("authorization-extras", "y"), ("x-forwarded-for", "z")];
         check(&[own, [known[0], known[1]]].concat(), &[], &[own, [known[0], known[1]]].concat());
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn how_the_call_is_sent_is_not_the_callers_affair() {
+    fn callers_cannot_set_transport_headers() {
         let own = [("client-name", "mine"), ("client-version", "1.2.3")];
         let strange = [("grpc-metadata-grpc-encoding", "gzip"), ("grpc-metadata-content-type", "text/html")];
         check(&[own, strange].concat(), &["*"], &own);

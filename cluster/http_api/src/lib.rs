@@ -17,16 +17,16 @@ mod writing;
 
 mod routes;
 
-mod refusal;
+mod responses;
 
+mod cors;
 mod openapi;
-mod origins;
 
 mod api;
 
 pub use crate::{
-    api::{Answer, HttpApi, Policy},
-    refusal::refusal,
+    api::{HttpApi, HttpResponse, Policy},
+    responses::error_response,
 };
 
 #[cfg(test)]

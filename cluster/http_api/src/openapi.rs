@@ -9,28 +9,28 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    reading::{PAYLOAD, PAYLOADS, has_own_form},
+    reading::{PAYLOAD, PAYLOADS, is_well_known_type},
     routes::{Route, described},
 };
 
 /// The specification served at a path, if there is one.
-pub(crate) fn at(path: &str) -> Option<&'static Bytes> {
+pub(crate) fn spec_at(path: &str) -> Option<&'static Bytes> {
     static TEXTS: [LazyLock<Bytes>; 2] =
-        [LazyLock::new(|| Form::OpenApi.text()), LazyLock::new(|| Form::Swagger.text())];
+        [LazyLock::new(|| SpecFormat::OpenApi.text()), LazyLock::new(|| SpecFormat::Swagger.text())];
     let index = ["/openapi.yaml", "/swagger.json"].iter().position(|known| *known == path)?;
     Some(&TEXTS[index])
 }
 
 /// The format of the specification.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Form {
+enum SpecFormat {
     OpenApi,
     Swagger,
 }
 
-impl Form {
+impl SpecFormat {
     fn text(self) -> Bytes {
-        let mut schemas = Schemas { form: self, known: BTreeMap::new() };
+        let mut schemas = Schemas { format: self, known: BTreeMap::new() };
         let mut paths = Map::new();
         for route in described() {
             let verbs = paths.entry(route.pattern()).or_insert_with(|| json!({}));
@@ -57,21 +57,21 @@ impl Form {
 
 /// The schemas of the messages encountered so far.
 struct Schemas {
-    form: Form,
+    format: SpecFormat,
     known: BTreeMap<String, Value>,
 }
 
 impl Schemas {
     fn operation(&mut self, route: &Route) -> Value {
-        let in_path = route.fields_of_path();
+        let in_path = route.path_fields();
         let mut parameters: Vec<_> =
             in_path.iter().map(|name| self.parameter(name, "path", json!({"type": "string"}))).collect();
         let mut operation = json!({
             "operationId": route.method(),
             "tags": [route.service()],
-            "responses": {"200": self.answer("OK", &route.response), "default": self.problem()},
+            "responses": {"200": self.message_response("OK", &route.response), "default": self.error_response()},
         });
-        if !route.has_all_in_its_body() {
+        if !route.body_is_whole_request() {
             for (name, schema) in self.query(&route.request, "", 0) {
                 if !in_path.contains(&name) {
                     parameters.push(self.parameter(&name, "query", schema));
@@ -80,12 +80,12 @@ impl Schemas {
         }
         if route.has_body() {
             let schema = self.message(&route.request);
-            match self.form {
-                Form::OpenApi => {
+            match self.format {
+                SpecFormat::OpenApi => {
                     operation["requestBody"] =
                         json!({"required": true, "content": {"application/json": {"schema": schema}}});
                 }
-                Form::Swagger => {
+                SpecFormat::Swagger => {
                     parameters.push(json!({"name": "body", "in": "body", "required": true, "schema": schema}));
                 }
             }
@@ -96,8 +96,8 @@ impl Schemas {
 
     fn parameter(&self, name: &str, place: &str, schema: Value) -> Value {
         let mut parameter = json!({"name": name, "in": place, "required": place == "path"});
-        match (self.form, schema) {
-            (Form::Swagger, Value::Object(schema)) => {
+        match (self.format, schema) {
+            (SpecFormat::Swagger, Value::Object(schema)) => {
                 parameter.as_object_mut().expect("made above").extend(schema);
             }
             (_, schema) => parameter["schema"] = schema,
@@ -105,25 +105,25 @@ impl Schemas {
         parameter
     }
 
-    fn answer(&mut self, text: &str, message: &MessageDescriptor) -> Value {
+    fn message_response(&mut self, text: &str, message: &MessageDescriptor) -> Value {
         let schema = self.message(message);
-        self.said(text, &schema)
+        self.response(text, &schema)
     }
 
-    fn said(&self, text: &str, schema: &Value) -> Value {
-        match self.form {
-            Form::OpenApi => json!({"description": text, "content": {"application/json": {"schema": schema}}}),
-            Form::Swagger => json!({"description": text, "schema": schema}),
+    fn response(&self, text: &str, schema: &Value) -> Value {
+        match self.format {
+            SpecFormat::OpenApi => json!({"description": text, "content": {"application/json": {"schema": schema}}}),
+            SpecFormat::Swagger => json!({"description": text, "schema": schema}),
         }
     }
 
-    fn problem(&self) -> Value {
+    fn error_response(&self) -> Value {
         let schema = json!({"type": "object", "properties": {
             "code": {"type": "integer"},
             "message": {"type": "string"},
             "details": {"type": "array", "items": {"type": "object"}},
         }});
-        self.said("An error", &schema)
+        self.response("An error", &schema)
     }
 
     /// The fields that can be query parameters: scalars and lists of scalars, including those in nested messages.
@@ -132,8 +132,8 @@ impl Schemas {
         for field in message.fields().filter(|field| !field.is_map()) {
             let name = format!("{before}{}", field.json_name());
             match field.kind() {
-                Kind::Message(inner) if !has_own_form(&inner) => {
-                    if !field.is_list() && depth < DEEPEST {
+                Kind::Message(inner) if !is_well_known_type(&inner) => {
+                    if !field.is_list() && depth < MAX_QUERY_DEPTH {
                         all.extend(self.query(&inner, &format!("{name}."), depth + 1));
                     }
                 }
@@ -179,7 +179,7 @@ impl Schemas {
             // Any JSON.
             PAYLOAD => return json!({}),
             PAYLOADS => return json!({"type": "array", "items": {}}),
-            _ if has_own_form(message) => return json!({"type": "object"}),
+            _ if is_well_known_type(message) => return json!({"type": "object"}),
             _ => {}
         }
         let name = message.full_name();
@@ -190,20 +190,20 @@ impl Schemas {
             let fields: Map<_, _> = fields.collect();
             self.known.insert(name.to_owned(), json!({"type": "object", "properties": fields}));
         }
-        let place = if self.form == Form::OpenApi { "components/schemas" } else { "definitions" };
+        let place = if self.format == SpecFormat::OpenApi { "components/schemas" } else { "definitions" };
         json!({"$ref": format!("#/{place}/{name}")})
     }
 }
 
 /// Maximum nesting depth of messages in query parameters.
-const DEEPEST: usize = 2;
+const MAX_QUERY_DEPTH: usize = 2;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn read(path: &str) -> Value {
-        serde_json::from_slice(at(path).unwrap()).unwrap()
+        serde_json::from_slice(spec_at(path).unwrap()).unwrap()
     }
 
     /// Checks that every reference in a tree resolves.
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_query_can_say() {
+    fn query_parameters() {
         let list = &read("/openapi.yaml")["paths"]["/api/v1/namespaces/{namespace}/workflows"]["get"]["parameters"];
         let names: Vec<_> =
             list.as_array().unwrap().iter().map(|parameter| parameter["name"].as_str().unwrap()).collect();

@@ -11,19 +11,19 @@ use base64::{
 use serde_json::{Map, Value, json};
 
 /// Expands a shorthand value to a payload in full form.
-pub(crate) fn write_out(value: Value) -> Result<Value, String> {
-    if is_written_out(&value) {
+pub(crate) fn expand(value: Value) -> Result<Value, String> {
+    if is_full_form(&value) {
         return Ok(value);
     }
     let (metadata, value) = match value {
         Value::Null => return Ok(json!({"metadata": {"encoding": BASE64_STANDARD.encode(NULL)}})),
-        Value::Object(mut fields) => match fields.remove(KIND) {
+        Value::Object(mut fields) => match fields.remove(MESSAGE_TYPE_FIELD) {
             None => (json!({"encoding": BASE64_STANDARD.encode(PLAIN)}), Value::Object(fields)),
             Some(Value::String(kind)) => {
                 let (encoding, kind) = (BASE64_STANDARD.encode(PROTO), BASE64_STANDARD.encode(kind));
                 (json!({"encoding": encoding, "messageType": kind}), Value::Object(fields))
             }
-            Some(_) => return Err(format!("{KIND} is not the name of a message")),
+            Some(_) => return Err(format!("{MESSAGE_TYPE_FIELD} is not the name of a message")),
         },
         value => (json!({"encoding": BASE64_STANDARD.encode(PLAIN)}), value),
     };
@@ -44,7 +44,7 @@ pub(crate) fn shorten(payload: &Value) -> Option<Value> {
         PROTO if metadata.len() == 2 => {
             let kind = String::from_utf8(bytes(metadata.get("messageType")?)?).ok()?;
             let mut message: Map<String, Value> = serde_json::from_slice(&data()?).ok()?;
-            message.insert(KIND.to_owned(), kind.into());
+            message.insert(MESSAGE_TYPE_FIELD.to_owned(), kind.into());
             Some(message.into())
         }
         NULL if metadata.len() == 1 && fields.len() == 1 => Some(payload.clone()),
@@ -53,7 +53,7 @@ pub(crate) fn shorten(payload: &Value) -> Option<Value> {
 }
 
 /// Whether a value has all the fields of a payload in full form, and no others.
-fn is_written_out(value: &Value) -> bool {
+fn is_full_form(value: &Value) -> bool {
     let Some(fields) = value.as_object() else { return false };
     let Some(metadata) = fields.get("metadata").and_then(Value::as_object) else { return false };
     let Some(encoding) = metadata.get("encoding").and_then(bytes) else { return false };
@@ -80,7 +80,7 @@ const PROTO: &[u8] = b"json/protobuf";
 const NULL: &[u8] = b"binary/null";
 
 /// The field that names the message type of a protobuf payload.
-const KIND: &str = "_protoMessageType";
+const MESSAGE_TYPE_FIELD: &str = "_protoMessageType";
 
 #[cfg(test)]
 mod tests {
@@ -94,7 +94,7 @@ mod tests {
     fn values_and_their_payloads() {
         let check = |value: Value, data: &str| {
             let payload = payload("json/plain", data);
-            assert_eq!(write_out(value.clone()).as_ref(), Ok(&payload), "{value}");
+            assert_eq!(expand(value.clone()).as_ref(), Ok(&payload), "{value}");
             assert_eq!(shorten(&payload), Some(value));
         };
         check(json!("x"), r#""x""#);
@@ -113,19 +113,19 @@ mod tests {
         let value = json!({"a": 1, "_protoMessageType": "one.Message"});
         let mut payload = payload("json/protobuf", r#"{"a":1}"#);
         payload["metadata"]["messageType"] = BASE64_STANDARD.encode("one.Message").into();
-        assert_eq!(write_out(value.clone()).as_ref(), Ok(&payload));
+        assert_eq!(expand(value.clone()).as_ref(), Ok(&payload));
         assert_eq!(shorten(&payload), Some(value));
-        assert!(write_out(json!({"_protoMessageType": 1})).is_err());
+        assert!(expand(json!({"_protoMessageType": 1})).is_err());
     }
 
     #[test]
     fn what_is_written_out_stays() {
         for written in [payload("json/plain", "1"), payload("binary/plain", "\0"), payload("own", "")] {
-            assert_eq!(write_out(written.clone()), Ok(written));
+            assert_eq!(expand(written.clone()), Ok(written));
         }
         let nothing = json!({"metadata": {"encoding": BASE64_STANDARD.encode("binary/null")}});
-        assert_eq!(write_out(Value::Null).as_ref(), Ok(&nothing));
-        assert_eq!(write_out(nothing.clone()).as_ref(), Ok(&nothing));
+        assert_eq!(expand(Value::Null).as_ref(), Ok(&nothing));
+        assert_eq!(expand(nothing.clone()).as_ref(), Ok(&nothing));
         assert_eq!(shorten(&nothing), Some(nothing));
     }
 

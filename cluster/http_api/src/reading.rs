@@ -9,25 +9,25 @@ use crate::payloads;
 
 /// An error in a request, with the path of its field.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Mistake {
+pub(crate) struct FieldError {
     /// Innermost field first.
     path: Vec<String>,
     text: String,
 }
 
-impl Mistake {
+impl FieldError {
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self { path: Vec::new(), text: text.into() }
     }
 
     /// Prepends an enclosing field to the path.
-    pub(crate) fn of(mut self, field: impl Into<String>) -> Self {
+    pub(crate) fn within(mut self, field: impl Into<String>) -> Self {
         self.path.push(field.into());
         self
     }
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for FieldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.path.is_empty() {
             let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
@@ -38,8 +38,8 @@ impl fmt::Display for Mistake {
 }
 
 /// Read a message.
-pub(crate) fn read(kind: &MessageDescriptor, tree: Value, has_shorthand: bool) -> Result<DynamicMessage, Mistake> {
-    Reader { has_shorthand, left: Cell::new(MOST_MESSAGES) }.message(kind, tree)
+pub(crate) fn read(kind: &MessageDescriptor, tree: Value, has_shorthand: bool) -> Result<DynamicMessage, FieldError> {
+    Reader { has_shorthand, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
 }
 
 /// The field of a message with this JSON name or protobuf name.
@@ -48,7 +48,7 @@ pub(crate) fn field(kind: &MessageDescriptor, name: &str) -> Option<FieldDescrip
 }
 
 /// Whether a message is a well-known type with its own JSON form: a timestamp is a string, for example.
-pub(crate) fn has_own_form(kind: &MessageDescriptor) -> bool {
+pub(crate) fn is_well_known_type(kind: &MessageDescriptor) -> bool {
     kind.package_name() == "google.protobuf"
 }
 
@@ -59,17 +59,17 @@ struct Reader {
 }
 
 impl Reader {
-    fn message(&self, kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, Mistake> {
+    fn message(&self, kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, FieldError> {
         let Some(left) = self.left.get().checked_sub(1) else {
-            return Err(Mistake::new(format!("is one object too many: a request may have {MOST_MESSAGES}")));
+            return Err(FieldError::new(format!("is one object too many: a request may have {MAX_MESSAGES}")));
         };
         self.left.set(left);
-        if has_own_form(kind) {
+        if is_well_known_type(kind) {
             return parsed(kind, tree);
         }
         let tree = match kind.full_name() {
             PAYLOAD if self.has_shorthand => {
-                return parsed(kind, payloads::write_out(tree).map_err(Mistake::new)?);
+                return parsed(kind, payloads::expand(tree).map_err(FieldError::new)?);
             }
             PAYLOADS if self.has_shorthand && tree.is_array() => {
                 let mut message = DynamicMessage::new(kind.clone());
@@ -82,17 +82,17 @@ impl Reader {
             }
             _ => match tree {
                 Value::Object(fields) => fields,
-                other => return Err(no_object(&other)),
+                other => return Err(expected_object(&other)),
             },
         };
         let mut message = DynamicMessage::new(kind.clone());
         let mut seen = Vec::new();
         for (name, value) in tree {
             let Some(field) = field(kind, &name) else {
-                return Err(Mistake::new(format!("is not a field of {}", kind.name())).of(name));
+                return Err(FieldError::new(format!("is not a field of {}", kind.name())).within(name));
             };
             if seen.contains(&field.number()) {
-                return Err(Mistake::new("is given twice, in two spellings").of(name));
+                return Err(FieldError::new("is given twice, in two spellings").within(name));
             }
             seen.push(field.number());
             if value.is_null() && !is_any_value(&field) {
@@ -101,9 +101,9 @@ impl Reader {
             let others = field.containing_oneof().map(|oneof| oneof.fields().collect::<Vec<_>>()).unwrap_or_default();
             if let Some(other) = others.iter().find(|other| message.has_field(other)) {
                 let text = format!("cannot be set together with {}", other.json_name());
-                return Err(Mistake::new(text).of(name));
+                return Err(FieldError::new(text).within(name));
             }
-            if let Some(value) = self.field(&field, value).map_err(|mistake| mistake.of(name))? {
+            if let Some(value) = self.field(&field, value).map_err(|error| error.within(name))? {
                 message.set_field(&field, value);
             }
         }
@@ -111,7 +111,7 @@ impl Reader {
     }
 
     /// Reads the value of a field; `None` leaves its default.
-    fn field(&self, field: &FieldDescriptor, value: Value) -> Result<Option<Field>, Mistake> {
+    fn field(&self, field: &FieldDescriptor, value: Value) -> Result<Option<Field>, FieldError> {
         let kind = field.kind();
         let Some(message) = kind.as_message() else { return single(field, value) };
         if field.is_map() {
@@ -121,35 +121,40 @@ impl Reader {
             return self.message(message, value).map(Field::Message).map(Some);
         }
         let Value::Array(items) = value else {
-            return Err(Mistake::new(format!("is {}, and a list is required", said(&value))));
+            return Err(FieldError::new(format!("is {}, and a list is required", value_name(&value))));
         };
         let item = |(index, item): (usize, Value)| {
-            let item = self.message(message, item).map_err(|mistake| mistake.of(index.to_string()))?;
+            let item = self.message(message, item).map_err(|error| error.within(index.to_string()))?;
             Ok(Field::Message(item))
         };
-        items.into_iter().enumerate().map(item).collect::<Result<_, Mistake>>().map(Field::List).map(Some)
+        items.into_iter().enumerate().map(item).collect::<Result<_, FieldError>>().map(Field::List).map(Some)
     }
 
-    fn map(&self, field: &FieldDescriptor, entry: &MessageDescriptor, value: Value) -> Result<Option<Field>, Mistake> {
+    fn map(
+        &self,
+        field: &FieldDescriptor,
+        entry: &MessageDescriptor,
+        value: Value,
+    ) -> Result<Option<Field>, FieldError> {
         let (key, of_value) = (entry.map_entry_key_field().kind(), entry.map_entry_value_field().kind());
         let (Kind::String, Some(message)) = (key, of_value.as_message()) else { return single(field, value) };
         let Value::Object(entries) = value else {
-            return Err(no_object(&value));
+            return Err(expected_object(&value));
         };
         let entry = |(name, value): (String, Value)| {
-            let value = self.message(message, value).map_err(|mistake| mistake.of(name.clone()))?;
+            let value = self.message(message, value).map_err(|error| error.within(name.clone()))?;
             Ok((MapKey::String(name), Field::Message(value)))
         };
-        entries.into_iter().map(entry).collect::<Result<_, Mistake>>().map(Field::Map).map(Some)
+        entries.into_iter().map(entry).collect::<Result<_, FieldError>>().map(Field::Map).map(Some)
     }
 }
 
 /// Reads the value of a field that contains none of our messages.
-fn single(field: &FieldDescriptor, mut value: Value) -> Result<Option<Field>, Mistake> {
+fn single(field: &FieldDescriptor, mut value: Value) -> Result<Option<Field>, FieldError> {
     if let Kind::Enum(names) = field.kind() {
         match &mut value {
-            Value::Array(all) => all.iter_mut().for_each(|value| complete(&names, value)),
-            value => complete(&names, value),
+            Value::Array(all) => all.iter_mut().for_each(|value| expand_enum_name(&names, value)),
+            value => expand_enum_name(&names, value),
         }
     }
     let alone = Map::from_iter([(field.json_name().to_owned(), value)]);
@@ -157,24 +162,26 @@ fn single(field: &FieldDescriptor, mut value: Value) -> Result<Option<Field>, Mi
 }
 
 /// Parses a value by the canonical protobuf JSON mapping.
-fn parsed(kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, Mistake> {
-    DynamicMessage::deserialize(kind.clone(), tree).map_err(|error| Mistake::new(error.to_string()))
+fn parsed(kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, FieldError> {
+    DynamicMessage::deserialize(kind.clone(), tree).map_err(|error| FieldError::new(error.to_string()))
 }
 
 /// Expands short enum names: `Completed` is short for `WORKFLOW_EXECUTION_STATUS_COMPLETED`.
-fn complete(names: &EnumDescriptor, value: &mut Value) {
-    let Some(said) = value.as_str().filter(|said| names.get_value_by_name(said).is_none()) else { return };
-    let said = plain(said);
+fn expand_enum_name(names: &EnumDescriptor, value: &mut Value) {
+    let Some(value_name) = value.as_str().filter(|value_name| names.get_value_by_name(value_name).is_none()) else {
+        return;
+    };
+    let value_name = normalize(value_name);
     // The value names of an enum begin with the enum's name.
-    let own = plain(names.name());
-    let meant = names.values().find(|known| plain(known.name()).strip_prefix(&own) == Some(&said));
+    let own = normalize(names.name());
+    let meant = names.values().find(|known| normalize(known.name()).strip_prefix(&own) == Some(&value_name));
     if let Some(meant) = meant {
         *value = meant.name().into();
     }
 }
 
 /// Normalizes a name: lowercase, without separators.
-fn plain(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
@@ -184,11 +191,11 @@ fn is_any_value(field: &FieldDescriptor) -> bool {
 }
 
 /// The error for a value that should be an object.
-pub(crate) fn no_object(value: &Value) -> Mistake {
-    Mistake::new(format!("is {}, and an object is required", said(value)))
+pub(crate) fn expected_object(value: &Value) -> FieldError {
+    FieldError::new(format!("is {}, and an object is required", value_name(value)))
 }
 
-fn said(value: &Value) -> &'static str {
+fn value_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "a boolean",
@@ -200,7 +207,7 @@ fn said(value: &Value) -> &'static str {
 }
 
 /// Maximum number of messages in a request, nested or not. The contents of payloads do not count.
-const MOST_MESSAGES: usize = 10_000;
+const MAX_MESSAGES: usize = 10_000;
 
 /// The messages that have a shorthand.
 pub(crate) const PAYLOAD: &str = "temporal.api.common.v1.Payload";

@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value};
 
-use crate::reading::{Mistake, field, has_own_form, no_object};
+use crate::reading::{FieldError, expected_object, field, is_well_known_type};
 
 /// The descriptors of all messages. Decoding takes milliseconds and megabytes, so it happens on first use.
 pub(crate) static POOL: LazyLock<DescriptorPool> =
@@ -17,10 +17,10 @@ pub(crate) static POOL: LazyLock<DescriptorPool> =
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let services = SERVICES.iter().filter_map(|name| POOL.get_service_by_name(name));
     let mut routes: Vec<Route> = services
-        .flat_map(|service| service.methods().flat_map(|method| of_method(&method)).collect::<Vec<_>>())
+        .flat_map(|service| service.methods().flat_map(|method| method_routes(&method)).collect::<Vec<_>>())
         .collect();
     // A literal segment takes precedence over a field that could have the same value.
-    routes.sort_by_key(|route| route.path.iter().map(|part| Reverse(part.is_name())).collect::<Vec<_>>());
+    routes.sort_by_key(|route| route.path.iter().map(|part| Reverse(part.is_literal())).collect::<Vec<_>>());
     routes
 });
 
@@ -31,7 +31,7 @@ const SERVICES: [&str; 2] =
 #[derive(Debug)]
 pub(crate) struct Route {
     verb: Method,
-    path: Vec<Part>,
+    path: Vec<Segment>,
     /// The field that the body maps to; `*` for the whole request.
     body: String,
     /// The path of the gRPC method.
@@ -41,14 +41,14 @@ pub(crate) struct Route {
 }
 
 #[derive(Debug)]
-enum Part {
-    Name(String),
+enum Segment {
+    Literal(String),
     /// The dotted path of a field in the request.
     Field(String),
 }
 
 /// The result of a route lookup.
-pub(crate) enum Found {
+pub(crate) enum RouteMatch {
     /// A method, and the field values taken from the path.
     Method(&'static Route, Vec<(&'static str, String)>),
     /// The path exists, but only for other verbs.
@@ -57,27 +57,27 @@ pub(crate) enum Found {
 }
 
 /// Finds the method at a path.
-pub(crate) fn find(verb: &Method, path: &str) -> Found {
+pub(crate) fn find(verb: &Method, path: &str) -> RouteMatch {
     let parts: Vec<&str> = path.strip_prefix('/').unwrap_or(path).split('/').collect();
     let mut is_known = false;
     for route in ROUTES.iter() {
         let Some(fields) = route.fields(&parts) else { continue };
         if route.verb == *verb {
-            return Found::Method(route, fields);
+            return RouteMatch::Method(route, fields);
         }
         is_known = true;
     }
-    if is_known { Found::OtherVerb } else { Found::Nothing }
+    if is_known { RouteMatch::OtherVerb } else { RouteMatch::Nothing }
 }
 
 /// The routes below `/api/v1`. The other routes are aliases of the same methods.
 pub(crate) fn described() -> impl Iterator<Item = &'static Route> {
-    ROUTES.iter().filter(|route| matches!(route.path.first(), Some(Part::Name(name)) if name == "api"))
+    ROUTES.iter().filter(|route| matches!(route.path.first(), Some(Segment::Literal(name)) if name == "api"))
 }
 
-impl Part {
-    fn is_name(&self) -> bool {
-        matches!(self, Self::Name(_))
+impl Segment {
+    fn is_literal(&self) -> bool {
+        matches!(self, Self::Literal(_))
     }
 }
 
@@ -88,13 +88,13 @@ impl Route {
             return None;
         }
         let mut fields = Vec::new();
-        for (part, said) in self.path.iter().zip(parts) {
+        for (part, segment) in self.path.iter().zip(parts) {
             match part {
-                Part::Name(name) if name == said => {}
-                Part::Name(_) => return None,
+                Segment::Literal(name) if name == segment => {}
+                Segment::Literal(_) => return None,
                 // Decode each segment separately: a workflow id may contain a slash, written `%2F`.
-                Part::Field(field) => {
-                    fields.push((field.as_str(), percent_decode_str(said).decode_utf8().ok()?.into_owned()))
+                Segment::Field(field) => {
+                    fields.push((field.as_str(), percent_decode_str(segment).decode_utf8().ok()?.into_owned()))
                 }
             }
         }
@@ -109,17 +109,17 @@ impl Route {
     /// The path template, with the JSON names of its fields: `/namespaces/{namespace}`.
     pub(crate) fn pattern(&self) -> String {
         let parts = self.path.iter().map(|part| match part {
-            Part::Name(name) => format!("/{name}"),
-            Part::Field(field) => format!("/{{{}}}", self.json_name(field)),
+            Segment::Literal(name) => format!("/{name}"),
+            Segment::Field(field) => format!("/{{{}}}", self.json_name(field)),
         });
         parts.collect()
     }
 
     /// The JSON names of the fields in the path.
-    pub(crate) fn fields_of_path(&self) -> Vec<String> {
+    pub(crate) fn path_fields(&self) -> Vec<String> {
         let fields = self.path.iter().filter_map(|part| match part {
-            Part::Name(_) => None,
-            Part::Field(field) => Some(self.json_name(field)),
+            Segment::Literal(_) => None,
+            Segment::Field(field) => Some(self.json_name(field)),
         });
         fields.collect()
     }
@@ -147,7 +147,7 @@ impl Route {
     }
 
     /// Whether the body holds every field that is not in the path. If so, the query sets no fields.
-    pub(crate) fn has_all_in_its_body(&self) -> bool {
+    pub(crate) fn body_is_whole_request(&self) -> bool {
         self.body == "*"
     }
 
@@ -165,16 +165,16 @@ impl Route {
     }
 
     /// Sets a field of the request from the path or the query. Unknown fields are ignored.
-    pub(crate) fn add(&self, request: &mut Value, path: &str, texts: Vec<String>) -> Result<(), Mistake> {
+    pub(crate) fn add(&self, request: &mut Value, path: &str, texts: Vec<String>) -> Result<(), FieldError> {
         let (mut at, mut kind) = (request, self.request.clone());
         let mut names = path.split('.').peekable();
         while let Some(name) = names.next() {
             let Some(field) = field(&kind, name) else { return Ok(()) };
-            let Value::Object(fields) = at else { return Err(no_object(at).of(path)) };
+            let Value::Object(fields) = at else { return Err(expected_object(at).within(path)) };
             let other = fields.remove(field.name());
             let value = fields.entry(field.json_name()).or_insert(other.unwrap_or_default());
             if names.peek().is_none() {
-                *value = value_of(&field, texts).map_err(|mistake| mistake.of(path))?;
+                *value = value_of(&field, texts).map_err(|error| error.within(path))?;
                 return Ok(());
             }
             let Kind::Message(inner) = field.kind() else { return Ok(()) };
@@ -188,7 +188,7 @@ impl Route {
 }
 
 /// The routes of a method. A streaming method has none.
-fn of_method(method: &MethodDescriptor) -> Vec<Route> {
+fn method_routes(method: &MethodDescriptor) -> Vec<Route> {
     let options = method.options();
     let Some(http) = method.parent_pool().get_extension_by_name("google.api.http") else { return Vec::new() };
     let rule = options.get_extension(&http);
@@ -208,8 +208,8 @@ fn route(method: &MethodDescriptor, rule: &DynamicMessage) -> Option<Route> {
     let (verb, path) =
         verbs.into_iter().find_map(|verb| text(&verb.as_str().to_ascii_lowercase()).map(|path| (verb, path)))?;
     let part = |part: &str| match part.strip_prefix('{').and_then(|part| part.strip_suffix('}')) {
-        Some(field) => Part::Field(field.to_owned()),
-        None => Part::Name(part.to_owned()),
+        Some(field) => Segment::Field(field.to_owned()),
+        None => Segment::Literal(part.to_owned()),
     };
     Some(Route {
         verb,
@@ -222,21 +222,21 @@ fn route(method: &MethodDescriptor, rule: &DynamicMessage) -> Option<Route> {
 }
 
 /// The value of a field that is given as text.
-fn value_of(field: &FieldDescriptor, mut texts: Vec<String>) -> Result<Value, Mistake> {
-    if field.is_map() || field.kind().as_message().is_some_and(|message| !has_own_form(message)) {
-        return Err(Mistake::new("is not a scalar, so it cannot be given in a path or a query"));
+fn value_of(field: &FieldDescriptor, mut texts: Vec<String>) -> Result<Value, FieldError> {
+    if field.is_map() || field.kind().as_message().is_some_and(|message| !is_well_known_type(message)) {
+        return Err(FieldError::new("is not a scalar, so it cannot be given in a path or a query"));
     }
     if field.is_list() {
         return texts.into_iter().map(|text| one_value(&field.kind(), text)).collect();
     }
     match texts.pop() {
         Some(text) if texts.is_empty() => one_value(&field.kind(), text),
-        _ => Err(Mistake::new("is given several times, and takes one value")),
+        _ => Err(FieldError::new("is given several times, and takes one value")),
     }
 }
 
 /// Converts one text value. Numbers, times and bytes are accepted as strings anyway.
-fn one_value(kind: &Kind, text: String) -> Result<Value, Mistake> {
+fn one_value(kind: &Kind, text: String) -> Result<Value, FieldError> {
     let is_boolean = match kind {
         Kind::Bool => true,
         Kind::Message(message) => message.full_name() == "google.protobuf.BoolValue",
@@ -245,7 +245,7 @@ fn one_value(kind: &Kind, text: String) -> Result<Value, Mistake> {
     match text.as_str() {
         "1" | "t" | "T" | "true" | "TRUE" | "True" if is_boolean => Ok(true.into()),
         "0" | "f" | "F" | "false" | "FALSE" | "False" if is_boolean => Ok(false.into()),
-        _ if is_boolean => Err(Mistake::new(format!("is {text:?}; true or false is required"))),
+        _ if is_boolean => Err(FieldError::new(format!("is {text:?}; true or false is required"))),
         number if matches!(kind, Kind::Enum(_)) => Ok(number.parse::<i32>().map_or_else(|_| text.into(), Value::from)),
         _ => Ok(text.into()),
     }
@@ -259,9 +259,9 @@ mod tests {
 
     /// The shape of a path: its literal segments and the positions of its fields.
     fn shape(route: &Route) -> String {
-        let part = |part: &Part| match part {
-            Part::Name(name) => format!("/{name}"),
-            Part::Field(_) => "/{}".to_owned(),
+        let part = |part: &Segment| match part {
+            Segment::Literal(name) => format!("/{name}"),
+            Segment::Field(_) => "/{}".to_owned(),
         };
         format!("{} {}", route.verb, route.path.iter().map(part).collect::<String>())
     }
@@ -294,7 +294,7 @@ mod tests {
     fn every_path_names_fields_that_exist() {
         for route in ROUTES.iter() {
             for part in &route.path {
-                let Part::Field(path) = part else { continue };
+                let Segment::Field(path) = part else { continue };
                 let mut request = Value::Object(Map::new());
                 route.add(&mut request, path, vec!["x".to_owned()]).unwrap();
                 assert_ne!(request, Value::Object(Map::new()), "{path} of {}", route.rpc);
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn names_come_before_fields() {
         let found = |path: &str| match find(&Method::GET, path) {
-            Found::Method(route, fields) => (route.rpc.path().rsplit('/').next().unwrap(), fields.len()),
+            RouteMatch::Method(route, fields) => (route.rpc.path().rsplit('/').next().unwrap(), fields.len()),
             _ => ("", 0),
         };
         assert_eq!(found("/cluster/namespaces/a/search-attributes"), ("ListSearchAttributes", 1));

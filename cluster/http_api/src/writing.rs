@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     payloads,
-    reading::{PAYLOAD, PAYLOADS, has_own_form},
+    reading::{PAYLOAD, PAYLOADS, is_well_known_type},
 };
 
 /// Write a message.
@@ -39,7 +39,7 @@ fn shorten(tree: &mut Value, kind: &MessageDescriptor) {
                 shorten_fields(fields, &inner);
             }
         }
-        _ if has_own_form(kind) => {}
+        _ if is_well_known_type(kind) => {}
         _ => {
             if let Some(fields) = tree.as_object_mut() {
                 shorten_fields(fields, kind);

@@ -32,7 +32,11 @@ impl Rank {
         let set = config.and_then(|config| config.fairness_weight_overrides.get(&*key)).copied();
         let weight = set.or(priority.map(|priority| priority.fairness_weight)).filter(|weight| 0.0 < *weight);
         let level = priority.map(|priority| priority.priority_key).filter(|level| 0 < *level);
-        Self { level: level.unwrap_or(USUAL_PRIORITY).min(5), key, weight: weight.unwrap_or(1.0).clamp(0.001, 1000.0) }
+        Self {
+            level: level.unwrap_or(DEFAULT_PRIORITY).min(5),
+            key,
+            weight: weight.unwrap_or(1.0).clamp(0.001, 1000.0),
+        }
     }
 }
 
@@ -45,21 +49,21 @@ pub(crate) struct Backlog {
     levels: BTreeMap<i32, Level>,
 }
 
-/// Each lane is in either `turns` or `rests`, according to its `wait`.
+/// Each lane is in either `turns` or `throttled_lanes`, according to its `wait`.
 #[derive(Debug, Default)]
 struct Level {
     lanes: BTreeMap<Arc<str>, Lane>,
     turns: BTreeMap<Turn, Arc<str>>,
-    rests: BTreeSet<(Timestamp, Arc<str>)>,
+    throttled_lanes: BTreeSet<(Timestamp, Arc<str>)>,
     /// Virtual time of the last turn that was taken.
     clock: u128,
     /// The number of turns issued.
-    given: u64,
+    turns_issued: u64,
     /// The number of all tasks, and of those in throttled lanes.
     len: usize,
-    resting: usize,
+    throttled_tasks: usize,
     /// The number of higher-priority tasks dispatched since this level's last dispatch.
-    passed_over: u32,
+    skipped: u32,
 }
 
 /// Virtual time on the level's clock, and a sequence number that breaks ties.
@@ -87,8 +91,8 @@ impl Backlog {
         lane.tasks.insert(age, (name, rank.weight));
         level.len += 1;
         match lane.wait {
-            None => level.line_up(rank.key.clone()),
-            Some(Wait::Until(_)) => level.resting += 1,
+            None => level.schedule(rank.key.clone()),
+            Some(Wait::Until(_)) => level.throttled_tasks += 1,
             Some(Wait::Turn(_)) => {}
         }
     }
@@ -98,11 +102,11 @@ impl Backlog {
         let lane = level.lanes.get_mut(&rank.key)?;
         let (name, _) = lane.tasks.remove(&age)?;
         level.len -= 1;
-        level.resting -= usize::from(matches!(lane.wait, Some(Wait::Until(_))));
+        level.throttled_tasks -= usize::from(matches!(lane.wait, Some(Wait::Until(_))));
         if level.len == 0 {
             self.levels.remove(&rank.level);
         } else if lane.tasks.is_empty() {
-            level.step_out(&rank.key);
+            level.unschedule(&rank.key);
             level.lanes.remove(&rank.key);
         }
         Some(name)
@@ -111,7 +115,7 @@ impl Backlog {
     /// The next task in dispatch order.
     pub(crate) fn peek(&self) -> Option<(Rank, Age)> {
         let ready = || self.levels.iter().filter(|(_, level)| !level.turns.is_empty());
-        let (number, level) = ready().find(|(_, level)| PATIENCE <= level.passed_over).or_else(|| ready().next())?;
+        let (number, level) = ready().find(|(_, level)| MAX_SKIPPED <= level.skipped).or_else(|| ready().next())?;
         let (_, key) = level.turns.first_key_value()?;
         let (age, (_, weight)) = level.lanes[key].tasks.first_key_value()?;
         Some((Rank { level: *number, key: key.clone(), weight: *weight }, *age))
@@ -123,16 +127,16 @@ impl Backlog {
             let (rank, age) = self.peek()?;
             let level = self.levels.get_mut(&rank.level).expect("the peeked level has a task");
             match permit(&rank) {
-                Permit::At(until) => level.rest(rank.key, until),
-                Permit::Never => level.rest(rank.key, Timestamp::MAX),
+                Permit::At(until) => level.throttle(rank.key, until),
+                Permit::Never => level.throttle(rank.key, Timestamp::MAX),
                 Permit::Now => {
                     level.clock = level.turns.first_key_value().map_or(level.clock, |((at, _), _)| *at);
-                    level.passed_over = 0;
+                    level.skipped = 0;
                     let name = self.remove(&rank, age)?;
                     for (number, level) in self.levels.range_mut(rank.level..) {
                         match *number == rank.level {
-                            true => level.line_up(rank.key.clone()),
-                            false => level.passed_over = level.passed_over.saturating_add(1),
+                            true => level.schedule(rank.key.clone()),
+                            false => level.skipped = level.skipped.saturating_add(1),
                         }
                     }
                     return Some((rank.level, age.1, name));
@@ -144,15 +148,15 @@ impl Backlog {
     /// Reschedules the lanes whose throttling has expired.
     pub(crate) fn wake(&mut self, now: Timestamp) {
         for level in self.levels.values_mut() {
-            while let Some((_, key)) = level.rests.first().filter(|(until, _)| *until <= now).cloned() {
-                level.line_up(key);
+            while let Some((_, key)) = level.throttled_lanes.first().filter(|(until, _)| *until <= now).cloned() {
+                level.schedule(key);
             }
         }
     }
 
     /// When the throttling of a lane next expires.
     pub(crate) fn next_wake(&self) -> Option<Timestamp> {
-        let ends = self.levels.values().filter_map(|level| level.rests.first());
+        let ends = self.levels.values().filter_map(|level| level.throttled_lanes.first());
         ends.map(|(until, _)| *until).min().filter(|until| *until < Timestamp::MAX)
     }
 
@@ -162,7 +166,7 @@ impl Backlog {
 
     /// The number of tasks that are not throttled.
     pub(crate) fn ready(&self) -> usize {
-        self.levels.values().map(|level| level.len - level.resting).sum()
+        self.levels.values().map(|level| level.len - level.throttled_tasks).sum()
     }
 
     /// Each priority, with its task count and the time of its oldest task. Scans every lane.
@@ -181,31 +185,31 @@ impl Backlog {
 
 impl Level {
     /// Schedules a lane's next turn, if the lane exists.
-    fn line_up(&mut self, key: Arc<str>) {
-        self.step_out(&key);
+    fn schedule(&mut self, key: Arc<str>) {
+        self.unschedule(&key);
         let Some(lane) = self.lanes.get_mut(&key) else { return };
         let weight = lane.tasks.values().next().map_or(1.0, |(_, weight)| *weight);
-        self.given += 1;
-        let turn = (self.clock + (STRIDE / f64::from(weight)) as u128, self.given);
+        self.turns_issued += 1;
+        let turn = (self.clock + (STRIDE / f64::from(weight)) as u128, self.turns_issued);
         lane.wait = Some(Wait::Turn(turn));
         self.turns.insert(turn, key);
     }
 
-    fn rest(&mut self, key: Arc<str>, until: Timestamp) {
-        self.step_out(&key);
+    fn throttle(&mut self, key: Arc<str>, until: Timestamp) {
+        self.unschedule(&key);
         let Some(lane) = self.lanes.get_mut(&key) else { return };
         lane.wait = Some(Wait::Until(until));
-        self.resting += lane.tasks.len();
-        self.rests.insert((until, key));
+        self.throttled_tasks += lane.tasks.len();
+        self.throttled_lanes.insert((until, key));
     }
 
-    fn step_out(&mut self, key: &Arc<str>) {
+    fn unschedule(&mut self, key: &Arc<str>) {
         let Some(lane) = self.lanes.get_mut(key) else { return };
         match lane.wait.take() {
             Some(Wait::Turn(turn)) => drop(self.turns.remove(&turn)),
             Some(Wait::Until(until)) => {
-                self.rests.remove(&(until, key.clone()));
-                self.resting -= lane.tasks.len();
+                self.throttled_lanes.remove(&(until, key.clone()));
+                self.throttled_tasks -= lane.tasks.len();
             }
             None => {}
         }
@@ -213,10 +217,10 @@ impl Level {
 }
 
 /// The priority of tasks that specify none.
-pub const USUAL_PRIORITY: i32 = 3;
+pub const DEFAULT_PRIORITY: i32 = 3;
 
 /// After this many higher-priority tasks, one task of a lower priority is dispatched.
-const PATIENCE: u32 = 100;
+const MAX_SKIPPED: u32 = 100;
 
 /// Virtual time between two turns of a lane of weight 1.
 const STRIDE: f64 = 1e9;

@@ -75,7 +75,7 @@ impl QueueKey {
     }
 
     /// The queue for `dispatch` and, for a sticky queue, the normal queue to fall back to.
-    pub(crate) fn of(dispatch: &Dispatch) -> (Self, Option<Self>) {
+    pub(crate) fn for_dispatch(dispatch: &Dispatch) -> (Self, Option<Self>) {
         let namespace = dispatch.run.workflow.namespace;
         let key = |kind, name: &String| Self::new(namespace, kind, name.as_str());
         match &dispatch.queue {

@@ -11,6 +11,7 @@
 //! prevents that.
 
 mod backlog;
+mod demand;
 mod key;
 mod limiter;
 mod matching;
@@ -19,16 +20,15 @@ mod queue;
 mod rate;
 mod task_queues;
 mod throttle;
-mod wants;
 
 pub use crate::{
-    backlog::USUAL_PRIORITY,
+    backlog::DEFAULT_PRIORITY,
+    demand::HostId,
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
-    matching::{Clock, Match, MatchedTask, Matching, QueryAnswer, QueryError, QueryTask, Question},
+    matching::{Clock, Match, MatchedTask, Matching, QueryError, QueryTask, QueryTaskResponse, WorkerQuery},
     pollers::{Poller, SeenPoller},
     queue::{Description, Load},
     task_queues::{
-        HandedTask, MAX_POLLS, Matched, Output, PollRefused, PollerId, QueryId, Serial, TaskName, TaskQueues,
+        DispatchedTask, MAX_POLLS, Matched, Output, PollRefused, PollerId, QueryId, Serial, TaskName, TaskQueues,
     },
-    wants::HostId,
 };

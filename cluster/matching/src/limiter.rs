@@ -61,7 +61,7 @@ impl Limiter {
     }
 
     /// Returns an unused token to the bucket.
-    pub(crate) fn give_back(&mut self) {
+    pub(crate) fn refund(&mut self) {
         self.tokens = (self.tokens + 1.0).min(burst(self.per_second));
     }
 
@@ -145,7 +145,7 @@ mod tests {
     fn an_unused_token_counts_again() {
         let mut limiter = Limiter::new(1.0, at(0));
         assert_eq!(limiter.take(at(0)), Permit::Now);
-        limiter.give_back();
+        limiter.refund();
         assert_eq!(drain(&mut limiter, at(0)), 1);
     }
 }

@@ -28,18 +28,18 @@ use tokio::{
 };
 
 use crate::{
+    demand::HostId,
     key::QueueKey,
     pollers::Poller,
     queue::Description,
-    task_queues::{HandedTask, Matched, Output, PollRefused, PollerId, QueryId, TaskName, TaskQueues},
-    wants::HostId,
+    task_queues::{DispatchedTask, Matched, Output, PollRefused, PollerId, QueryId, TaskName, TaskQueues},
 };
 
 /// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// A worker's response to a query.
-pub type QueryAnswer = Box<RespondQueryTaskCompletedRequest>;
+pub type QueryTaskResponse = Box<RespondQueryTaskCompletedRequest>;
 
 /// Matches tasks and queries with the polls of workers. Clones share all state.
 ///
@@ -53,16 +53,16 @@ struct Shared {
     now: Clock,
     state: Mutex<State>,
     /// Signals that `run` must wake earlier than planned.
-    earlier: Notify,
+    wake_earlier: Notify,
     /// Signals that a queue's poller demand must be announced to other hosts.
-    untold: Notify,
+    demand_changes: Notify,
 }
 
 #[derive(Default)]
 struct State {
     queues: TaskQueues,
     /// The response channel of each poll that waits in `queues`.
-    polls: BTreeMap<PollerId, oneshot::Sender<Found>>,
+    polls: BTreeMap<PollerId, oneshot::Sender<PollResult>>,
     /// Each query in `queues`, with its response channel.
     queries: BTreeMap<QueryId, PendingQuery>,
     /// When `run` wakes next.
@@ -71,27 +71,27 @@ struct State {
 }
 
 /// The result of a poll's wait.
-type Found = Result<Match, PollRefused>;
+type PollResult = Result<Match, PollRefused>;
 
 struct PendingQuery {
     namespace: NamespaceId,
-    asked: Arc<Question>,
-    answer: oneshot::Sender<Result<Answer, QueryError>>,
+    request: Arc<WorkerQuery>,
+    response: oneshot::Sender<Result<WorkerResponse, QueryError>>,
 }
 
 /// A worker's response.
-enum Answer {
-    Query(QueryAnswer),
+enum WorkerResponse {
+    Query(QueryTaskResponse),
     Nexus(Box<NexusAnswer>),
 }
 
 /// A query for a worker.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Question {
+pub enum WorkerQuery {
     /// A query about a run.
     Run(WorkflowQuery, Box<DirectQuery>),
     /// A query that another host has already encoded for the worker.
-    Written {
+    Encoded {
         /// An encoded `PollWorkflowTaskQueueResponse` without its token.
         response: Bytes,
         /// The queue that the run was started on.
@@ -101,14 +101,14 @@ pub enum Question {
     Nexus(Box<NexusRequest>, Timestamp),
 }
 
-impl Question {
+impl WorkerQuery {
     /// The queue that the run was started on, whose owning host holds the query. Empty if the request is not about a
     /// run.
     #[must_use]
     pub fn normal(&self) -> &str {
         match self {
             Self::Run(_, direct) => &direct.task_queue,
-            Self::Written { normal, .. } => normal,
+            Self::Encoded { normal, .. } => normal,
             Self::Nexus(..) => "",
         }
     }
@@ -142,7 +142,7 @@ impl Matching {
         // process.
         let queues = TaskQueues::starting_at(u64::try_from(now().0).unwrap_or(0));
         let state = Mutex::new(State { queues, ..State::default() });
-        Self { shared: Arc::new(Shared { now, state, earlier: Notify::new(), untold: Notify::new() }) }
+        Self { shared: Arc::new(Shared { now, state, wake_earlier: Notify::new(), demand_changes: Notify::new() }) }
     }
 
     /// Drives the timers of polls and tasks. Never returns.
@@ -154,11 +154,11 @@ impl Matching {
                 state.armed
             };
             match next {
-                None => self.shared.earlier.notified().await,
+                None => self.shared.wake_earlier.notified().await,
                 Some(moment) => select! {
                     biased;
-                    () = sleep(moment.next_look(self.now())) => self.change(|state, now| state.queues.handle_timeout(now)),
-                    () = self.shared.earlier.notified() => {}
+                    () = sleep(moment.sleep_duration(self.now())) => self.change(|state, now| state.queues.handle_timeout(now)),
+                    () = self.shared.wake_earlier.notified() => {}
                 },
             }
         }
@@ -174,53 +174,53 @@ impl Matching {
         self.change(|state, _| state.queues.withdraw(&TaskName { run, scheduled }));
     }
 
-    /// Handles a change of task queue ownership: see [`TaskQueues::keep`].
-    pub fn keep(
+    /// Handles a change of task queue ownership: see [`TaskQueues::retain`].
+    pub fn retain(
         &self,
         is_task_kept: impl Fn(NamespaceId, &str, u32) -> bool,
         is_kept: impl Fn(NamespaceId, &str) -> bool,
         is_host_kept: impl Fn(HostId) -> bool,
     ) {
-        self.change(|state, _| state.queues.keep(is_task_kept, is_kept, is_host_kept));
+        self.change(|state, _| state.queues.retain(is_task_kept, is_kept, is_host_kept));
     }
 
-    /// Sets whether other hosts also own partitions of the queues: see [`TaskQueues::share`].
-    pub fn share(&self, is_shared: bool) {
-        self.change(|state, _| state.queues.share(is_shared));
+    /// Sets whether other hosts also own partitions of the queues: see [`TaskQueues::set_shared`].
+    pub fn set_shared(&self, is_shared: bool) {
+        self.change(|state, _| state.queues.set_shared(is_shared));
     }
 
     /// Announces the local poller demand to other hosts again, because the set of hosts has changed.
-    pub fn tell_again(&self) {
-        self.change(|state, _| state.queues.tell_again());
+    pub fn reannounce_demand(&self) {
+        self.change(|state, _| state.queues.reannounce_demand());
     }
 
     /// Waits until the [poller demand](Self::lacking) of some queues must be announced to other hosts. Returns those
     /// queues.
-    pub async fn untold(&self) -> Vec<Arc<QueueKey>> {
+    pub async fn demand_changes(&self) -> Vec<Arc<QueueKey>> {
         loop {
-            let untold: Vec<_> = {
+            let demand_changes: Vec<_> = {
                 let mut state = self.lock();
-                std::iter::from_fn(|| state.queues.poll_untold()).collect()
+                std::iter::from_fn(|| state.queues.poll_demand_change()).collect()
             };
-            if !untold.is_empty() {
-                return untold;
+            if !demand_changes.is_empty() {
+                return demand_changes;
             }
-            self.shared.untold.notified().await;
+            self.shared.demand_changes.notified().await;
         }
     }
 
     /// How many more pollers of a queue would get work here immediately.
     #[must_use]
-    pub fn lacking(&self, queue: &QueueKey) -> usize {
-        self.lock().queues.lacking(queue)
+    pub fn poller_demand(&self, queue: &QueueKey) -> usize {
+        self.lock().queues.poller_demand(queue)
     }
 
     /// Records the poller demand of a queue on another host.
-    pub fn want(&self, queue: QueueKey, host: HostId, count: usize) {
-        self.change(|state, now| state.queues.want(now, queue, host, count));
+    pub fn set_remote_demand(&self, queue: QueueKey, host: HostId, count: usize) {
+        self.change(|state, now| state.queues.set_remote_demand(now, queue, host, count));
     }
 
-    /// Waits for work from a queue until `deadline`, or until `called_back` completes. Returns `None` if no work
+    /// Waits for work from a queue until `deadline`, or until `cancelled` completes. Returns `None` if no work
     /// arrived, or if the worker or this host is shutting down.
     ///
     /// Work that was matched just before the poll was cancelled is still returned.
@@ -235,7 +235,7 @@ impl Matching {
         queue: QueueKey,
         poller: Poller,
         deadline: Timestamp,
-        called_back: impl Future<Output = ()>,
+        cancelled: impl Future<Output = ()>,
     ) -> Result<Option<Match>, PollRefused> {
         // Declared first and so dropped last: the poller has left the queue before a match in the channel is requeued.
         let (sender, mut receiver) = oneshot::channel();
@@ -249,29 +249,29 @@ impl Matching {
             Ok(Some(id))
         })?;
         let Some(id) = id else { return Ok(None) };
-        let caller = Caller { matching: self, id, key: Some(key) };
+        let guard = PollGuard { matching: self, id, key: Some(key) };
         let over = async {
             select! {
                 () = sleep(deadline.since(self.now())) => {}
-                () = called_back => {}
+                () = cancelled => {}
             }
         };
-        let answer = select! {
+        let response = select! {
             biased;
-            answer = &mut receiver => answer,
+            response = &mut receiver => response,
             () = over => {
                 let still_waited = self.change(|state, now| {
                     state.polls.remove(&id);
                     state.queues.leave(now, id)
                 });
                 // Otherwise the response has left `queues` and is about to arrive.
-                if still_waited { caller.stays(); return Ok(None) }
+                if still_waited { guard.disarm(); return Ok(None) }
                 receiver.await
             }
         };
-        caller.stays();
+        guard.disarm();
         // If the sender was dropped, there is no work.
-        answer.ok().transpose()
+        response.ok().transpose()
     }
 
     /// Sends a query to the workers of one queue, and waits for the response until `deadline`. A worker may still
@@ -283,12 +283,12 @@ impl Matching {
     pub async fn query(
         &self,
         queue: QueueKey,
-        question: Question,
+        request: WorkerQuery,
         deadline: Timestamp,
-    ) -> Result<QueryAnswer, QueryError> {
-        match self.ask(queue, question, deadline).await? {
-            Answer::Query(answer) => Ok(answer),
-            Answer::Nexus(_) => Err(QueryError::Timeout),
+    ) -> Result<QueryTaskResponse, QueryError> {
+        match self.send_to_worker(queue, request, deadline).await? {
+            WorkerResponse::Query(response) => Ok(response),
+            WorkerResponse::Nexus(_) => Err(QueryError::Timeout),
         }
     }
 
@@ -303,55 +303,60 @@ impl Matching {
         request: NexusRequest,
         deadline: Timestamp,
     ) -> Result<NexusAnswer, QueryError> {
-        match self.ask(queue, Question::Nexus(Box::new(request), deadline), deadline).await? {
-            Answer::Nexus(answer) => Ok(*answer),
-            Answer::Query(_) => Err(QueryError::Timeout),
+        match self.send_to_worker(queue, WorkerQuery::Nexus(Box::new(request), deadline), deadline).await? {
+            WorkerResponse::Nexus(response) => Ok(*response),
+            WorkerResponse::Query(_) => Err(QueryError::Timeout),
         }
     }
 
-    async fn ask(&self, queue: QueueKey, question: Question, deadline: Timestamp) -> Result<Answer, QueryError> {
-        let (answer, mut receiver) = oneshot::channel();
+    async fn send_to_worker(
+        &self,
+        queue: QueueKey,
+        question: WorkerQuery,
+        deadline: Timestamp,
+    ) -> Result<WorkerResponse, QueryError> {
+        let (response, mut receiver) = oneshot::channel();
         let namespace = queue.namespace;
-        let asked = Arc::new(question);
+        let request = Arc::new(question);
         let id = self.change(|state, now| {
             let id = if state.is_shut_down { None } else { state.queues.query(now, queue) }?;
-            state.queries.insert(id, PendingQuery { namespace, asked, answer });
+            state.queries.insert(id, PendingQuery { namespace, request, response });
             Some(id)
         });
         let id = id.ok_or(QueryError::NoPoller)?;
-        let _asker = Asker { matching: self, id };
+        let _guard = QueryGuard { matching: self, id };
         let wait = deadline.since(self.now());
         select! {
             biased;
-            answer = &mut receiver => return answer.unwrap_or(Err(QueryError::NoPoller)),
-            () = sleep(wait.saturating_sub(LAST_WORD)) => {}
+            response = &mut receiver => return response.unwrap_or(Err(QueryError::NoPoller)),
+            () = sleep(wait.saturating_sub(NO_POLLER_MARGIN)) => {}
         }
-        if self.lock().queues.is_forlorn(self.now(), id) {
+        if self.lock().queues.has_no_poller(self.now(), id) {
             return Err(QueryError::NoPoller);
         }
         select! {
             biased;
-            answer = receiver => answer.unwrap_or(Err(QueryError::NoPoller)),
-            () = sleep(wait.min(LAST_WORD)) => Err(QueryError::Timeout),
+            response = receiver => response.unwrap_or(Err(QueryError::NoPoller)),
+            () = sleep(wait.min(NO_POLLER_MARGIN)) => Err(QueryError::Timeout),
         }
     }
 
     /// Delivers a worker's response to a query in a namespace. Returns whether a caller was waiting for it.
-    pub fn answer_query(&self, namespace: NamespaceId, id: QueryId, answer: QueryAnswer) -> bool {
-        self.answer(namespace, id, Answer::Query(answer))
+    pub fn respond_to_query(&self, namespace: NamespaceId, id: QueryId, response: QueryTaskResponse) -> bool {
+        self.respond(namespace, id, WorkerResponse::Query(response))
     }
 
-    /// Like [`Self::answer_query`], for a request to a Nexus handler.
-    pub fn answer_dispatch(&self, namespace: NamespaceId, id: QueryId, answer: NexusAnswer) -> bool {
-        self.answer(namespace, id, Answer::Nexus(Box::new(answer)))
+    /// Like [`Self::respond_to_query`], for a request to a Nexus handler.
+    pub fn respond_to_nexus(&self, namespace: NamespaceId, id: QueryId, response: NexusAnswer) -> bool {
+        self.respond(namespace, id, WorkerResponse::Nexus(Box::new(response)))
     }
 
-    fn answer(&self, namespace: NamespaceId, id: QueryId, answer: Answer) -> bool {
+    fn respond(&self, namespace: NamespaceId, id: QueryId, response: WorkerResponse) -> bool {
         self.change(|state, _| {
             let is_known = state.queries.get(&id).is_some_and(|query| query.namespace == namespace);
             let Some(query) = is_known.then(|| state.queries.remove(&id)).flatten() else { return false };
             state.queues.end_query(id);
-            query.answer.send(Ok(answer)).is_ok()
+            query.response.send(Ok(response)).is_ok()
         })
     }
 
@@ -406,29 +411,29 @@ impl Matching {
     /// Mutates the state, then processes the resulting outputs.
     fn change<R>(&self, change: impl FnOnce(&mut State, Timestamp) -> R) -> R {
         let now = self.now();
-        let mut answers = Vec::new();
-        let (result, is_earlier, has_untold) = {
+        let mut responses = Vec::new();
+        let (result, is_earlier, has_demand_changes) = {
             let mut state = self.lock();
             let result = change(&mut state, now);
             while let Some(output) = state.queues.poll_output() {
-                answers.extend(state.address(output, self));
+                responses.extend(state.resolve(output, self));
             }
             let next = state.queues.poll_timeout();
             let is_earlier = next.is_some_and(|next| state.armed.is_none_or(|armed| next < armed));
             if is_earlier {
                 state.armed = next;
             }
-            (result, is_earlier, state.queues.has_untold())
+            (result, is_earlier, state.queues.has_demand_changes())
         };
-        if has_untold {
-            self.shared.untold.notify_one();
+        if has_demand_changes {
+            self.shared.demand_changes.notify_one();
         }
         if is_earlier {
-            self.shared.earlier.notify_one();
+            self.shared.wake_earlier.notify_one();
         }
         // Sent after the lock is released, because an undeliverable response is dropped here, which requeues its work.
-        for (poll, answer) in answers {
-            drop(poll.send(answer));
+        for (poll, response) in responses {
+            drop(poll.send(response));
         }
         result
     }
@@ -436,69 +441,71 @@ impl Matching {
 
 impl State {
     /// Resolves an output to the waiting caller. Callers that get no result find out when their channel is dropped.
-    fn address(&mut self, output: Output, matching: &Matching) -> Option<(oneshot::Sender<Found>, Found)> {
+    fn resolve(&mut self, output: Output, matching: &Matching) -> Option<(oneshot::Sender<PollResult>, PollResult)> {
         match output {
             Output::NoPoller(id) => {
                 let query = self.queries.remove(&id)?;
-                drop(query.answer.send(Err(QueryError::NoPoller)));
+                drop(query.response.send(Err(QueryError::NoPoller)));
                 None
             }
             Output::Moved(id) => {
                 let query = self.queries.remove(&id)?;
-                drop(query.answer.send(Err(QueryError::Moved)));
+                drop(query.response.send(Err(QueryError::Moved)));
                 None
             }
-            Output::Answer(id, matched) => {
+            Output::PollCompleted(id, matched) => {
                 let poll = self.polls.remove(&id).expect("a waiting poll has a response channel");
                 let matching = matching.clone();
-                let answer = match matched {
+                let response = match matched {
                     Matched::Nothing => return None,
                     Matched::Moved => Err(PollRefused::Moved),
-                    Matched::Wanted(host) => Err(PollRefused::Wanted(host)),
-                    Matched::Task(handed) => Ok(Match::Task(MatchedTask { matching, handed, is_ours: true })),
+                    Matched::Redirected(host) => Err(PollRefused::Redirected(host)),
+                    Matched::Task(dispatched) => {
+                        Ok(Match::Task(MatchedTask { matching, dispatched, requeue_on_drop: true }))
+                    }
                     Matched::Query(id, queue) => {
-                        let asked = self.queries.get(&id).expect("a dispatched query is pending").asked.clone();
-                        Ok(Match::Query(QueryTask { matching, id, queue, asked, is_ours: true }))
+                        let request = self.queries.get(&id).expect("a dispatched query is pending").request.clone();
+                        Ok(Match::Query(QueryTask { matching, id, queue, request, requeue_on_drop: true }))
                     }
                 };
-                Some((poll, answer))
+                Some((poll, response))
             }
         }
     }
 }
 
 /// Guards a waiting poll. Dropping it removes the poll from the queue.
-struct Caller<'a> {
+struct PollGuard<'a> {
     matching: &'a Matching,
     id: PollerId,
     key: Option<QueueKey>,
 }
 
-impl Caller<'_> {
+impl PollGuard<'_> {
     /// Disarms the guard, because the poll has completed.
-    fn stays(mut self) {
+    fn disarm(mut self) {
         self.key = None;
     }
 }
 
-impl Drop for Caller<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
             self.matching.change(|state, now| {
                 state.polls.remove(&self.id);
-                state.queues.lose(now, self.id, &key);
+                state.queues.handle_disconnect(now, self.id, &key);
             });
         }
     }
 }
 
 /// Guards a caller's wait for a query response.
-struct Asker<'a> {
+struct QueryGuard<'a> {
     matching: &'a Matching,
     id: QueryId,
 }
 
-impl Drop for Asker<'_> {
+impl Drop for QueryGuard<'_> {
     fn drop(&mut self) {
         self.matching.change(|state, _| {
             state.queries.remove(&self.id);
@@ -510,72 +517,72 @@ impl Drop for Asker<'_> {
 /// A dispatched task. Dropping it requeues the task, so call one of its methods once the outcome is known.
 pub struct MatchedTask {
     matching: Matching,
-    handed: HandedTask,
-    is_ours: bool,
+    dispatched: DispatchedTask,
+    requeue_on_drop: bool,
 }
 
 impl MatchedTask {
     /// The task.
     #[must_use]
-    pub fn handed(&self) -> &HandedTask {
-        &self.handed
+    pub fn dispatched(&self) -> &DispatchedTask {
+        &self.dispatched
     }
 
     /// The run that the task belongs to.
     #[must_use]
     pub fn run(&self) -> &RunKey {
-        &self.handed.name.run
+        &self.dispatched.name.run
     }
 
     /// The event that scheduled the task.
     #[must_use]
     pub fn scheduled(&self) -> EventId {
-        self.handed.name.scheduled
+        self.dispatched.name.scheduled
     }
 
     /// Attempt that was offered.
     #[must_use]
     pub fn attempt(&self) -> i32 {
-        self.handed.attempt
+        self.dispatched.attempt
     }
 
     /// The queue that the task was dispatched from.
     #[must_use]
     pub fn queue(&self) -> &QueueKey {
-        &self.handed.queue
+        &self.dispatched.queue
     }
 
     /// Reports that the worker's start of the task is durable.
     pub fn taken(mut self) {
-        self.is_ours = false;
-        self.matching.change(|state, now| state.queues.let_go(now, &self.handed, true));
+        self.requeue_on_drop = false;
+        self.matching.change(|state, now| state.queues.release(now, &self.dispatched, true));
     }
 
     /// Reports that, according to its shard, the task is finished or held by another worker. The task does not count
     /// against the queue's rate limit.
     pub fn stale(mut self) {
-        self.is_ours = false;
-        self.matching.change(|state, now| state.queues.let_go(now, &self.handed, false));
+        self.requeue_on_drop = false;
+        self.matching.change(|state, now| state.queues.release(now, &self.dispatched, false));
     }
 
     /// Requeues the task after `after`, because its shard cannot respond at the moment.
-    pub fn put_off(mut self, after: Duration) {
-        self.is_ours = false;
-        self.matching.change(|state, now| state.queues.give_back(now, &self.handed, after));
+    pub fn defer(mut self, after: Duration) {
+        self.requeue_on_drop = false;
+        self.matching.change(|state, now| state.queues.requeue(now, &self.dispatched, after));
     }
 }
 
 impl Drop for MatchedTask {
     fn drop(&mut self) {
-        if self.is_ours {
-            self.matching.change(|state, now| state.queues.give_back(now, &self.handed, Duration::ZERO));
+        if self.requeue_on_drop {
+            self.matching.change(|state, now| state.queues.requeue(now, &self.dispatched, Duration::ZERO));
         }
     }
 }
 
 impl fmt::Debug for MatchedTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("MatchedTask").field(&self.handed).finish()
+        f.debug_tuple("MatchedTask").field(&self.dispatched).finish()
     }
 }
 
@@ -584,12 +591,12 @@ pub struct QueryTask {
     matching: Matching,
     id: QueryId,
     queue: Arc<QueueKey>,
-    asked: Arc<Question>,
-    is_ours: bool,
+    request: Arc<WorkerQuery>,
+    requeue_on_drop: bool,
 }
 
 impl QueryTask {
-    /// The query's id for [`Matching::answer_query`].
+    /// The query's id for [`Matching::respond_to_query`].
     #[must_use]
     pub fn id(&self) -> QueryId {
         self.id
@@ -604,29 +611,29 @@ impl QueryTask {
 
     /// The query.
     #[must_use]
-    pub fn question(&self) -> &Question {
-        &self.asked
+    pub fn request(&self) -> &WorkerQuery {
+        &self.request
     }
 
     /// Reports that a worker has received the query.
     pub fn taken(mut self) {
-        self.is_ours = false;
+        self.requeue_on_drop = false;
     }
 }
 
 impl Drop for QueryTask {
     fn drop(&mut self) {
-        if self.is_ours {
-            self.matching.change(|state, now| state.queues.return_query(now, self.id));
+        if self.requeue_on_drop {
+            self.matching.change(|state, now| state.queues.requeue_query(now, self.id));
         }
     }
 }
 
 impl fmt::Debug for QueryTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("QueryTask").field(&self.id).field(&self.queue).field(&self.asked).finish()
+        f.debug_tuple("QueryTask").field(&self.id).field(&self.queue).field(&self.request).finish()
     }
 }
 
 /// How long before its deadline a caller is notified that there is no poller. Otherwise it would only see a timeout.
-const LAST_WORD: Duration = Duration::from_secs(1);
+const NO_POLLER_MARGIN: Duration = Duration::from_secs(1);

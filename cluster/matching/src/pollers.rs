@@ -46,7 +46,7 @@ pub(crate) struct Pollers {
 
 impl Pollers {
     /// Records a poll.
-    pub(crate) fn see(&mut self, now: Timestamp, poller: Poller) {
+    pub(crate) fn record(&mut self, now: Timestamp, poller: Poller) {
         let (identity, before) = match self.by_identity.remove_entry(poller.identity.as_str()) {
             Some((identity, before)) => (identity, Some(before)),
             None => (Arc::from(poller.identity.as_str()), None),
@@ -73,7 +73,7 @@ impl Pollers {
     }
 
     fn forget_old(&mut self, now: Timestamp) {
-        while self.by_age.first().is_some_and(|(seen, _)| MEMORY < now.since(*seen)) {
+        while self.by_age.first().is_some_and(|(seen, _)| POLLER_TTL < now.since(*seen)) {
             self.forget_oldest();
         }
     }
@@ -85,7 +85,7 @@ impl Pollers {
 }
 
 /// How long a poller is remembered.
-const MEMORY: Duration = Duration::from_secs(300);
+const POLLER_TTL: Duration = Duration::from_secs(300);
 
 /// Clients choose identities, so their number must be bounded here.
 const MAX_POLLERS: usize = 1000;
@@ -106,19 +106,19 @@ mod tests {
     fn a_poller_is_remembered_for_five_minutes_after_it_was_last_seen() {
         let at = |second: i64| Timestamp::from_millis(second * 1000);
         let mut pollers = Pollers::default();
-        pollers.see(at(0), poller("old"));
-        pollers.see(at(0), poller("new"));
-        pollers.see(at(100), poller("new"));
+        pollers.record(at(0), poller("old"));
+        pollers.record(at(0), poller("new"));
+        pollers.record(at(100), poller("new"));
         assert_eq!(identities(&mut pollers, at(300)), ["new", "old"]);
         assert_eq!(identities(&mut pollers, at(301)), ["new"]);
         assert_eq!(identities(&mut pollers, at(401)), [""; 0]);
     }
 
     #[test]
-    fn the_oldest_makes_room() {
+    fn the_oldest_poller_is_evicted() {
         let mut pollers = Pollers::default();
         for n in 0..=MAX_POLLERS as i64 {
-            pollers.see(Timestamp(n), poller(&n.to_string()));
+            pollers.record(Timestamp(n), poller(&n.to_string()));
         }
         let left = identities(&mut pollers, Timestamp(0));
         assert_eq!(left.len(), MAX_POLLERS);

@@ -32,7 +32,7 @@ pub(crate) struct Queue {
     added: BTreeMap<i32, Rate>,
     dispatched: BTreeMap<i32, Rate>,
     /// No worker is advised to scale up its pollers before this time.
-    quiet_until: Timestamp,
+    no_scale_up_until: Timestamp,
     /// When work was last dispatched.
     last_served: Option<Timestamp>,
     /// When a poller was last seen. `None` if there never was one, or the last one is permanently gone.
@@ -44,7 +44,7 @@ pub(crate) struct Queue {
     /// For a sticky queue, its normal queue, if a poller has named it.
     pub(crate) normal: Option<String>,
     /// The poller demand that was last announced to other hosts.
-    pub(crate) told: usize,
+    pub(crate) announced_demand: usize,
     /// The rate limit that pollers requested for the whole queue, if any. `limiter` enforces this host's share of it.
     rate_limit: Option<f64>,
     /// This host's share of rate limits, according to the last poll.
@@ -111,13 +111,13 @@ impl Queue {
             pollers: Pollers::default(),
             added: BTreeMap::new(),
             dispatched: BTreeMap::new(),
-            quiet_until: now,
+            no_scale_up_until: now,
             last_served: None,
             last_polled: None,
             wake: None,
             last_used: now,
             normal: None,
-            told: 0,
+            announced_demand: 0,
             rate_limit: None,
             share: None,
         }
@@ -138,7 +138,7 @@ impl Queue {
         }
         self.share = poller.share;
         self.normal = poller.normal.clone().or(self.normal.take());
-        self.pollers.see(now, poller);
+        self.pollers.record(now, poller);
         self.waiting.insert(id, now);
     }
 
@@ -151,30 +151,32 @@ impl Queue {
 
     /// Handles a broken connection of a sticky queue's poller, which also happens when a worker dies. If no other poll
     /// is waiting, none is expected: any worker can take these tasks, and a live worker polls again immediately.
-    pub(crate) fn lose(&mut self) {
+    pub(crate) fn handle_disconnect(&mut self) {
         if self.waiting.is_empty() {
             self.last_polled = None;
         }
     }
 
     /// The number of waiting polls for which there is no work, not even rate-limited work.
-    pub(crate) fn spare(&self) -> usize {
+    pub(crate) fn idle_polls(&self) -> usize {
         self.waiting.len().saturating_sub(self.backlog.ready() + self.queries.len())
     }
 
     /// How many more pollers would get work here.
-    pub(crate) fn lacking(&self) -> usize {
+    pub(crate) fn poller_demand(&self) -> usize {
         if self.waiting.is_empty() { self.backlog.ready() + self.queries.len() } else { 0 }
     }
 
     /// Whether the poller demand has changed enough to announce it to other hosts.
-    pub(crate) fn is_worth_telling(&self) -> bool {
-        let (told, lacking) = (self.told, self.lacking());
-        (told == 0) != (lacking == 0) || told.saturating_mul(2) < lacking || lacking < told / 2
+    pub(crate) fn should_announce_demand(&self) -> bool {
+        let (announced_demand, poller_demand) = (self.announced_demand, self.poller_demand());
+        (announced_demand == 0) != (poller_demand == 0)
+            || announced_demand.saturating_mul(2) < poller_demand
+            || poller_demand < announced_demand / 2
     }
 
     /// Removes the longest-waiting polls, to redirect them to another host.
-    pub(crate) fn send_away(&mut self, now: Timestamp, count: usize) -> Vec<PollerId> {
+    pub(crate) fn take_polls(&mut self, now: Timestamp, count: usize) -> Vec<PollerId> {
         self.last_used = now;
         std::iter::from_fn(|| self.waiting.pop_first()).take(count).map(|(id, _)| id).collect()
     }
@@ -187,8 +189,8 @@ impl Queue {
 
     /// Whether a poller is waiting, or was seen recently enough that it may return to a queue of this kind.
     pub(crate) fn is_polled(&self, now: Timestamp, kind: QueueKind) -> bool {
-        let hope = if kind == QueueKind::Sticky { STICKY_HOPE } else { QUERY_HOPE };
-        !self.waiting.is_empty() || self.last_polled.is_some_and(|seen| now.since(seen) <= hope)
+        let timeout = if kind == QueueKind::Sticky { STICKY_POLLER_TIMEOUT } else { QUERY_POLLER_TIMEOUT };
+        !self.waiting.is_empty() || self.last_polled.is_some_and(|seen| now.since(seen) <= timeout)
     }
 
     pub(crate) fn put_task(&mut self, now: Timestamp, rank: &Rank, age: Age, name: TaskName) {
@@ -225,9 +227,9 @@ impl Queue {
     }
 
     /// Refunds the rate limit token of a dispatched task that reached no worker.
-    pub(crate) fn unused(&mut self, throttle: &mut Throttle) {
-        if let Some(limiter) = throttle.whole.as_mut().or(self.limiter.as_mut()) {
-            limiter.give_back();
+    pub(crate) fn refund_token(&mut self, throttle: &mut Throttle) {
+        if let Some(limiter) = throttle.queue_limiter.as_mut().or(self.limiter.as_mut()) {
+            limiter.refund();
         }
     }
 
@@ -240,29 +242,29 @@ impl Queue {
             let take = |limiter: Option<&mut Limiter>| limiter.map_or(Permit::Now, |limiter| limiter.take(now));
             let query = self.queries.first().copied();
             if self.backlog.peek().is_some_and(|(_, (time, _))| query.is_none_or(|(arrived, _)| time <= arrived)) {
-                held = take(throttle.whole.as_mut().or(self.limiter.as_mut()));
+                held = take(throttle.queue_limiter.as_mut().or(self.limiter.as_mut()));
                 if held == Permit::Now {
                     if let Some((level, serial, name)) = self.backlog.pop(|rank| throttle.permit(now, rank)) {
                         self.dispatched.entry(level).or_insert_with(Rate::new).count(now);
-                        self.hand_out(now, poller);
+                        self.record_dispatch(now, poller);
                         return Step::Task(poller, since, name, serial);
                     }
-                    self.unused(throttle);
+                    self.refund_token(throttle);
                 }
-                self.quiet_until = now + QUIET;
+                self.no_scale_up_until = now + SCALE_UP_COOLDOWN;
             }
             if let Some((arrived, id)) = query {
-                held = take(throttle.whole.as_mut());
+                held = take(throttle.queue_limiter.as_mut());
                 if held == Permit::Now {
                     self.queries.remove(&(arrived, id));
-                    self.hand_out(now, poller);
+                    self.record_dispatch(now, poller);
                     return Step::Query(poller, id);
                 }
             }
         }
         match held {
             // All versions share the throttle's limiter. The most recently served version retries last.
-            Permit::At(moment) if throttle.whole.is_some() => {
+            Permit::At(moment) if throttle.queue_limiter.is_some() => {
                 let waited = self.last_served.map_or(Duration::MAX, |served| moment.since(served));
                 Step::At(moment + Duration::from_millis(1).saturating_sub(waited / 100_000))
             }
@@ -273,15 +275,16 @@ impl Queue {
 
     /// Whether a worker may be advised to scale up its pollers. Each worker gets that advice at most ten times per
     /// second, and never while a rate limit holds tasks back.
-    pub(crate) fn may_advise(&mut self, now: Timestamp) -> bool {
-        let may = self.quiet_until <= now;
+    pub(crate) fn may_scale_up(&mut self, now: Timestamp) -> bool {
+        let may = self.no_scale_up_until <= now;
         if may {
-            self.quiet_until = now + QUIET / 10 / u32::try_from(self.pollers.len()).unwrap_or(1).max(1);
+            self.no_scale_up_until =
+                now + SCALE_UP_COOLDOWN / 10 / u32::try_from(self.pollers.len()).unwrap_or(1).max(1);
         }
         may
     }
 
-    fn hand_out(&mut self, now: Timestamp, poller: PollerId) {
+    fn record_dispatch(&mut self, now: Timestamp, poller: PollerId) {
         self.waiting.remove(&poller);
         self.last_served = Some(now);
         self.last_polled = Some(now);
@@ -309,10 +312,10 @@ impl Queue {
 }
 
 /// A sticky queue is abandoned when its worker has not polled for this long.
-const STICKY_HOPE: Duration = Duration::from_secs(10);
+const STICKY_POLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A waiting query fails when no worker has polled for this long.
-const QUERY_HOPE: Duration = Duration::from_secs(20);
+const QUERY_POLLER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// For this long after a rate limit has held a task back, more polls would not help.
-const QUIET: Duration = Duration::from_secs(1);
+const SCALE_UP_COOLDOWN: Duration = Duration::from_secs(1);

@@ -10,7 +10,9 @@ use std::{
     time::Duration,
 };
 
-use matching::{Clock, Match, MatchedTask, Matching, PollRefused, Poller, QueryError, Question, QueueKey, QueueKind};
+use matching::{
+    Clock, Match, MatchedTask, Matching, PollRefused, Poller, QueryError, QueueKey, QueueKind, WorkerQuery,
+};
 use proto::temporal::api::{query::v1::WorkflowQuery, workflowservice::v1::RespondQueryTaskCompletedRequest};
 use replicator_types::{
     entropy::Entropy,
@@ -55,7 +57,7 @@ fn task(id: &str, queue: DispatchQueue) -> Dispatch {
         attempt: 1,
         queue,
         scheduled_time: Timestamp::ZERO,
-        directions: Default::default(),
+        directive: Default::default(),
     }
 }
 
@@ -120,26 +122,26 @@ async fn a_poll_ends_with_nothing_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_that_is_called_back_ends_with_nothing() {
+async fn a_cancelled_poll_ends_with_nothing() {
     let matching = matching();
     let start = Instant::now();
-    let (deadline, called_back) = (matching.now() + Duration::from_secs(60), sleep(Duration::from_secs(3)));
-    let found = matching.poll(queue(QueueKind::Workflow), Poller::default(), deadline, called_back).await.unwrap();
+    let (deadline, cancelled) = (matching.now() + Duration::from_secs(60), sleep(Duration::from_secs(3)));
+    let found = matching.poll(queue(QueueKind::Workflow), Poller::default(), deadline, cancelled).await.unwrap();
     assert!(found.is_none());
     assert_eq!(start.elapsed().as_secs(), 3);
     assert_eq!(matching.counts(), (1, 0, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_that_is_called_back_when_its_task_has_come_brings_it() {
+async fn a_poll_that_is_cancelled_after_its_match_returns_the_task() {
     let matching = matching();
     let deadline = matching.now() + Duration::from_secs(60);
-    let (call_back, called_back) = tokio::sync::oneshot::channel::<()>();
-    let called_back = async { drop(called_back.await) };
-    let mut poll = pin!(matching.poll(queue(QueueKind::Workflow), Poller::default(), deadline, called_back));
+    let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
+    let cancelled = async { drop(cancelled.await) };
+    let mut poll = pin!(matching.poll(queue(QueueKind::Workflow), Poller::default(), deadline, cancelled));
     begin(&mut poll).await;
     matching.offer(normal("a"), 0);
-    call_back.send(()).unwrap();
+    cancel.send(()).unwrap();
     let Ok(Some(Match::Task(task))) = poll.await else { panic!("its task was expected") };
     assert_eq!(task.run(), &run("a"));
     task.taken();
@@ -201,7 +203,7 @@ async fn a_match_at_the_moment_of_the_deadline_is_not_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_task_of_a_caller_that_went_reaches_the_next_one_at_once() {
+async fn the_task_of_a_dropped_poll_reaches_the_next_one_immediately() {
     let matching = matching();
     let next = matching.clone();
     let mut first = Box::pin(poll(&matching, QueueKind::Workflow, Duration::from_secs(60)));
@@ -226,10 +228,10 @@ async fn a_task_that_is_dropped_is_offered_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_task_that_is_put_off_comes_back_in_time() {
+async fn a_deferred_task_is_requeued_on_time() {
     let matching = matching();
     matching.offer(normal("a"), 0);
-    poll_task(&matching, QueueKind::Workflow).await.put_off(Duration::from_millis(200));
+    poll_task(&matching, QueueKind::Workflow).await.defer(Duration::from_millis(200));
     let start = Instant::now();
     poll_task(&matching, QueueKind::Workflow).await.taken();
     assert!((200..=201).contains(&start.elapsed().as_millis()));
@@ -264,36 +266,36 @@ async fn the_sticky_task_of_a_worker_that_died_goes_to_any_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_gets_its_answer() {
+async fn a_query_gets_its_response() {
     let matching = matching();
     let worker = matching.clone();
     spawn(async move {
         let Some(Match::Query(query)) = poll(&worker, QueueKind::Workflow, Duration::from_secs(5)).await else {
             panic!("a query was expected")
         };
-        let Question::Run(question, _) = query.question() else { panic!("a question about a run") };
-        assert_eq!((question.query_type.as_str(), query.question().normal()), ("state", "q"));
+        let WorkerQuery::Run(question, _) = query.request() else { panic!("a question about a run") };
+        assert_eq!((question.query_type.as_str(), query.request().normal()), ("state", "q"));
         let id = query.id();
         query.taken();
-        let answer = RespondQueryTaskCompletedRequest { namespace: "n".into(), ..Default::default() };
+        let response = RespondQueryTaskCompletedRequest { namespace: "n".into(), ..Default::default() };
         let elsewhere = NamespaceId(Uuid::from_u128(9));
-        assert!(!worker.answer_query(elsewhere, id, Box::new(answer.clone())), "it is of another namespace");
-        assert!(worker.answer_query(NAMESPACE, id, Box::new(answer.clone())));
-        assert!(!worker.answer_query(NAMESPACE, id, Box::new(answer)), "it is over");
+        assert!(!worker.respond_to_query(elsewhere, id, Box::new(response.clone())), "it is of another namespace");
+        assert!(worker.respond_to_query(NAMESPACE, id, Box::new(response.clone())));
+        assert!(!worker.respond_to_query(NAMESPACE, id, Box::new(response)), "it is over");
     });
     yield_now().await;
-    let answer = ask(&matching, 5).await.unwrap();
-    assert_eq!(answer.namespace, "n");
+    let response = ask(&matching, 5).await.unwrap();
+    assert_eq!(response.namespace, "n");
 }
 
 async fn ask(matching: &Matching, seconds: u64) -> Result<Box<RespondQueryTaskCompletedRequest>, QueryError> {
     let query = WorkflowQuery { query_type: "state".into(), ..Default::default() };
     let deadline = matching.now() + Duration::from_secs(seconds);
-    matching.query(queue(QueueKind::Workflow), Question::Run(query, Box::new(direct())), deadline).await
+    matching.query(queue(QueueKind::Workflow), WorkerQuery::Run(query, Box::new(direct())), deadline).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_nobody_can_answer_is_told_so_before_its_deadline_and_one_nobody_answers_times_out() {
+async fn a_query_fails_early_without_a_poller_and_times_out_without_a_response() {
     let matching = matching();
     let start = Instant::now();
     assert_eq!(ask(&matching, 5).await, Err(QueryError::NoPoller));
@@ -304,7 +306,7 @@ async fn a_query_nobody_can_answer_is_told_so_before_its_deadline_and_one_nobody
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_that_reached_nobody_is_put_to_the_next_poller() {
+async fn an_undelivered_query_goes_to_the_next_poller() {
     let matching = matching();
     let asks = matching.clone();
     let mut waits = Box::pin(poll(&matching, QueueKind::Workflow, Duration::from_secs(60)));
@@ -317,12 +319,12 @@ async fn a_query_that_reached_nobody_is_put_to_the_next_poller() {
     };
     let id = query.id();
     query.taken();
-    assert!(matching.answer_query(NAMESPACE, id, Box::default()));
+    assert!(matching.respond_to_query(NAMESPACE, id, Box::default()));
     assert!(asked.await.unwrap().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_whose_caller_went_is_put_to_nobody() {
+async fn a_query_whose_caller_is_gone_is_not_dispatched() {
     let matching = matching();
     poll(&matching, QueueKind::Workflow, Duration::from_millis(1)).await;
     {
@@ -333,7 +335,7 @@ async fn a_query_whose_caller_went_is_put_to_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutting_down_answers_polls_with_nothing_and_keeps_tasks() {
+async fn shutting_down_ends_polls_with_nothing_and_keeps_tasks() {
     let matching = matching();
     let waits = matching.clone();
     let waits = spawn(async move { poll(&waits, QueueKind::Workflow, Duration::from_secs(60)).await });
@@ -363,7 +365,7 @@ async fn a_queue_goes_to_another_host() {
     matching.offer(task("b", DispatchQueue::Activity("other".into())), 0);
     yield_now().await;
     let is_kept = |namespace, queue: &str| namespace == NAMESPACE && queue == "other";
-    matching.keep(|namespace, queue, _| is_kept(namespace, queue), is_kept, |_| true);
+    matching.retain(|namespace, queue, _| is_kept(namespace, queue), is_kept, |_| true);
     assert_eq!(waiting.await.unwrap(), Err(PollRefused::Moved));
     assert_eq!(asking.await.unwrap(), Err(QueryError::Moved));
     assert_eq!(matching.counts().2, 1, "the other queue stays");

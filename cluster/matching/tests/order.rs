@@ -14,7 +14,7 @@ use proto::{
 use replicator_types::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue},
-    routing::{Affinity, Directions, Routing, Version},
+    routing::{Affinity, DispatchDirective, Routing, Version},
     time::Timestamp,
 };
 use uuid::Uuid;
@@ -49,18 +49,18 @@ impl World {
             let (scheduled, queue) = (EventId(self.offered.len() as i64), DispatchQueue::Activity("q".into()));
             self.offered.push(TaskName { run: run.clone(), scheduled });
             let priority = Some(Priority { priority_key, fairness_key: key.into(), fairness_weight });
-            let directions = Directions { priority, affinity: self.affinity.clone() };
+            let directive = DispatchDirective { priority, affinity: self.affinity.clone() };
             self.queues.offer(
                 self.now,
-                Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: self.now, directions },
+                Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: self.now, directive },
                 0,
             );
         }
     }
 
-    fn handed(&mut self) -> String {
+    fn dispatched(&mut self) -> String {
         let name = |output| match output {
-            Output::Answer(_, Matched::Task(task)) => task.name.run.workflow.workflow.to_string(),
+            Output::PollCompleted(_, Matched::Task(task)) => task.name.run.workflow.workflow.to_string(),
             other => panic!("{other:?}"),
         };
         std::iter::from_fn(|| self.queues.poll_output()).map(name).collect()
@@ -71,7 +71,7 @@ impl World {
         for _ in 0..count {
             self.queues.poll(self.now, queue(version), Poller::default()).unwrap();
         }
-        self.handed()
+        self.dispatched()
     }
 
     fn pass(&mut self, millis: usize) -> String {
@@ -79,12 +79,12 @@ impl World {
             self.now = self.now + Duration::from_millis(1);
             self.queues.handle_timeout(self.now);
         }
-        self.handed()
+        self.dispatched()
     }
 
     fn route(&mut self) -> String {
         self.queues.route(self.now, NAMESPACE, Arc::new(Routing::new(self.record.clone())));
-        self.handed()
+        self.dispatched()
     }
 
     fn configure(&mut self, config: TaskQueueConfig) -> String {
@@ -95,7 +95,7 @@ impl World {
 
     fn make_current(&mut self, build: &str) -> String {
         let version = Version::new("d", build);
-        version.enrol(&mut self.record, Activity, "q", self.now);
+        version.register_poller(&mut self.record, Activity, "q", self.now);
         let routing = self.record.deployments.get_mut("d").unwrap().routing.get_or_insert_default();
         routing.current_deployment_version = Some(version.to_wire());
         self.route()
@@ -167,12 +167,12 @@ fn tasks_that_wait_follow_the_current_version_unless_they_are_pinned() {
 fn versions_take_turns_at_the_rate_of_their_queue() {
     let mut world = World::default();
     world.configure(TaskQueueConfig { queue_rate_limit: rate(1.0), ..Default::default() });
-    let mut handed = String::new();
+    let mut dispatched = String::new();
     for build in ["1", "2", "3"] {
         world.make_current(build);
         world.affinity = Affinity::Pinned(Version::new("d", build));
         world.offer(10, build, 0, 0.0);
-        handed += &world.poll(&format!("d:{build}"), 10);
+        dispatched += &world.poll(&format!("d:{build}"), 10);
     }
-    assert_eq!(handed + &world.pass(8500), "123123123");
+    assert_eq!(dispatched + &world.pass(8500), "123123123");
 }

@@ -32,7 +32,7 @@ struct Host {
     /// The index in `questions` of each query.
     queries: BTreeMap<QueryId, usize>,
     /// For each other host, the queues whose poller demand must still be announced to it.
-    untold: BTreeMap<HostId, BTreeSet<Arc<QueueKey>>>,
+    unannounced: BTreeMap<HostId, BTreeSet<Arc<QueueKey>>>,
     /// Hosts to which an announcement is in flight.
     busy: BTreeSet<HostId>,
 }
@@ -41,13 +41,13 @@ struct Host {
 #[derive(Debug)]
 enum Message {
     /// A membership update for a host.
-    News(HostId),
+    MembershipUpdate(HostId),
     /// A membership update for the shard.
-    NewsOfShard,
+    ShardMembershipUpdate,
     /// The shard's task changes reach each host in order; this delivers the next one.
     Change(HostId),
     /// Poller demand, from one host to another.
-    Want(HostId, HostId, Arc<QueueKey>, usize),
+    Demand(HostId, HostId, Arc<QueueKey>, usize),
     /// A worker's poll.
     Poll(usize, HostId),
     /// A query.
@@ -64,16 +64,16 @@ enum Change {
 /// A task, as its shard knows it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Task {
-    Wanted,
+    Pending,
     Started,
     Withdrawn,
 }
 
 struct World {
-    chance: Entropy,
+    entropy: Entropy,
     now: Timestamp,
     hosts: BTreeMap<HostId, Host>,
-    lives: u128,
+    incarnations: u128,
     network: Vec<Message>,
     shard_view: Vec<HostId>,
     changes: BTreeMap<HostId, std::collections::VecDeque<Change>>,
@@ -84,7 +84,7 @@ struct World {
     /// Workers that are currently waiting for work.
     idle: BTreeSet<usize>,
     /// Whether hosts join and leave in this world, and workers die.
-    is_stormy: bool,
+    has_churn: bool,
     /// Tasks that were dispatched although they had already been started.
     twice: usize,
 }
@@ -99,17 +99,17 @@ fn name(task: usize) -> TaskName {
 }
 
 /// The owner of a partition. Hosts with the same view agree on it.
-fn home(view: &[HostId], partition: u32) -> HostId {
+fn owner(view: &[HostId], partition: u32) -> HostId {
     view[partition as usize % view.len()]
 }
 
 impl World {
-    fn new(seed: u64, is_stormy: bool) -> Self {
+    fn new(seed: u64, has_churn: bool) -> Self {
         let mut world = Self {
-            chance: Entropy::new(seed),
+            entropy: Entropy::new(seed),
             now: Timestamp::from_millis(1_000_000),
             hosts: BTreeMap::new(),
-            lives: 0,
+            incarnations: 0,
             network: Vec::new(),
             shard_view: Vec::new(),
             changes: BTreeMap::new(),
@@ -117,21 +117,21 @@ impl World {
             questions: Vec::new(),
             workers: 0,
             idle: BTreeSet::new(),
-            is_stormy,
+            has_churn,
             twice: 0,
         };
         for _ in 0..2 + world.below(3) {
-            world.host_comes();
+            world.add_host();
         }
         // All hosts start with the same view.
-        while let Some(news) = world.network.pop() {
-            world.deliver(news);
+        while let Some(update) = world.network.pop() {
+            world.deliver(update);
         }
         world
     }
 
     fn below(&mut self, count: usize) -> usize {
-        usize::try_from(self.chance.next_u64() % count as u64).unwrap()
+        usize::try_from(self.entropy.next_u64() % count as u64).unwrap()
     }
 
     fn one_in(&mut self, count: usize) -> bool {
@@ -143,22 +143,22 @@ impl World {
         *self.hosts.keys().nth(at).unwrap()
     }
 
-    fn host_comes(&mut self) {
-        self.lives += 1;
+    fn add_host(&mut self) {
+        self.incarnations += 1;
         let host = Host {
-            queues: TaskQueues::starting_at(u64::try_from(self.lives).unwrap() << 32),
-            view: vec![HostId(self.lives)],
+            queues: TaskQueues::starting_at(u64::try_from(self.incarnations).unwrap() << 32),
+            view: vec![HostId(self.incarnations)],
             polls: BTreeMap::new(),
             queries: BTreeMap::new(),
-            untold: BTreeMap::new(),
+            unannounced: BTreeMap::new(),
             busy: BTreeSet::new(),
         };
-        self.hosts.insert(HostId(self.lives), host);
-        self.news();
+        self.hosts.insert(HostId(self.incarnations), host);
+        self.broadcast_membership();
     }
 
     /// Kills a host. Its workers and query callers retry elsewhere.
-    fn host_goes(&mut self, id: HostId) {
+    fn kill_host(&mut self, id: HostId) {
         let host = self.hosts.remove(&id).unwrap();
         self.changes.remove(&id);
         for worker in host.polls.into_values() {
@@ -167,19 +167,19 @@ impl World {
         for question in host.queries.into_values() {
             self.ask(question);
         }
-        self.news();
+        self.broadcast_membership();
     }
 
-    fn news(&mut self) {
-        self.network.extend(self.hosts.keys().map(|id| Message::News(*id)));
-        self.network.push(Message::NewsOfShard);
+    fn broadcast_membership(&mut self) {
+        self.network.extend(self.hosts.keys().map(|id| Message::MembershipUpdate(*id)));
+        self.network.push(Message::ShardMembershipUpdate);
     }
 
     fn poll_somewhere(&mut self, worker: usize) {
         self.idle.remove(&worker);
         let (view, partition) =
             (self.hosts.keys().copied().collect::<Vec<_>>(), self.below(PARTITIONS as usize) as u32);
-        self.network.push(Message::Poll(worker, home(&view, partition)));
+        self.network.push(Message::Poll(worker, owner(&view, partition)));
     }
 
     fn ask(&mut self, question: usize) {
@@ -187,7 +187,7 @@ impl World {
         self.network.push(Message::Query(question, to));
     }
 
-    fn say(&mut self, to: HostId, change: Change) {
+    fn send_change(&mut self, to: HostId, change: Change) {
         self.changes.entry(to).or_default().push_back(change);
         self.network.push(Message::Change(to));
     }
@@ -197,14 +197,14 @@ impl World {
             return;
         }
         let partition = u32::try_from(task).unwrap() % PARTITIONS;
-        self.say(home(&self.shard_view, partition), Change::Offer(task, partition));
+        self.send_change(owner(&self.shard_view, partition), Change::Offer(task, partition));
     }
 
     /// Generates a random event.
-    fn happen(&mut self) {
+    fn random_event(&mut self) {
         match self.below(10) {
             0..4 => {
-                self.tasks.push(Task::Wanted);
+                self.tasks.push(Task::Pending);
                 self.offer(self.tasks.len() - 1);
             }
             4..7 => {
@@ -213,14 +213,14 @@ impl World {
             }
             7 if !self.tasks.is_empty() => {
                 let task = self.below(self.tasks.len());
-                if self.tasks[task] == Task::Wanted {
+                if self.tasks[task] == Task::Pending {
                     self.tasks[task] = Task::Withdrawn;
                     for host in self.shard_view.clone() {
-                        self.say(host, Change::Withdraw(task));
+                        self.send_change(host, Change::Withdraw(task));
                     }
                 }
             }
-            8 if !self.is_stormy => {
+            8 if !self.has_churn => {
                 self.questions.push(false);
                 self.ask(self.questions.len() - 1);
             }
@@ -229,17 +229,17 @@ impl World {
                 let id = self.any_host();
                 let host = self.hosts.get_mut(&id).unwrap();
                 if let Some((poll, worker)) = host.polls.pop_first() {
-                    host.queues.lose(self.now, poll, &key());
+                    host.queues.handle_disconnect(self.now, poll, &key());
                     self.idle.remove(&worker);
-                    self.settle(id);
+                    self.process_outputs(id);
                 }
             }
-            9 if self.is_stormy && self.one_in(4) => match self.hosts.len() {
+            9 if self.has_churn && self.one_in(4) => match self.hosts.len() {
                 2.. if self.one_in(2) => {
                     let id = self.any_host();
-                    self.host_goes(id);
+                    self.kill_host(id);
                 }
-                _ => self.host_comes(),
+                _ => self.add_host(),
             },
             _ => self.pass(self.now + Duration::from_millis(100)),
         }
@@ -250,7 +250,7 @@ impl World {
         self.now = until;
         for id in self.hosts.keys().copied().collect::<Vec<_>>() {
             self.hosts.get_mut(&id).unwrap().queues.handle_timeout(self.now);
-            self.settle(id);
+            self.process_outputs(id);
         }
     }
 
@@ -263,35 +263,37 @@ impl World {
         let at = self.below(self.network.len());
         let message = self.network.swap_remove(at);
         match message {
-            Message::Poll(..) if self.is_stormy && self.one_in(10) => {}
-            Message::Want(from, to, key, _) if self.is_stormy && self.one_in(10) => self.was_not_told(from, to, key),
+            Message::Poll(..) if self.has_churn && self.one_in(10) => {}
+            Message::Demand(from, to, key, _) if self.has_churn && self.one_in(10) => {
+                self.retry_announcement(from, to, key)
+            }
             message => self.deliver(message),
         }
     }
 
-    fn was_not_told(&mut self, from: HostId, to: HostId, key: Arc<QueueKey>) {
+    fn retry_announcement(&mut self, from: HostId, to: HostId, key: Arc<QueueKey>) {
         let Some(host) = self.hosts.get_mut(&from) else { return };
         host.busy.remove(&to);
-        host.untold.entry(to).or_default().insert(key);
-        self.settle(from);
+        host.unannounced.entry(to).or_default().insert(key);
+        self.process_outputs(from);
     }
 
     fn deliver(&mut self, message: Message) {
         let (now, view) = (self.now, self.hosts.keys().copied().collect::<Vec<_>>());
         match message {
-            Message::News(id) => {
+            Message::MembershipUpdate(id) => {
                 let Some(host) = self.hosts.get_mut(&id) else { return };
                 host.view = view;
-                let (view, is_here) = (&host.view, |partition| home(&host.view, partition) == id);
+                let (view, is_here) = (&host.view, |partition| owner(&host.view, partition) == id);
                 let is_part = (0..PARTITIONS).any(is_here);
-                host.queues.keep(|_, _, partition| is_here(partition), |_, _| is_part, |other| view.contains(&other));
-                host.queues.share(1 < host.view.len());
-                self.settle(id);
+                host.queues.retain(|_, _, partition| is_here(partition), |_, _| is_part, |other| view.contains(&other));
+                host.queues.set_shared(1 < host.view.len());
+                self.process_outputs(id);
             }
-            Message::NewsOfShard => {
+            Message::ShardMembershipUpdate => {
                 self.shard_view = view;
-                let wanted = (0..self.tasks.len()).filter(|task| self.tasks[*task] == Task::Wanted);
-                wanted.collect::<Vec<_>>().into_iter().for_each(|task| self.offer(task));
+                let pending = (0..self.tasks.len()).filter(|task| self.tasks[*task] == Task::Pending);
+                pending.collect::<Vec<_>>().into_iter().for_each(|task| self.offer(task));
             }
             Message::Change(id) => {
                 let Some(change) = self.changes.get_mut(&id).and_then(std::collections::VecDeque::pop_front) else {
@@ -299,7 +301,7 @@ impl World {
                 };
                 let Some(host) = self.hosts.get_mut(&id) else { return };
                 match change {
-                    Change::Offer(task, partition) if home(&host.view, partition) == id => {
+                    Change::Offer(task, partition) if owner(&host.view, partition) == id => {
                         let TaskName { run, scheduled } = name(task);
                         let queue = DispatchQueue::Workflow("q".into());
                         let dispatch = Dispatch {
@@ -308,36 +310,38 @@ impl World {
                             attempt: 1,
                             queue,
                             scheduled_time: now,
-                            directions: Default::default(),
+                            directive: Default::default(),
                         };
                         host.queues.offer(now, dispatch, partition);
                     }
                     // The offer is rejected, and is sent again according to the shard's current view.
-                    Change::Offer(task, _) if self.tasks[task] == Task::Wanted => self.offer(task),
+                    Change::Offer(task, _) if self.tasks[task] == Task::Pending => self.offer(task),
                     Change::Offer(..) => {}
                     Change::Withdraw(task) => host.queues.withdraw(&name(task)),
                 }
-                self.settle(id);
+                self.process_outputs(id);
             }
-            Message::Want(from, to, key, count) => {
+            Message::Demand(from, to, key, count) => {
                 match self.hosts.get_mut(&to) {
-                    Some(host) if host.view.contains(&from) => host.queues.want(now, (*key).clone(), from, count),
-                    Some(_) => return self.was_not_told(from, to, key),
+                    Some(host) if host.view.contains(&from) => {
+                        host.queues.set_remote_demand(now, (*key).clone(), from, count)
+                    }
+                    Some(_) => return self.retry_announcement(from, to, key),
                     None => {}
                 }
                 if let Some(host) = self.hosts.get_mut(&from) {
                     host.busy.remove(&to);
                 }
-                self.settle(from);
-                self.settle(to);
+                self.process_outputs(from);
+                self.process_outputs(to);
             }
             Message::Poll(worker, to) => match self.hosts.get_mut(&to) {
                 // A host that owns no partition redirects the poll.
-                Some(host) if (0..PARTITIONS).any(|partition| home(&host.view, partition) == to) => {
+                Some(host) if (0..PARTITIONS).any(|partition| owner(&host.view, partition) == to) => {
                     let poll = host.queues.poll(now, key(), Poller::default()).unwrap();
                     host.polls.insert(poll, worker);
                     self.idle.insert(worker);
-                    self.settle(to);
+                    self.process_outputs(to);
                 }
                 _ => self.poll_somewhere(worker),
             },
@@ -345,7 +349,7 @@ impl World {
                 Some(host) => {
                     let id = host.queues.query(now, key()).unwrap();
                     host.queries.insert(id, question);
-                    self.settle(to);
+                    self.process_outputs(to);
                 }
                 None => self.ask(question),
             },
@@ -353,23 +357,25 @@ impl World {
     }
 
     /// Processes a host's outputs, and announces its poller demand to the others.
-    fn settle(&mut self, id: HostId) {
+    fn process_outputs(&mut self, id: HostId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         let mut outputs = Vec::new();
         loop {
             outputs.extend(std::iter::from_fn(|| host.queues.poll_output()));
             // The shard knows immediately whether a task still has to be started.
             let handed = outputs.iter_mut().find_map(|output| match output {
-                Output::Answer(_, Matched::Task(handed)) if self.tasks[number(&handed.name)] == Task::Wanted => {
+                Output::PollCompleted(_, Matched::Task(handed))
+                    if self.tasks[number(&handed.name)] == Task::Pending =>
+                {
                     Some(handed.clone())
                 }
                 _ => None,
             });
             let Some(handed) = handed else { break };
             self.tasks[number(&handed.name)] = Task::Started;
-            host.queues.let_go(self.now, &handed, true);
+            host.queues.release(self.now, &handed, true);
             outputs.retain(|output| match output {
-                Output::Answer(poll, Matched::Task(other)) if *other == handed => {
+                Output::PollCompleted(poll, Matched::Task(other)) if *other == handed => {
                     self.idle.remove(&host.polls.remove(poll).unwrap());
                     false
                 }
@@ -379,18 +385,18 @@ impl World {
         let mut again = Vec::new();
         for output in outputs {
             match output {
-                Output::Answer(poll, matched) => {
+                Output::PollCompleted(poll, matched) => {
                     let worker = host.polls.remove(&poll).unwrap();
                     self.idle.remove(&worker);
                     match matched {
-                        Matched::Wanted(to) => self.network.push(Message::Poll(worker, to)),
+                        Matched::Redirected(to) => self.network.push(Message::Poll(worker, to)),
                         Matched::Query(query, _) => {
                             host.queues.end_query(query);
                             self.questions[host.queries.remove(&query).unwrap()] = true;
                         }
                         Matched::Task(handed) => {
                             self.twice += usize::from(self.tasks[number(&handed.name)] == Task::Started);
-                            host.queues.let_go(self.now, &handed, false);
+                            host.queues.release(self.now, &handed, false);
                             again.push(worker);
                         }
                         Matched::Moved | Matched::Nothing => again.push(worker),
@@ -399,31 +405,31 @@ impl World {
                 Output::NoPoller(_) | Output::Moved(_) => unreachable!("queries are put where hosts stay"),
             }
         }
-        while let Some(key) = host.queues.poll_untold() {
+        while let Some(key) = host.queues.poll_demand_change() {
             for other in host.view.iter().filter(|other| **other != id) {
-                host.untold.entry(*other).or_default().insert(key.clone());
+                host.unannounced.entry(*other).or_default().insert(key.clone());
             }
         }
-        host.untold.retain(|other, _| host.view.contains(other));
-        for (other, keys) in &mut host.untold {
+        host.unannounced.retain(|other, _| host.view.contains(other));
+        for (other, keys) in &mut host.unannounced {
             if !host.busy.contains(other)
                 && let Some(key) = keys.pop_first()
             {
                 host.busy.insert(*other);
-                let count = host.queues.lacking(&key);
-                self.network.push(Message::Want(id, *other, key, count));
+                let count = host.queues.poller_demand(&key);
+                self.network.push(Message::Demand(id, *other, key, count));
             }
         }
         again.into_iter().for_each(|worker| self.poll_somewhere(worker));
         // Releasing a task may have caused further changes.
-        if self.hosts[&id].queues.has_untold() {
-            self.settle(id);
+        if self.hosts[&id].queues.has_demand_changes() {
+            self.process_outputs(id);
         }
     }
 
     /// Runs until quiescent: all messages are delivered, and lost ones time out.
-    fn rest(&mut self) {
-        self.is_stormy = false;
+    fn run_until_quiescent(&mut self) {
+        self.has_churn = false;
         for _ in 0..100_000 {
             if !self.network.is_empty() {
                 self.step();
@@ -441,7 +447,7 @@ impl World {
 
     /// Tasks and queries that no worker has received.
     fn waiting(&self) -> usize {
-        let tasks = self.tasks.iter().filter(|task| **task == Task::Wanted).count();
+        let tasks = self.tasks.iter().filter(|task| **task == Task::Pending).count();
         tasks + self.questions.iter().filter(|is_answered| !**is_answered).count()
     }
 
@@ -451,7 +457,7 @@ impl World {
             self.workers += 1;
             self.poll_somewhere(self.workers);
         }
-        self.rest();
+        self.run_until_quiescent();
     }
 }
 
@@ -459,15 +465,15 @@ fn number(name: &TaskName) -> usize {
     name.run.workflow.workflow.to_string().parse().unwrap()
 }
 
-fn play(seed: u64, is_stormy: bool) -> World {
-    let mut world = World::new(seed, is_stormy);
+fn run_world(seed: u64, has_churn: bool) -> World {
+    let mut world = World::new(seed, has_churn);
     for _ in 0..60 {
-        world.happen();
+        world.random_event();
         for _ in 0..world.below(4) {
             world.step();
         }
     }
-    world.rest();
+    world.run_until_quiescent();
     assert!(
         world.idle.is_empty() || world.waiting() == 0,
         "seed {seed}: {} workers wait, and there is work for {}",
@@ -480,10 +486,10 @@ fn play(seed: u64, is_stormy: bool) -> World {
 #[test]
 fn no_worker_waits_while_there_is_work_on_another_host() {
     for seed in 0..3000 {
-        let mut world = play(seed, false);
+        let mut world = run_world(seed, false);
         assert_eq!(world.twice, 0, "seed {seed}: a task was handed out twice");
         let now = world.now;
-        let waiting = world.tasks.iter().filter(|task| **task == Task::Wanted).count();
+        let waiting = world.tasks.iter().filter(|task| **task == Task::Pending).count();
         let mut backlog = |host: &mut Host| host.queues.describe(now, &key()).load().backlog;
         let backlog: usize = world.hosts.values_mut().map(&mut backlog).sum();
         assert_eq!(backlog, waiting, "seed {seed}: what was withdrawn waits, or what waits is forgotten");
@@ -493,9 +499,9 @@ fn no_worker_waits_while_there_is_work_on_another_host() {
 }
 
 #[test]
-fn nor_when_hosts_and_workers_come_and_go() {
+fn no_worker_waits_while_there_is_work_despite_churn() {
     for seed in 0..3000 {
-        let mut world = play(seed, true);
+        let mut world = run_world(seed, true);
         world.finish();
         assert_eq!(world.waiting(), 0, "seed {seed}: work for which there are workers");
     }

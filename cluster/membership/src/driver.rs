@@ -13,7 +13,7 @@ use tokio::{
 use tracing::{debug, info};
 
 use crate::{
-    gossip::{Gossip, Heard},
+    gossip::{DatagramOutcome, Gossip},
     member::{Member, Presence},
     membership::Traffic,
     ports::Socket,
@@ -74,26 +74,26 @@ impl Driver {
                 () = sleep_until(due), if timeout.is_some() => self.gossip.handle_timeout(begin.elapsed()),
                 Some(seeds) = self.seeds.recv() => self.gossip.handle_seeds(begin.elapsed(), seeds),
                 received = socket.receive(&mut buffer) => match received {
-                    Ok(length) => self.hear(begin.elapsed(), &buffer[..length]),
+                    Ok(length) => self.handle_datagram(begin.elapsed(), &buffer[..length]),
                     Err(error) => {
                         debug!(%error, "cannot receive gossip");
-                        sleep(RECOVERY).await;
+                        sleep(RECEIVE_BACKOFF).await;
                     }
                 },
             }
         }
     }
 
-    fn hear(&mut self, now: Duration, datagram: &[u8]) {
-        let heard = match datagram.len() <= MAX_DATAGRAM {
+    fn handle_datagram(&mut self, now: Duration, datagram: &[u8]) {
+        let outcome = match datagram.len() <= MAX_DATAGRAM {
             true => self.gossip.handle_datagram(now, datagram),
-            false => Heard::Malformed,
+            false => DatagramOutcome::Malformed,
         };
         let mut traffic = self.traffic.lock().unwrap_or_else(PoisonError::into_inner);
-        match heard {
-            Heard::Taken => traffic.received += 1,
-            Heard::Foreign => traffic.foreign += 1,
-            Heard::Malformed => traffic.malformed += 1,
+        match outcome {
+            DatagramOutcome::Accepted => traffic.received += 1,
+            DatagramOutcome::Foreign => traffic.foreign += 1,
+            DatagramOutcome::Malformed => traffic.malformed += 1,
         }
     }
 
@@ -112,7 +112,7 @@ impl Driver {
         if self.gossip.take_changed() {
             let (before, after) = (self.view.borrow().clone(), Arc::new(self.gossip.view()));
             if before != after {
-                tell(&before, &after);
+                log_changes(&before, &after);
                 self.view.send_replace(after);
             }
         }
@@ -120,7 +120,7 @@ impl Driver {
 }
 
 /// Logs membership changes.
-fn tell(before: &View, after: &View) {
+fn log_changes(before: &View, after: &View) {
     for member in after.all().filter(|member| before.at(&member.address).map(|known| known.id) != Some(member.id)) {
         let Member { host, address, services, .. } = member;
         info!(host, address, %services, "a member joined");
@@ -130,7 +130,7 @@ fn tell(before: &View, after: &View) {
             None => info!(host = member.host, address = member.address, "a member is gone"),
             Some(now) if now.id != member.id || now.presence == member.presence => {}
             Some(Member { host, address, presence, .. }) => match presence {
-                Presence::Whole => info!(host, address, "a member stopped draining"),
+                Presence::Active => info!(host, address, "a member stopped draining"),
                 Presence::Draining => info!(host, address, "a member is draining"),
                 Presence::Leaving => info!(host, address, "a member is about to stop"),
             },
@@ -139,4 +139,4 @@ fn tell(before: &View, after: &View) {
 }
 
 /// Backoff after a socket receive error.
-const RECOVERY: Duration = Duration::from_millis(10);
+const RECEIVE_BACKOFF: Duration = Duration::from_millis(10);

@@ -20,9 +20,9 @@ use replicator_types::entropy::Entropy;
 use uuid::Uuid;
 
 use crate::{
-    chance::Chance,
     identity::Identity,
     member::{Member, Presence},
+    rng::EntropyRng,
     view::View,
     wire::{self, Codec, Foreign, MAX_PAYLOAD},
 };
@@ -32,23 +32,23 @@ pub type Moment = Duration;
 
 /// The members, as far as this host knows.
 pub struct Gossip {
-    foca: Foca<Identity, Codec, Chance, NoCustomBroadcast>,
+    foca: Foca<Identity, Codec, EntropyRng, NoCustomBroadcast>,
     codec: Codec,
     cluster: Uuid,
-    world: World,
+    runtime: GossipRuntime,
     /// Members to announce to while no other member is known; never includes this host.
     seeds: Vec<Member>,
     /// The interval between announcements to the seeds.
-    patience: Duration,
+    announce_interval: Duration,
     /// When to announce next, while no other member is known.
-    next_call: Moment,
+    next_announce: Moment,
 }
 
 /// The outcome of handling a datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Heard {
+pub enum DatagramOutcome {
     /// The datagram was from this cluster.
-    Taken,
+    Accepted,
     /// The datagram was from another cluster.
     Foreign,
     /// The datagram could not be parsed.
@@ -60,9 +60,17 @@ impl Gossip {
     #[must_use]
     pub fn new(me: Member, cluster: Uuid, detection: Duration, entropy: Entropy) -> Self {
         let codec = Codec::default();
-        let foca = Foca::new(Identity::first(me), config(detection), Chance(entropy), codec.clone());
-        let patience = detection / 4;
-        Self { foca, codec, cluster, world: World::default(), seeds: Vec::new(), patience, next_call: Moment::ZERO }
+        let foca = Foca::new(Identity::first(me), config(detection), EntropyRng(entropy), codec.clone());
+        let announce_interval = detection / 4;
+        Self {
+            foca,
+            codec,
+            cluster,
+            runtime: GossipRuntime::default(),
+            seeds: Vec::new(),
+            announce_interval,
+            next_announce: Moment::ZERO,
+        }
     }
 
     /// The current membership view.
@@ -74,72 +82,72 @@ impl Gossip {
 
     /// Whether the members have changed since this was last called.
     pub fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.world.is_changed)
+        std::mem::take(&mut self.runtime.is_changed)
     }
 
     /// Whether any other member is known.
     #[must_use]
-    pub fn has_company(&self) -> bool {
+    pub fn has_peers(&self) -> bool {
         self.foca.num_members() > 0
     }
 
     /// How often other members declared this host dead.
     #[must_use]
     pub fn deaths(&self) -> u64 {
-        self.world.deaths
+        self.runtime.deaths
     }
 
     /// Updates the seeds, and announces this host to those that are not known members.
     pub fn handle_seeds(&mut self, now: Moment, seeds: Vec<Member>) {
-        self.world.now = now;
+        self.runtime.now = now;
         let here = self.foca.identity().member.gossip;
         self.seeds = seeds.into_iter().filter(|seed| seed.gossip != here).collect();
         let known: Vec<Uuid> = self.foca.iter_members().map(|known| known.id().member.id).collect();
-        let strangers = self.seeds.iter().filter(|seed| !known.contains(&seed.id));
-        for seed in strangers.cloned().collect::<Vec<_>>() {
-            self.call(Identity::first(seed));
+        let unknown = self.seeds.iter().filter(|seed| !known.contains(&seed.id));
+        for seed in unknown.cloned().collect::<Vec<_>>() {
+            self.announce(Identity::first(seed));
         }
-        self.next_call = now + self.patience;
+        self.next_announce = now + self.announce_interval;
     }
 
     /// Handles a received datagram.
-    pub fn handle_datagram(&mut self, now: Moment, datagram: &[u8]) -> Heard {
-        self.world.now = now;
+    pub fn handle_datagram(&mut self, now: Moment, datagram: &[u8]) -> DatagramOutcome {
+        self.runtime.now = now;
         let payload = match wire::unpack(self.cluster, datagram) {
             Ok(payload) => payload,
-            Err(Foreign::Other) => return Heard::Foreign,
-            Err(Foreign::Malformed) => return Heard::Malformed,
+            Err(Foreign::Other) => return DatagramOutcome::Foreign,
+            Err(Foreign::Malformed) => return DatagramOutcome::Malformed,
         };
-        let deaths = self.world.deaths;
-        let handled = self.foca.handle_data(&payload, &mut self.world);
-        if deaths != self.world.deaths {
-            self.tell_everybody();
+        let deaths = self.runtime.deaths;
+        let handled = self.foca.handle_data(&payload, &mut self.runtime);
+        if deaths != self.runtime.deaths {
+            self.announce_to_members();
         }
-        self.note_known();
-        if handled.is_ok() { Heard::Taken } else { Heard::Malformed }
+        self.update_known_addresses();
+        if handled.is_ok() { DatagramOutcome::Accepted } else { DatagramOutcome::Malformed }
     }
 
     /// Handles the deadline that [`Self::timeout`] returned.
     pub fn handle_timeout(&mut self, now: Moment) {
-        self.world.now = now;
-        while let Some(timer) = self.world.due(now) {
-            if self.is_denied(&timer) {
+        self.runtime.now = now;
+        while let Some(timer) = self.runtime.due(now) {
+            if self.is_refuted(&timer) {
                 continue;
             }
             // If this host was paused, a timer may fire too late. The next one makes up for it.
-            let _ = self.foca.handle_timer(timer, &mut self.world);
+            let _ = self.foca.handle_timer(timer, &mut self.runtime);
         }
-        if !self.has_company() && self.next_call <= now {
-            self.next_call = now + self.patience;
-            self.call_anybody();
+        if !self.has_peers() && self.next_announce <= now {
+            self.next_announce = now + self.announce_interval;
+            self.announce_to_all_known();
         }
-        self.note_known();
+        self.update_known_addresses();
     }
 
     /// Whether a timer would declare a member dead that has refuted the suspicion. Foca keeps such a member, but still
     /// notifies it that it is dead, so it announces itself again. Without this check, every lost datagram would cause
     /// that.
-    fn is_denied(&self, timer: &Timer<Identity>) -> bool {
+    fn is_refuted(&self, timer: &Timer<Identity>) -> bool {
         let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = timer else { return false };
         let suspect = foca::Member::new(member_id.clone(), *incarnation, State::Suspect);
         !self.foca.iter_members().any(|known| *known == suspect)
@@ -149,61 +157,61 @@ impl Gossip {
     #[must_use]
     pub fn timeout(&self) -> Option<Moment> {
         let knows_nobody = self.seeds.is_empty() && self.foca.iter_membership_state().len() == 0;
-        let call = (!self.has_company() && !knows_nobody).then_some(self.next_call);
-        self.world.timers.keys().next().map(|(due, _)| *due).into_iter().chain(call).min()
+        let announce = (!self.has_peers() && !knows_nobody).then_some(self.next_announce);
+        self.runtime.timers.keys().next().map(|(due, _)| *due).into_iter().chain(announce).min()
     }
 
     /// The next datagram to send, and its destination.
     pub fn poll_datagram(&mut self) -> Option<(SocketAddr, Vec<u8>)> {
-        let (to, payload) = self.world.payloads.pop_front()?;
+        let (to, payload) = self.runtime.payloads.pop_front()?;
         Some((to, wire::pack(self.cluster, &payload)))
     }
 
     /// Changes this host's presence. Once the host is leaving, further changes are ignored.
     pub fn set_presence(&mut self, now: Moment, presence: Presence) {
-        self.world.now = now;
+        self.runtime.now = now;
         let identity = self.foca.identity();
         if [presence, Presence::Leaving].contains(&identity.member.presence) {
             return;
         }
         let Some(next) = identity.next(Member { presence, ..identity.member.clone() }) else { return };
-        let _ = self.foca.change_identity(next, &mut self.world);
-        self.world.is_changed = true;
-        self.tell_everybody();
+        let _ = self.foca.change_identity(next, &mut self.runtime);
+        self.runtime.is_changed = true;
+        self.announce_to_members();
     }
 
     /// Leaves the cluster.
     pub fn leave(&mut self, now: Moment) {
-        self.world.now = now;
-        let _ = self.foca.leave_cluster(&mut self.world);
+        self.runtime.now = now;
+        let _ = self.foca.leave_cluster(&mut self.runtime);
         // Each round notifies a few random members.
-        for _ in 0..FAREWELLS {
-            let _ = self.foca.gossip(&mut self.world);
+        for _ in 0..LEAVE_ROUNDS {
+            let _ = self.foca.gossip(&mut self.runtime);
         }
     }
 
     /// Announces this host's current identity to every member, and requests the members that they know.
-    fn tell_everybody(&mut self) {
+    fn announce_to_members(&mut self) {
         for other in self.foca.iter_members().map(|known| known.id().clone()).collect::<Vec<_>>() {
-            self.call(other);
+            self.announce(other);
         }
     }
 
     /// Announces this host to every member that it has ever known.
-    fn call_anybody(&mut self) {
+    fn announce_to_all_known(&mut self) {
         let mut others: BTreeMap<SocketAddr, Identity> =
             self.seeds.iter().map(|seed| (seed.gossip, Identity::first(seed.clone()))).collect();
         let known = self.foca.iter_membership_state().map(|known| known.id().clone());
         others.extend(known.map(|known| (known.member.gossip, known)));
-        others.into_values().for_each(|other| self.call(other));
+        others.into_values().for_each(|other| self.announce(other));
     }
 
-    fn call(&mut self, to: Identity) {
+    fn announce(&mut self, to: Identity) {
         // This fails when a member does not fit into a payload. All accepted members fit.
-        let _ = self.foca.announce(to, &mut self.world);
+        let _ = self.foca.announce(to, &mut self.runtime);
     }
 
-    fn note_known(&mut self) {
+    fn update_known_addresses(&mut self) {
         let here = self.foca.identity().member.gossip;
         let known = self.foca.iter_membership_state().map(|known| known.id().member.gossip);
         self.codec.set_known(known.chain([here]));
@@ -212,30 +220,30 @@ impl Gossip {
 
 /// The runtime for Foca: collects its timers, payloads and notifications.
 #[derive(Default)]
-struct World {
+struct GossipRuntime {
     now: Moment,
     payloads: VecDeque<(SocketAddr, Vec<u8>)>,
     /// Ordered by deadline, then by submission order.
     timers: BTreeMap<(Moment, u64), Timer<Identity>>,
     next_timer: u64,
     /// The timer that removes a dead member, by the member's address. Only the latest one counts.
-    forgetting: BTreeMap<SocketAddr, (Moment, u64)>,
+    removal_timers: BTreeMap<SocketAddr, (Moment, u64)>,
     is_changed: bool,
     deaths: u64,
 }
 
-impl World {
+impl GossipRuntime {
     fn due(&mut self, now: Moment) -> Option<Timer<Identity>> {
         let first = self.timers.first_entry().filter(|timer| timer.key().0 <= now)?;
         let timer = first.remove();
         if let Timer::RemoveDown(identity) = &timer {
-            self.forgetting.remove(&identity.member.gossip);
+            self.removal_timers.remove(&identity.member.gossip);
         }
         Some(timer)
     }
 }
 
-impl foca::Runtime<Identity> for World {
+impl foca::Runtime<Identity> for GossipRuntime {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         match notification {
             Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(_, _) => {
@@ -257,7 +265,7 @@ impl foca::Runtime<Identity> for World {
         let key = (self.now + after, self.next_timer);
         self.next_timer += 1;
         if let Timer::RemoveDown(identity) = &timer
-            && let Some(before) = self.forgetting.insert(identity.member.gossip, key)
+            && let Some(before) = self.removal_timers.insert(identity.member.gossip, key)
         {
             self.timers.remove(&before);
         }
@@ -272,26 +280,26 @@ fn config(detection: Duration) -> foca::Config {
     foca::Config {
         probe_period: detection / 6,
         probe_rtt: detection / 12,
-        num_indirect_probes: WITNESSES,
-        max_transmissions: TELLINGS,
+        num_indirect_probes: FANOUT,
+        max_transmissions: MAX_TRANSMISSIONS,
         suspect_to_down_after: detection.mul_f64(0.6),
-        remove_down_after: Some(REMEMBERED),
+        remove_down_after: Some(DEAD_MEMBER_TTL),
         max_packet_size: const { NonZeroUsize::new(MAX_PAYLOAD).unwrap() },
         notify_down_members: true,
         periodic_announce: every(detection * 5, NonZeroUsize::MIN),
-        periodic_announce_to_down_members: every(detection, WITNESSES),
-        periodic_gossip: every(detection / 10, WITNESSES),
+        periodic_announce_to_down_members: every(detection, FANOUT),
+        periodic_gossip: every(detection / 10, FANOUT),
     }
 }
 
 /// The number of members that are asked for an indirect probe, and that are sent updates in each round.
-const WITNESSES: NonZeroUsize = const { NonZeroUsize::new(3).unwrap() };
+const FANOUT: NonZeroUsize = const { NonZeroUsize::new(3).unwrap() };
 
 /// How often a host transmits an update. Three members per round for ten rounds reach thousands.
-const TELLINGS: NonZeroU8 = const { NonZeroU8::new(10).unwrap() };
+const MAX_TRANSMISSIONS: NonZeroU8 = const { NonZeroU8::new(10).unwrap() };
 
 /// The number of gossip rounds in which a leaving host announces its departure.
-const FAREWELLS: usize = 3;
+const LEAVE_ROUNDS: usize = 3;
 
 /// How long a dead member is still contacted, in case it was only unreachable.
-const REMEMBERED: Duration = Duration::from_secs(600);
+const DEAD_MEMBER_TTL: Duration = Duration::from_secs(600);

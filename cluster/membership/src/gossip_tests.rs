@@ -9,7 +9,7 @@ use replicator_types::{entropy::Entropy, time::Timestamp};
 use uuid::Uuid;
 
 use crate::{
-    gossip::{Gossip, Heard, Moment},
+    gossip::{DatagramOutcome, Gossip, Moment},
     member::{Member, Presence},
     wire,
 };
@@ -23,7 +23,7 @@ struct World {
     entropy: Entropy,
     hosts: BTreeMap<SocketAddr, Host>,
     /// Ordered by arrival time.
-    under_way: BTreeMap<(Moment, u64), (SocketAddr, SocketAddr, Vec<u8>)>,
+    in_flight: BTreeMap<(Moment, u64), (SocketAddr, SocketAddr, Vec<u8>)>,
     sent: u64,
     /// Datagrams lost per thousand.
     loss: u64,
@@ -51,7 +51,7 @@ fn member(number: u8, started: Moment) -> Member {
         gossip: address(number),
         services: Services::ALL,
         started: Timestamp::from_millis(1_000_000) + started,
-        presence: Presence::Whole,
+        presence: Presence::Active,
     }
 }
 
@@ -61,7 +61,7 @@ impl World {
             now: Moment::ZERO,
             entropy: Entropy::new(seed),
             hosts: BTreeMap::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent: 0,
             loss: 0,
             island: BTreeSet::new(),
@@ -70,7 +70,7 @@ impl World {
     }
 
     /// Hosts that know each other.
-    fn settled(seed: u64, hosts: u8) -> Self {
+    fn converged(seed: u64, hosts: u8) -> Self {
         let mut world = Self::new(seed);
         (1..=hosts).for_each(|number| world.start(number));
         world.run(Duration::from_secs(5));
@@ -100,7 +100,7 @@ impl World {
     fn resume(&mut self, number: u8) {
         let waited = self.host(number).paused.take().expect("it was paused");
         for datagram in waited {
-            self.hear(address(number), &datagram);
+            self.deliver(address(number), &datagram);
         }
     }
 
@@ -112,7 +112,7 @@ impl World {
     fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
-            let arrival = self.under_way.keys().next().map(|(moment, _)| (*moment, None));
+            let arrival = self.in_flight.keys().next().map(|(moment, _)| (*moment, None));
             let running = self.hosts.iter().filter(|(_, host)| host.paused.is_none());
             let timeouts = running.filter_map(|(host, state)| Some((state.gossip.timeout()?, Some(*host))));
             let Some((moment, whose)) = timeouts.chain(arrival).min().filter(|(moment, _)| *moment <= end) else {
@@ -126,19 +126,19 @@ impl World {
                     self.collect(host);
                 }
                 None => {
-                    let (_, (_, to, datagram)) = self.under_way.pop_first().expect("one is under way");
-                    self.hear(to, &datagram);
+                    let (_, (_, to, datagram)) = self.in_flight.pop_first().expect("one is under way");
+                    self.deliver(to, &datagram);
                 }
             }
         }
     }
 
-    fn hear(&mut self, to: SocketAddr, datagram: &[u8]) {
+    fn deliver(&mut self, to: SocketAddr, datagram: &[u8]) {
         let Some(host) = self.hosts.get_mut(&to) else { return };
         match &mut host.paused {
             Some(waiting) => waiting.push_back(datagram.to_vec()),
             None => {
-                assert_eq!(host.gossip.handle_datagram(self.now, datagram), Heard::Taken);
+                assert_eq!(host.gossip.handle_datagram(self.now, datagram), DatagramOutcome::Accepted);
                 let fold = |digest: u64, byte: &u8| digest.wrapping_mul(31).wrapping_add((*byte).into());
                 self.digest = datagram.iter().fold(self.digest, fold);
                 self.collect(to);
@@ -153,7 +153,7 @@ impl World {
             let is_lost = self.entropy.next_u64() % 1000 < self.loss;
             if !is_lost && self.island.contains(&from) == self.island.contains(&to) {
                 let delay = Duration::from_micros(100 + self.entropy.next_u64() % 2_000);
-                self.under_way.insert((self.now + delay, self.sent), (from, to, datagram));
+                self.in_flight.insert((self.now + delay, self.sent), (from, to, datagram));
                 self.sent += 1;
             }
         }
@@ -163,7 +163,7 @@ impl World {
     fn seen_by(&self, number: u8) -> Vec<String> {
         let name = |member: &Member| {
             let mark = match member.presence {
-                Presence::Whole => "",
+                Presence::Active => "",
                 Presence::Draining => "!",
                 Presence::Leaving => "!!",
             };
@@ -190,12 +190,12 @@ impl World {
 
 /// Runs a scenario with many random seeds.
 #[track_caller]
-fn in_worlds(hosts: u8, story: impl Fn(World)) {
-    (1..=20).for_each(|seed| story(World::settled(seed, hosts)));
+fn in_worlds(hosts: u8, scenario: impl Fn(World)) {
+    (1..=20).for_each(|seed| scenario(World::converged(seed, hosts)));
 }
 
 #[test]
-fn hosts_that_start_at_once_know_each_other_within_a_second() {
+fn hosts_that_start_concurrently_know_each_other_within_a_second() {
     for seed in 1..=20 {
         let mut world = World::new(seed);
         (1..=8).for_each(|number| world.start(number));
@@ -205,9 +205,9 @@ fn hosts_that_start_at_once_know_each_other_within_a_second() {
 }
 
 #[test]
-fn a_host_that_starts_while_datagrams_are_lost_calls_until_it_is_heard() {
+fn a_starting_host_keeps_announcing_itself_under_packet_loss() {
     for seed in 1..=20 {
-        let mut world = World::settled(seed, 3);
+        let mut world = World::converged(seed, 3);
         world.loss = 700;
         world.start(4);
         world.run(Duration::from_secs(3));
@@ -218,7 +218,7 @@ fn a_host_that_starts_while_datagrams_are_lost_calls_until_it_is_heard() {
 }
 
 #[test]
-fn nobody_is_taken_for_dead_because_one_datagram_of_twenty_is_lost() {
+fn no_host_is_declared_dead_at_five_percent_packet_loss() {
     in_worlds(8, |mut world| {
         world.loss = 50;
         world.run(Duration::from_secs(60));
@@ -228,7 +228,7 @@ fn nobody_is_taken_for_dead_because_one_datagram_of_twenty_is_lost() {
 }
 
 #[test]
-fn a_host_that_dies_is_missed_by_everybody() {
+fn all_members_detect_a_dead_host() {
     in_worlds(8, |mut world| {
         world.kill(3);
         world.run(DETECTION * 2);
@@ -238,7 +238,7 @@ fn a_host_that_dies_is_missed_by_everybody() {
 }
 
 #[test]
-fn of_two_hosts_one_misses_the_other() {
+fn one_of_two_hosts_detects_the_death_of_the_other() {
     in_worlds(2, |mut world| {
         world.kill(2);
         world.run(DETECTION * 3 / 2);
@@ -263,7 +263,7 @@ fn a_host_that_is_started_again_takes_its_own_place() {
 }
 
 #[test]
-fn a_paused_host_is_taken_for_dead_and_says_that_it_is_not() {
+fn a_paused_host_is_declared_dead_and_rejoins() {
     in_worlds(5, |mut world| {
         world.pause(4);
         world.run(Duration::from_secs(10));
@@ -281,7 +281,7 @@ fn a_paused_host_is_taken_for_dead_and_says_that_it_is_not() {
 }
 
 #[test]
-fn a_cluster_that_was_torn_apart_grows_together() {
+fn a_partitioned_cluster_heals() {
     in_worlds(6, |mut world| {
         world.island = [1, 2].map(address).into();
         world.run(Duration::from_secs(20));
@@ -298,7 +298,7 @@ fn a_cluster_that_was_torn_apart_grows_together() {
 }
 
 #[test]
-fn a_draining_host_is_known_to_drain_at_once() {
+fn draining_propagates_immediately() {
     in_worlds(6, |mut world| {
         let now = world.now;
         world.host(5).gossip.set_presence(now, Presence::Draining);
@@ -315,9 +315,9 @@ fn a_draining_host_is_known_to_drain_at_once() {
 }
 
 #[test]
-fn what_a_host_says_of_its_part_is_known_at_once() {
+fn presence_changes_propagate_immediately() {
     in_worlds(6, |mut world| {
-        let (whole, draining, leaving) = (Presence::Whole, Presence::Draining, Presence::Leaving);
+        let (whole, draining, leaving) = (Presence::Active, Presence::Draining, Presence::Leaving);
         for (presence, expected) in [
             (draining, "host5!"),
             (whole, "host5"),
@@ -340,7 +340,7 @@ fn what_a_host_says_of_its_part_is_known_at_once() {
 }
 
 #[test]
-fn a_draining_host_is_heard_of_though_datagrams_are_lost() {
+fn draining_propagates_despite_packet_loss() {
     in_worlds(6, |mut world| {
         world.loss = 300;
         let now = world.now;
@@ -356,7 +356,7 @@ fn a_draining_host_is_heard_of_though_datagrams_are_lost() {
 }
 
 #[test]
-fn a_host_that_leaves_is_forgotten_before_it_would_be_missed() {
+fn a_leaving_host_is_removed_faster_than_a_dead_one() {
     in_worlds(8, |mut world| {
         let now = world.now;
         world.host(1).gossip.leave(now);
@@ -368,25 +368,25 @@ fn a_host_that_leaves_is_forgotten_before_it_would_be_missed() {
 }
 
 #[test]
-fn another_clusters_gossip_is_not_heard() {
+fn another_clusters_gossip_is_ignored() {
     let mut ours = Gossip::new(member(1, Moment::ZERO), CLUSTER, DETECTION, Entropy::new(1));
     let mut theirs = Gossip::new(member(2, Moment::ZERO), Uuid::from_u128(5), DETECTION, Entropy::new(2));
     theirs.handle_seeds(Moment::ZERO, vec![member(1, Moment::ZERO)]);
     let (to, datagram) = theirs.poll_datagram().expect("it calls");
     assert_eq!(to, address(1));
-    assert_eq!(ours.handle_datagram(Moment::ZERO, &datagram), Heard::Foreign);
-    assert!(!ours.has_company() && ours.poll_datagram().is_none());
+    assert_eq!(ours.handle_datagram(Moment::ZERO, &datagram), DatagramOutcome::Foreign);
+    assert!(!ours.has_peers() && ours.poll_datagram().is_none());
 }
 
 /// A truncated or corrupted datagram is either rejected or parsed, and breaks nothing.
 #[test]
-fn spoilt_datagrams_do_no_harm() {
+fn corrupt_datagrams_do_no_harm() {
     let mut entropy = Entropy::new(3);
-    let mut world = World::settled(1, 3);
+    let mut world = World::converged(1, 3);
     for _ in 0..200 {
         world.run(Duration::from_millis(20));
-        let under_way: Vec<_> = world.under_way.values().cloned().collect();
-        for (_, to, mut datagram) in under_way {
+        let in_flight: Vec<_> = world.in_flight.values().cloned().collect();
+        for (_, to, mut datagram) in in_flight {
             let host = world.hosts.get_mut(&to).expect("it lives");
             datagram.truncate(entropy.next_u64() as usize % (datagram.len() + 1));
             if let Some(at) = (entropy.next_u64() as usize).checked_rem(datagram.len()) {
@@ -402,7 +402,7 @@ fn spoilt_datagrams_do_no_harm() {
 
 #[test]
 fn the_same_seed_sends_the_same_datagrams() {
-    let play = |seed| {
+    let run_seed = |seed| {
         let mut world = World::new(seed);
         world.loss = 100;
         (1..=6).for_each(|number| world.start(number));
@@ -411,6 +411,6 @@ fn the_same_seed_sends_the_same_datagrams() {
         world.run(Duration::from_secs(5));
         (world.sent, world.digest)
     };
-    assert_eq!(play(9), play(9));
-    assert_ne!(play(9), play(10));
+    assert_eq!(run_seed(9), run_seed(9));
+    assert_ne!(run_seed(9), run_seed(10));
 }

@@ -12,15 +12,15 @@ mod view;
 mod identity;
 mod wire;
 
-mod chance;
+mod authentication;
 mod gossip;
-mod seal;
+mod rng;
 
+mod authenticated_socket;
 mod driver;
 mod membership;
 mod ports;
 mod registry;
-mod sealed;
 
 #[cfg(test)]
 mod gossip_tests;
@@ -28,12 +28,12 @@ mod gossip_tests;
 pub use config::{Service, Services};
 
 pub use crate::{
-    gossip::{Gossip, Heard, Moment},
+    authenticated_socket::AuthenticatedSocket,
+    authentication::{GossipAuthenticator, GossipKeys, KeyError},
+    gossip::{DatagramOutcome, Gossip, Moment},
     member::{Member, Presence},
     membership::{JoinError, Membership, Options, Traffic},
-    ports::{Clock, Ports, Received, Rows, Socket},
-    seal::{GossipKeys, KeyError, Seals},
-    sealed::Sealed,
-    view::{View, stir},
+    ports::{Clock, MemberRows, Ports, Received, Socket},
+    view::{View, mix64},
     wire::pack,
 };

@@ -30,7 +30,7 @@ impl Member {
     /// Whether the member still serves calls but is no longer assigned keys.
     #[must_use]
     pub fn is_draining(&self) -> bool {
-        self.presence != Presence::Whole
+        self.presence != Presence::Active
     }
 }
 
@@ -38,7 +38,7 @@ impl Member {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Presence {
     /// The member is assigned keys.
-    Whole,
+    Active,
     /// The member is assigned no keys, for as long as an operator wants.
     Draining,
     /// The member is assigned no keys, because it is about to stop. Calls that other hosts hold open for it must end.

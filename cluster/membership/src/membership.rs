@@ -56,7 +56,7 @@ pub struct Options {
 impl Options {
     /// Defaults for hosts on the same network.
     #[must_use]
-    pub fn of(cluster: Uuid) -> Self {
+    pub fn for_cluster(cluster: Uuid) -> Self {
         Self { cluster, detection: DETECTION, heartbeat: HEARTBEAT, max_join: MAX_JOIN }
     }
 }
@@ -115,27 +115,27 @@ impl Membership {
             is_gone: Arc::default(),
         };
         let found = registry.beat().await?;
-        let expects_company = found.iter().any(|other| registry.is_fresh(other));
+        let expects_peers = found.iter().any(|other| registry.is_fresh(other));
 
         let gossip = Gossip::new(me.clone(), options.cluster, options.detection, Entropy::new(ports.seed));
         let view = Arc::new(watch::Sender::new(Arc::new(View::new(me, []))));
         let traffic = Arc::<Mutex<Traffic>>::default();
-        let (commands, commanded) = mpsc::channel(1);
-        let (seeds, seeded) = mpsc::channel(1);
+        let (commands, command_receiver) = mpsc::channel(1);
+        let (seeds, seed_receiver) = mpsc::channel(1);
         // The channel is empty, so this does not fail.
         let _ = seeds.try_send(found.into_iter().map(|other| other.member).collect());
         let driver = Driver {
             gossip,
             socket: ports.socket,
-            commands: commanded,
-            seeds: seeded,
+            commands: command_receiver,
+            seeds: seed_receiver,
             view: view.clone(),
             traffic: traffic.clone(),
         };
         (ports.spawn)(Box::pin(driver.run()));
         (ports.spawn)(Box::pin(registry.clone().run(seeds)));
         let joined = Self { view, traffic, others: Some(Others { commands, registry }) };
-        if expects_company {
+        if expects_peers {
             let mut seen = joined.watch();
             let met = seen.wait_for(|view| view.all().nth(1).is_some());
             if timeout(options.max_join, met).await.is_err() {
@@ -168,14 +168,14 @@ impl Membership {
     /// is leaving, further changes are ignored.
     pub async fn set_presence(&self, presence: Presence) {
         if let Some(others) = &self.others {
-            others.tell(|done| Command::SetPresence(presence, done)).await;
+            others.send(|done| Command::SetPresence(presence, done)).await;
         }
     }
 
     /// Leaves the cluster. The other members remove this host immediately, without waiting for failure detection.
     pub async fn leave(&self) {
         if let Some(others) = &self.others {
-            others.tell(Command::Leave).await;
+            others.send(Command::Leave).await;
             others.registry.leave().await;
         }
     }
@@ -183,10 +183,10 @@ impl Membership {
 
 impl Others {
     /// Sends a command to the driver. If the driver has exited, this host has already left.
-    async fn tell(&self, command: impl FnOnce(oneshot::Sender<()>) -> Command) {
-        let (done, told) = oneshot::channel();
+    async fn send(&self, command: impl FnOnce(oneshot::Sender<()>) -> Command) {
+        let (done, acknowledged) = oneshot::channel();
         if self.commands.send(command(done)).await.is_ok() {
-            let _ = told.await;
+            let _ = acknowledged.await;
         }
     }
 }

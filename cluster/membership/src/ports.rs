@@ -3,7 +3,7 @@
 use std::{future::Future, io, net::SocketAddr, pin::Pin, sync::Arc};
 
 use replicator_types::time::Timestamp;
-use store::{Answer, MemberRecord, Spawner, Store, Unavailable};
+use store::{MemberRecord, Spawner, Store, StoreFuture, Unavailable};
 use tokio::net::UdpSocket;
 use uuid::Uuid;
 
@@ -14,7 +14,7 @@ pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 #[derive(Clone)]
 pub struct Ports {
     /// The table through which hosts discover each other.
-    pub rows: Arc<dyn Rows>,
+    pub rows: Arc<dyn MemberRows>,
     /// The clock.
     pub clock: Clock,
     /// Runs background work.
@@ -26,27 +26,27 @@ pub struct Ports {
 }
 
 /// The rows that the hosts of a cluster write about themselves. This is the part of a store that this crate needs.
-pub trait Rows: Send + Sync + 'static {
+pub trait MemberRows: Send + Sync + 'static {
     /// See [`Store::members`].
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>>;
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>>;
 
     /// See [`Store::put_member`].
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>>;
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>>;
 
     /// See [`Store::remove_members`].
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>>;
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>>;
 }
 
-impl Rows for Arc<dyn Store> {
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+impl MemberRows for Arc<dyn Store> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         Store::members(&**self)
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
         Store::put_member(&**self, member)
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
         Store::remove_members(&**self, ids)
     }
 }

@@ -19,14 +19,14 @@ use tracing::warn;
 
 use crate::{
     member::Member,
-    ports::{Clock, Rows},
+    ports::{Clock, MemberRows},
     wire::{member_from_wire, member_to_wire},
 };
 
 /// One host's access to the rows. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Registry {
-    pub(crate) rows: Arc<dyn Rows>,
+    pub(crate) rows: Arc<dyn MemberRows>,
     pub(crate) clock: Clock,
     pub(crate) me: Member,
     /// How often this host writes its row.
@@ -53,20 +53,20 @@ impl Registry {
         let record = Bytes::from(member_to_wire(&self.me).encode_to_vec());
         self.rows.put_member(MemberRecord { id: self.me.id, heartbeat: now, record }).await?;
         let mut others = Vec::new();
-        let mut forgotten = Vec::new();
+        let mut expired = Vec::new();
         for row in self.rows.members().await?.into_iter().filter(|row| row.id != self.me.id) {
             let member = wire::Member::decode(row.record).ok().and_then(|member| member_from_wire(member).ok());
             match member.filter(|member| member.id == row.id) {
                 // The row of an earlier process at this address.
-                Some(member) if member.gossip == self.me.gossip => forgotten.push(row.id),
-                _ if now.since(row.heartbeat) > FORGOTTEN => forgotten.push(row.id),
+                Some(member) if member.gossip == self.me.gossip => expired.push(row.id),
+                _ if now.since(row.heartbeat) > ROW_TTL => expired.push(row.id),
                 Some(member) => others.push(Registered { member, heartbeat: row.heartbeat }),
                 // The row of a release with a different row format.
                 None => {}
             }
         }
-        if !forgotten.is_empty() {
-            self.rows.remove_members(forgotten).await?;
+        if !expired.is_empty() {
+            self.rows.remove_members(expired).await?;
         }
         Ok(others)
     }
@@ -103,4 +103,4 @@ impl Registry {
 }
 
 /// Older rows are deleted. Clock skew is assumed to be smaller than this.
-const FORGOTTEN: Duration = Duration::from_secs(600);
+const ROW_TTL: Duration = Duration::from_secs(600);

@@ -25,8 +25,8 @@ impl View {
     pub fn new(me: Member, others: impl IntoIterator<Item = Member>) -> Self {
         let mut members = BTreeMap::<String, Member>::new();
         for other in others {
-            let is_older = |known: &Member| (known.started, known.id) > (other.started, other.id);
-            if !members.get(&other.address).is_some_and(is_older) {
+            let is_newer = |known: &Member| (known.started, known.id) > (other.started, other.id);
+            if !members.get(&other.address).is_some_and(is_newer) {
                 members.insert(other.address.clone(), other);
             }
         }
@@ -62,7 +62,7 @@ impl View {
     #[must_use]
     pub fn owner(&self, service: Service, key: &[u8]) -> Option<&Member> {
         let key = hash(key);
-        self.takers(service).max_by_key(|member| score(key, member))
+        self.eligible(service).max_by_key(|member| score(key, member))
     }
 
     /// The candidates for the partitions of a key, by rank: its owner, then the member that would own it without the
@@ -70,13 +70,13 @@ impl View {
     #[must_use]
     pub fn owners(&self, service: Service, key: &[u8]) -> Vec<&Member> {
         let key = hash(key);
-        let mut owners: Vec<_> = self.takers(service).collect();
+        let mut owners: Vec<_> = self.eligible(service).collect();
         owners.sort_by(|one, other| score(key, other).cmp(&score(key, one)));
         owners
     }
 
     /// Members that are eligible to own keys of a service.
-    fn takers(&self, service: Service) -> impl Iterator<Item = &Member> {
+    fn eligible(&self, service: Service) -> impl Iterator<Item = &Member> {
         self.members(service).filter(|member| !member.is_draining())
     }
 
@@ -89,7 +89,7 @@ impl View {
 
 /// A member's score for the key with this hash. No two members have the same score.
 fn score(key: u64, member: &Member) -> (u64, &str) {
-    (stir(key ^ stir(hash(member.address.as_bytes()))), &member.address)
+    (mix64(key ^ mix64(hash(member.address.as_bytes()))), &member.address)
 }
 
 /// 64-bit FNV-1a. All hosts of a cluster must compute the same owner regardless of their release, so this must never
@@ -101,7 +101,7 @@ fn hash(bytes: &[u8]) -> u64 {
 /// The finalizer of splitmix64, which makes every output bit depend on every input bit. With FNV alone, the last bytes
 /// of a key have too little effect.
 #[must_use]
-pub fn stir(mut z: u64) -> u64 {
+pub fn mix64(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
@@ -133,7 +133,7 @@ mod tests {
             gossip: ([127, 0, 0, 1], 6934).into(),
             services: Services::ALL,
             started: Timestamp::ZERO,
-            presence: if notation.ends_with('!') { Presence::Draining } else { Presence::Whole },
+            presence: if notation.ends_with('!') { Presence::Draining } else { Presence::Active },
         }
     }
 
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_next_is_who_would_own_it() {
+    fn the_next_candidate_is_the_next_owner() {
         let all = view("a b c d");
         for key in 0..100_u32 {
             let owners: Vec<_> =
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draining_host_owns_nothing_and_is_still_there() {
+    fn a_draining_host_owns_nothing_and_remains_a_member() {
         let (draining, gone) = (view("a b! c"), view("a c"));
         assert_eq!(owners(&draining, 1_000), owners(&gone, 1_000));
         assert_eq!(draining.members(SERVICE).count(), 3);
@@ -201,10 +201,10 @@ mod tests {
     }
 
     #[test]
-    fn of_two_lives_of_one_host_the_later_one_counts() {
-        let life = |began: i64| Member { started: Timestamp(began), ..member("b") };
-        for lives in [[1, 2], [2, 1]] {
-            let view = View::new(member("a"), lives.map(life));
+    fn the_later_incarnation_of_a_host_wins() {
+        let incarnation = |began: i64| Member { started: Timestamp(began), ..member("b") };
+        for incarnations in [[1, 2], [2, 1]] {
+            let view = View::new(member("a"), incarnations.map(incarnation));
             assert_eq!(view.at("b:7234").map(|member| member.started), Some(Timestamp(2)));
         }
     }

@@ -110,7 +110,7 @@ pub(crate) fn member_from_wire(member: wire::Member) -> Result<Member, Malformed
         presence: match (member.is_leaving, member.is_draining) {
             (true, _) => Presence::Leaving,
             (false, true) => Presence::Draining,
-            (false, false) => Presence::Whole,
+            (false, false) => Presence::Active,
         },
     })
 }
@@ -253,14 +253,14 @@ mod tests {
     #[test]
     fn a_member_is_read_as_written() {
         let v4 = Member { gossip: ([127, 0, 0, 1], 6934).into(), ..member(1) };
-        let parts = [Presence::Whole, Presence::Draining].map(|presence| Member { presence, ..member(1) });
+        let parts = [Presence::Active, Presence::Draining].map(|presence| Member { presence, ..member(1) });
         for member in parts.into_iter().chain([member(1), v4]) {
             assert_eq!(member_from_wire(member_to_wire(&member)), Ok(member));
         }
     }
 
     #[test]
-    fn a_member_that_is_none_is_refused() {
+    fn an_invalid_member_is_rejected() {
         let check = |spoil: fn(&mut wire::Member), field| {
             let mut member = member_to_wire(&member(1));
             spoil(&mut member);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many_members() {
+    fn the_number_of_members_is_bounded() {
         let mut codec = Codec::default();
         codec.set_known((1..=MAX_MEMBERS).map(|port| member(port as u16).gossip));
         let check = |codec: &mut Codec, port, expected: Result<(), Malformed>| {

@@ -12,9 +12,11 @@ use std::{
     time::Duration,
 };
 
-use membership::{JoinError, Member, Membership, Options, Ports, Presence, Received, Rows, Service, Services, Socket};
+use membership::{
+    JoinError, Member, MemberRows, Membership, Options, Ports, Presence, Received, Service, Services, Socket,
+};
 use replicator_types::time::Timestamp;
-use store::{Answer, MemberRecord, Unavailable};
+use store::{MemberRecord, StoreFuture, Unavailable};
 use tokio::{
     sync::mpsc,
     task::JoinHandle,
@@ -57,7 +59,7 @@ impl World {
             seed: number.into(),
             socket,
         };
-        Ok(Host { membership: Membership::join(ports, Options::of(CLUSTER), me).await?, tasks })
+        Ok(Host { membership: Membership::join(ports, Options::for_cluster(CLUSTER), me).await?, tasks })
     }
 
     fn member(&self, number: u8) -> Member {
@@ -69,7 +71,7 @@ impl World {
             gossip: ([10, 0, 0, number], 6934).into(),
             services: Services::ALL,
             started: Timestamp::from_millis(1_000_000) + started,
-            presence: Presence::Whole,
+            presence: Presence::Active,
         }
     }
 }
@@ -100,33 +102,33 @@ impl Host {
 #[derive(Default)]
 struct MemoryRows {
     rows: Mutex<BTreeMap<Uuid, MemberRecord>>,
-    is_away: AtomicBool,
+    is_unavailable: AtomicBool,
 }
 
 impl MemoryRows {
-    fn answer<T: Send + 'static>(
+    fn respond<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut BTreeMap<Uuid, MemberRecord>) -> T,
-    ) -> Answer<'_, Result<T, Unavailable>> {
-        let answer = match self.is_away.load(Ordering::Relaxed) {
+    ) -> StoreFuture<'_, Result<T, Unavailable>> {
+        let result = match self.is_unavailable.load(Ordering::Relaxed) {
             true => Err(Unavailable("the database is away".into())),
             false => Ok(work(&mut self.rows.lock().expect("whole"))),
         };
-        Box::pin(std::future::ready(answer))
+        Box::pin(std::future::ready(result))
     }
 }
 
-impl Rows for MemoryRows {
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
-        self.answer(|rows| rows.values().cloned().collect())
+impl MemberRows for MemoryRows {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
+        self.respond(|rows| rows.values().cloned().collect())
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
-        self.answer(|rows| drop(rows.insert(member.id, member)))
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
+        self.respond(|rows| drop(rows.insert(member.id, member)))
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
-        self.answer(|rows| ids.iter().for_each(|id| drop(rows.remove(id))))
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
+        self.respond(|rows| ids.iter().for_each(|id| drop(rows.remove(id))))
     }
 }
 
@@ -185,7 +187,7 @@ async fn a_host_drains_and_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_host_that_dies_is_missed_and_its_next_life_takes_its_place() {
+async fn a_dead_host_is_detected_and_replaced_by_its_next_incarnation() {
     let world = World::new();
     let (first, second) = (world.join(1).await.expect("joins"), world.join(2).await.expect("joins"));
     second.kill();
@@ -205,17 +207,17 @@ async fn a_host_does_not_wait_for_ever_for_the_dead() {
     second.kill();
     let before = world.begin.elapsed();
     let alone = world.join(3).await.expect("joins");
-    assert_eq!(world.begin.elapsed() - before, Options::of(CLUSTER).max_join);
+    assert_eq!(world.begin.elapsed() - before, Options::for_cluster(CLUSTER).max_join);
     assert_eq!(alone.sees(), ["host3"]);
     sleep(Duration::from_secs(700)).await;
     assert_eq!(world.rows.members().await.expect("there").len(), 1, "rows of the dead are forgotten");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_host_lives_without_the_database_and_starts_only_with_it() {
+async fn a_host_needs_the_database_to_start_but_not_to_run() {
     let world = World::new();
     let (first, second) = (world.join(1).await.expect("joins"), world.join(2).await.expect("joins"));
-    world.rows.is_away.store(true, Ordering::Relaxed);
+    world.rows.is_unavailable.store(true, Ordering::Relaxed);
     let refused = world.join(3).await.err();
     assert_eq!(refused, Some(JoinError::Unavailable(Unavailable("the database is away".into()))));
     sleep(Duration::from_secs(60)).await;
@@ -259,6 +261,6 @@ async fn a_name_that_no_datagram_could_carry_is_refused() {
     };
     let long = "h".repeat(121);
     let me = Member { host: long.clone(), ..world.member(1) };
-    let refused = Membership::join(ports, Options::of(CLUSTER), me).await.err();
+    let refused = Membership::join(ports, Options::for_cluster(CLUSTER), me).await.err();
     assert_eq!(refused, Some(JoinError::TooLong("the name of the host", long)));
 }

@@ -8,22 +8,22 @@ use tonic::{Extensions, Status};
 /// A caller's trusted certificate or secret, attached to its calls as an extension.
 #[derive(Clone)]
 pub struct Certificate {
-    what: &'static str,
+    kind: &'static str,
     names: Arc<str>,
-    is_of: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    matches_cluster: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
 impl Certificate {
     /// A certificate: its names, for display, and a test of whether they include a cluster's name.
-    pub fn new(names: String, is_of: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self { what: "certificate", names: names.into(), is_of: Arc::new(is_of) }
+    pub fn new(names: String, matches_cluster: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self { kind: "certificate", names: names.into(), matches_cluster: Arc::new(matches_cluster) }
     }
 
     /// The secret that a cluster shares with this one.
     #[must_use]
     pub fn secret_of(cluster: &str) -> Self {
         let name = cluster.to_owned();
-        Self { what: "secret", names: cluster.into(), is_of: Arc::new(move |cluster| cluster == name) }
+        Self { kind: "secret", names: cluster.into(), matches_cluster: Arc::new(move |cluster| cluster == name) }
     }
 
     /// Checks that a caller may act for a cluster. A caller without a certificate may: to prevent that, the
@@ -33,12 +33,12 @@ impl Certificate {
     ///
     /// `PermissionDenied`, naming both.
     pub(crate) fn check(extensions: &Extensions, cluster: &str) -> Result<(), Status> {
-        let Some(Self { what, names, is_of }) = extensions.get() else { return Ok(()) };
-        if is_of(cluster) {
+        let Some(Self { kind, names, matches_cluster }) = extensions.get() else { return Ok(()) };
+        if matches_cluster(cluster) {
             return Ok(());
         }
-        tracing::warn!(cluster, %names, what, "a caller claims to be a different cluster than it authenticated as");
-        Err(Status::permission_denied(format!("the {what} of the caller is for {names}, not for cluster {cluster}")))
+        tracing::warn!(cluster, %names, what = kind, "a caller claims to be a different cluster than it authenticated as");
+        Err(Status::permission_denied(format!("the {kind} of the caller is for {names}, not for cluster {cluster}")))
     }
 }
 

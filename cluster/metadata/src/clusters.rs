@@ -10,7 +10,7 @@ use proto::temporal::server::api::{
 };
 use replicator_types::{
     ids::ClusterId,
-    namespace::{Federation, archival::Offer},
+    namespace::{Federation, archival::ArchivalSupport},
     version::{ClusterName, Topology, failover::TopologyError},
 };
 use store::{ClusterRecord, Unavailable};
@@ -27,7 +27,7 @@ use crate::{
 
 /// This cluster, as its configuration describes it.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Own {
+pub struct LocalCluster {
     /// Its name.
     pub name: ClusterName,
     /// The id that its store was given at its first start.
@@ -47,9 +47,9 @@ pub struct Own {
     /// Whether global namespaces are registered here.
     pub is_master: bool,
     /// Where namespaces may archive histories.
-    pub history_archival: Offer,
+    pub history_archival: ArchivalSupport,
     /// Where namespaces may archive visibility records.
-    pub visibility_archival: Offer,
+    pub visibility_archival: ArchivalSupport,
     /// The other clusters that its configuration names, with their addresses. They are consulted after a restore.
     pub configured_peers: BTreeMap<ClusterName, String>,
 }
@@ -87,7 +87,7 @@ impl View {
 #[derive(Clone)]
 pub struct Clusters {
     ports: Ports,
-    own: Own,
+    own: LocalCluster,
     view: Arc<watch::Sender<Arc<View>>>,
     /// Serializes writes: each is checked against the result of the previous one.
     writing: Arc<Mutex<()>>,
@@ -100,10 +100,10 @@ impl Clusters {
     ///
     /// When the configuration contradicts the store: the store belongs to another cluster, or an immutable setting was
     /// changed.
-    pub async fn open(ports: Ports, own: Own) -> Result<Self, OpenError> {
+    pub async fn open(ports: Ports, own: LocalCluster) -> Result<Self, OpenError> {
         check_own(&own)?;
         let mine = own.record();
-        for _ in 0..OTHERS {
+        for _ in 0..MAX_OPEN_ATTEMPTS {
             if let Some(clusters) = Self::try_open(&ports, &own, &mine).await? {
                 return Ok(clusters);
             }
@@ -112,7 +112,7 @@ impl Clusters {
     }
 
     /// `None` when another host of the cluster wrote the record concurrently.
-    async fn try_open(ports: &Ports, own: &Own, mine: &ClusterMetadata) -> Result<Option<Self>, OpenError> {
+    async fn try_open(ports: &Ports, own: &LocalCluster, mine: &ClusterMetadata) -> Result<Option<Self>, OpenError> {
         let mut stored = ports.store.clusters().await.map_err(OpenError::Unavailable)?;
         let known = stored.iter().find(|record| record.name == own.name.as_str());
         if known.is_none()
@@ -146,7 +146,7 @@ impl Clusters {
 
     /// This cluster, as its configuration describes it.
     #[must_use]
-    pub fn own(&self) -> &Own {
+    pub fn own(&self) -> &LocalCluster {
         &self.own
     }
 
@@ -169,13 +169,13 @@ impl Clusters {
     /// # Errors
     ///
     /// `Unavailable` when no cluster responds there, `InvalidArgument` when the two cannot be connected.
-    pub(crate) async fn greet(&self, join: &Join) -> Result<DescribeClusterResponse, Status> {
+    pub(crate) async fn probe(&self, join: &Join) -> Result<DescribeClusterResponse, Status> {
         if !is_address(&join.address) {
             let text = format!("{:?} is not an address: host:port", join.address);
             return Err(invalid_config(&text));
         }
-        let answer = match self.ask(&join.address, "").await {
-            Ok(answer) => answer,
+        let response = match self.describe(&join.address, "").await {
+            Ok(response) => response,
             Err(cause) => match self.known_at(&join.address) {
                 Some(known) if !join.connection => known,
                 _ => {
@@ -187,8 +187,8 @@ impl Clusters {
                 }
             },
         };
-        self.check_remote(&self.view(), &answer).map_err(invalid_config)?;
-        Ok(answer)
+        self.check_remote(&self.view(), &response).map_err(invalid_config)?;
+        Ok(response)
     }
 
     /// Adds the cluster that responded, or updates its record.
@@ -196,23 +196,23 @@ impl Clusters {
     /// # Errors
     ///
     /// `InvalidArgument` when the two cannot be connected.
-    pub(crate) async fn add_or_update(&self, join: Join, answer: DescribeClusterResponse) -> Result<(), Status> {
+    pub(crate) async fn add_or_update(&self, join: Join, response: DescribeClusterResponse) -> Result<(), Status> {
         let _writing = self.writing.lock().await;
         let view = self.view();
-        self.check_remote(&view, &answer).map_err(invalid_config)?;
-        let name = ClusterName::from(answer.cluster_name.as_str());
+        self.check_remote(&view, &response).map_err(invalid_config)?;
+        let name = ClusterName::from(response.cluster_name.as_str());
         let record = ClusterMetadata {
-            cluster_name: answer.cluster_name,
-            history_shard_count: answer.history_shard_count,
-            cluster_id: answer.cluster_id,
+            cluster_name: response.cluster_name,
+            history_shard_count: response.history_shard_count,
+            cluster_id: response.cluster_id,
             cluster_address: join.address,
-            http_address: if join.http_address.is_empty() { answer.http_address } else { join.http_address },
-            failover_version_increment: answer.failover_version_increment,
-            initial_failover_version: answer.initial_failover_version,
-            is_global_namespace_enabled: answer.is_global_namespace_enabled,
+            http_address: if join.http_address.is_empty() { response.http_address } else { join.http_address },
+            failover_version_increment: response.failover_version_increment,
+            initial_failover_version: response.initial_failover_version,
+            is_global_namespace_enabled: response.is_global_namespace_enabled,
             is_connection_enabled: join.connection,
             is_replication_enabled: join.replication,
-            tags: answer.tags,
+            tags: response.tags,
             ..Default::default()
         };
         if let Some(before) = view.records.get(&name) {
@@ -224,7 +224,7 @@ impl Clusters {
         let written = self.ports.store.put_cluster(name.as_str(), expected, encode(&record)).await;
         let written = written.map_err(|cause| unavailable(&cause))?;
         self.reload().await?;
-        self.ports.tell().await;
+        self.ports.notify_hosts().await;
         match written {
             Some(_) => Ok(()),
             None => Err(Status::unavailable(format!("cluster {name} was changed at the same time"))),
@@ -257,18 +257,18 @@ impl Clusters {
         self.ports.store.ack_published(name.as_str(), None).await.map_err(|cause| unavailable(&cause))?;
         self.ports.store.delete_cluster(name.as_str()).await.map_err(|cause| unavailable(&cause))?;
         self.reload().await?;
-        self.ports.tell().await;
+        self.ports.notify_hosts().await;
         Ok(())
     }
 
     /// Reloads the records if another host has changed any.
-    pub(crate) async fn read_again(&self) -> Result<(), Status> {
+    pub(crate) async fn refresh_from_store(&self) -> Result<(), Status> {
         let before = self.view();
         let stored = self.ports.store.clusters().await.map_err(|cause| unavailable(&cause))?;
-        let is_news = |record: &ClusterRecord| {
+        let is_changed = |record: &ClusterRecord| {
             before.versions.get(&ClusterName::from(record.name.as_str())) != Some(&record.version)
         };
-        if stored.len() != before.versions.len() || stored.iter().any(is_news) {
+        if stored.len() != before.versions.len() || stored.iter().any(is_changed) {
             self.reload().await?;
         }
         Ok(())
@@ -284,16 +284,20 @@ impl Clusters {
     }
 
     /// Asks the cluster at an address to describe the cluster with this name, or itself if the name is empty.
-    pub(crate) async fn ask(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
+    pub(crate) async fn describe(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
         let mut peer = AdminServiceClient::new((self.ports.dial)(address));
-        let question = peer.describe_cluster(DescribeClusterRequest { cluster_name: name.to_owned() });
-        let answer = tokio::time::timeout(DESCRIBE, question).await;
-        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within 10 s"))).map(|a| a.into_inner())
+        let call = peer.describe_cluster(DescribeClusterRequest { cluster_name: name.to_owned() });
+        let response = tokio::time::timeout(DESCRIBE_TIMEOUT, call).await;
+        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within 10 s"))).map(|a| a.into_inner())
     }
 
     /// The cluster that responded, with a channel to it, if it is to be connected and is not yet.
-    pub(crate) fn newcomer(&self, join: &Join, answer: &DescribeClusterResponse) -> Option<(ClusterName, PeerChannel)> {
-        let name = ClusterName::from(answer.cluster_name.as_str());
+    pub(crate) fn new_peer(
+        &self,
+        join: &Join,
+        response: &DescribeClusterResponse,
+    ) -> Option<(ClusterName, PeerChannel)> {
+        let name = ClusterName::from(response.cluster_name.as_str());
         let is_new = join.connection && !self.view().peers.contains_key(&name);
         is_new.then(|| {
             let channel = PeerChannel::new((self.ports.dial)(&join.address), self.ports.signature(&name));
@@ -365,7 +369,7 @@ pub struct Join {
     pub replication: bool,
 }
 
-impl Own {
+impl LocalCluster {
     fn record(&self) -> ClusterMetadata {
         ClusterMetadata {
             cluster_name: self.name.to_string(),
@@ -400,7 +404,7 @@ impl Own {
     }
 }
 
-fn check_own(own: &Own) -> Result<(), OpenError> {
+fn check_own(own: &LocalCluster) -> Result<(), OpenError> {
     own.topology().map_err(|error| OpenError::Contradiction(error.to_string()))?;
     if own.name.as_str().is_empty() || own.shard_count == 0 {
         return Err(OpenError::Contradiction("a cluster needs a name and at least one shard".into()));
@@ -427,7 +431,12 @@ fn check_immutable(before: &ClusterMetadata, now: &ClusterMetadata) -> Result<()
     Ok(())
 }
 
-fn build(ports: &Ports, own: &Own, stored: &[ClusterRecord], before: Option<&View>) -> Result<View, OpenError> {
+fn build(
+    ports: &Ports,
+    own: &LocalCluster,
+    stored: &[ClusterRecord],
+    before: Option<&View>,
+) -> Result<View, OpenError> {
     let topology = own.topology().map_err(|error| OpenError::Contradiction(error.to_string()))?;
     let mut view = View {
         federation: Federation {
@@ -435,7 +444,7 @@ fn build(ports: &Ports, own: &Own, stored: &[ClusterRecord], before: Option<&Vie
             is_master: own.is_master,
             history_archival: own.history_archival.clone(),
             visibility_archival: own.visibility_archival.clone(),
-            ..Federation::alone(topology)
+            ..Federation::standalone(topology)
         },
         records: BTreeMap::new(),
         peers: BTreeMap::new(),
@@ -514,7 +523,7 @@ impl fmt::Display for OpenError {
 impl std::error::Error for OpenError {}
 
 /// Attempts to write this cluster's record, and so the number of hosts that may start for the first time concurrently.
-const OTHERS: usize = 100;
+const MAX_OPEN_ATTEMPTS: usize = 100;
 
 /// Timeout for the response of a new cluster.
-const DESCRIBE: Duration = Duration::from_secs(10);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,23 +13,23 @@ use crate::{Clusters, Namespaces};
 
 /// Header that asks a Meridian cluster to respond only when a namespace has at least this failover version. Other
 /// clusters respond immediately, and are polled.
-const VERSION: &str = "meridian-version";
+const VERSION_HEADER: &str = "meridian-version";
 
 /// Wait until a peer has received a failover version of a namespace, however long that takes.
 pub(crate) async fn confirmed(clusters: &Clusters, id: NamespaceId, peer: &ClusterName, version: FailoverVersion) {
     loop {
-        match ask(clusters, id, peer, version).await {
+        match fetch_version(clusters, id, peer, version).await {
             Ok(known) if version <= known => return,
-            Ok(_) => tokio::time::sleep(POLL).await,
+            Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(cause) => {
                 tracing::debug!(%peer, namespace = %id, cause = cause.message(), "a failover is not confirmed");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 }
 
-async fn ask(
+async fn fetch_version(
     clusters: &Clusters,
     id: NamespaceId,
     peer: &ClusterName,
@@ -38,27 +38,27 @@ async fn ask(
     let view = clusters.view();
     let peer = view.peers.get(peer).ok_or_else(|| Status::unavailable("the cluster is not connected"))?;
     let mut request = Request::new(GetNamespaceRequest { attributes: Some(Attributes::Id(id.to_string())) });
-    request.metadata_mut().insert(VERSION, version.0.into());
-    request.set_timeout(2 * LONGEST_WAIT);
-    let answer = peer.admin().get_namespace(request).await.map(Response::into_inner)?;
-    Ok(FailoverVersion(answer.failover_version))
+    request.metadata_mut().insert(VERSION_HEADER, version.0.into());
+    request.set_timeout(2 * MAX_WAIT);
+    let response = peer.admin().get_namespace(request).await.map(Response::into_inner)?;
+    Ok(FailoverVersion(response.failover_version))
 }
 
 /// Delays a response until the namespace has the version that the request names, or until a timeout.
 pub(crate) async fn wait(namespaces: &Namespaces, id: NamespaceId, metadata: &MetadataMap) {
-    let wanted = metadata.get(VERSION).and_then(|version| version.to_str().ok()?.parse::<i64>().ok());
-    let Some(wanted) = wanted else { return };
-    let has_it = async {
-        while let Some(known) = namespaces.get_by_id(id).filter(|known| known.failover_version.0 < wanted) {
+    let requested = metadata.get(VERSION_HEADER).and_then(|version| version.to_str().ok()?.parse::<i64>().ok());
+    let Some(requested) = requested else { return };
+    let reached = async {
+        while let Some(known) = namespaces.get_by_id(id).filter(|known| known.failover_version.0 < requested) {
             namespaces.changed(&known).await;
         }
     };
-    let _late = tokio::time::timeout(LONGEST_WAIT, has_it).await;
+    let _late = tokio::time::timeout(MAX_WAIT, reached).await;
 }
 
 /// The maximum delay of a response.
-const LONGEST_WAIT: Duration = Duration::from_secs(5);
+const MAX_WAIT: Duration = Duration::from_secs(5);
 /// Poll interval for a cluster that responds immediately.
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait after a cluster did not respond.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -11,10 +11,10 @@ pub(crate) async fn detached<T: Send + 'static>(
     spawn: &Spawner,
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
-    let (answer, wait) = oneshot::channel();
+    let (reply_to, wait) = oneshot::channel();
     spawn(Box::pin(async move {
         // The caller may have stopped waiting.
-        let _ = answer.send(work.await);
+        let _ = reply_to.send(work.await);
     }));
     wait.await.unwrap_or_else(|_| Err(Status::unavailable("the server is stopping")))
 }

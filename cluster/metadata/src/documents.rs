@@ -22,7 +22,7 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
     name: &str,
     mut decide: impl FnMut(&mut M) -> Result<(), Status>,
 ) -> Result<(M, Option<i64>), Status> {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let (before, version) = read::<M>(ports, name).await.map_err(|cause| unavailable(&cause))?;
         let mut next = before.clone();
         decide(&mut next)?;
@@ -31,7 +31,7 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
         }
         let written = ports.store.put_document(name, version, next.encode_to_vec().into()).await;
         // A failed write may still have been applied.
-        ports.tell().await;
+        ports.notify_hosts().await;
         if let Some(version) = written.map_err(|cause| unavailable(&cause))? {
             return Ok((next, Some(version)));
         }
@@ -39,11 +39,11 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
     Err(Status::unavailable("another host made a concurrent change; try again"))
 }
 
-/// Compares documents with all peers concurrently, for at most `patience`. `subject` names the documents in the log.
+/// Compares documents with all peers concurrently, for at most `max_wait`. `subject` names the documents in the log.
 pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
     clusters: &Clusters,
     subject: &str,
-    patience: Duration,
+    max_wait: Duration,
     compare: impl Fn(Peer) -> F,
 ) {
     let mut comparisons = Vec::new();
@@ -56,7 +56,7 @@ pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
         });
     }
     // A slow peer gets the change with the next comparison.
-    let _ = timeout(patience, join_all(comparisons)).await;
+    let _ = timeout(max_wait, join_all(comparisons)).await;
 }
 
 /// The digest by which clusters compare a document: FNV-1a. It is 0 for an empty document.
@@ -65,11 +65,11 @@ pub(crate) fn digest(document: &impl Message) -> u64 {
 }
 
 /// How often a change is attempted when other hosts write concurrently.
-const ATTEMPTS: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 /// How long an operator's call waits for the peers to receive a change.
-pub(crate) const SOON: Duration = Duration::from_secs(1);
+pub(crate) const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between two comparisons, and the timeout of one.
-pub(crate) const AGAIN: Duration = Duration::from_secs(3);
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const SYNC_INTERVAL: Duration = Duration::from_secs(3);
+pub(crate) const SYNC_TIMEOUT: Duration = Duration::from_secs(10);

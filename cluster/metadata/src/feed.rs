@@ -20,7 +20,7 @@ use crate::{clusters::Clusters, namespaces::Namespaces, ports::Ports, status::un
 
 /// Header by which one Meridian cluster requests a long poll from another, and by which the other confirms it. Temporal
 /// clusters neither send nor return it.
-pub(crate) const WAIT: &str = "meridian-wait";
+pub(crate) const WAIT_HEADER: &str = "meridian-wait";
 
 /// The value of that header from a reader that supports removed namespaces. Readers of earlier releases send another
 /// value, and receive no removals.
@@ -55,16 +55,16 @@ impl Feed {
             return Err(Status::invalid_argument("Cluster name is not set."));
         }
         let mut published = self.namespaces.published();
-        let place = self.place(request).await?;
-        let until = tokio::time::sleep(LONGEST_WAIT);
+        let position = self.position(request).await?;
+        let until = tokio::time::sleep(MAX_WAIT);
         tokio::pin!(until);
         loop {
             published.mark_unchanged();
-            let mut messages = self.read(place).await?;
+            let mut messages = self.read(position).await?;
             messages.replication_tasks.retain(|task| reader.knows_removals || !is_removal(task));
-            let has_moved = messages.last_retrieved_message_id != place.unwrap_or(NOTHING);
-            let is_news = has_moved || !messages.replication_tasks.is_empty();
-            if is_news || !reader.waits {
+            let has_moved = messages.last_retrieved_message_id != position.unwrap_or(NO_POSITION);
+            let has_updates = has_moved || !messages.replication_tasks.is_empty();
+            if has_updates || !reader.waits {
                 return Ok(GetNamespaceReplicationMessagesResponse { messages: Some(messages) });
             }
             tokio::select! {
@@ -80,55 +80,55 @@ impl Feed {
 
     /// The position from which the reader continues; `None` when it has no valid one. Records what the reader has
     /// processed, and deletes the messages that every peer has.
-    async fn place(&self, request: &GetNamespaceReplicationMessagesRequest) -> Result<Option<i64>, Status> {
+    async fn position(&self, request: &GetNamespaceReplicationMessagesRequest) -> Result<Option<i64>, Status> {
         let reader = request.cluster_name.as_str();
         let store = &self.ports.store;
         let mut acks = store.published_acks().await.map_err(|cause| unavailable(&cause))?;
         let known = acks.get(reader).copied();
-        let taken = request.last_processed_message_id;
-        if taken > NOTHING && known.is_none_or(|known| known < taken) {
+        let processed = request.last_processed_message_id;
+        if processed > NO_POSITION && known.is_none_or(|known| known < processed) {
             let last = store.last_published().await.map_err(|cause| unavailable(&cause))?;
-            if taken <= last {
-                store.ack_published(reader, Some(taken)).await.map_err(|cause| unavailable(&cause))?;
-                acks.insert(reader.to_owned(), taken);
-                self.forget(&acks, last).await;
+            if processed <= last {
+                store.ack_published(reader, Some(processed)).await.map_err(|cause| unavailable(&cause))?;
+                acks.insert(reader.to_owned(), processed);
+                self.trim(&acks, last).await;
             }
         }
         Ok(match request.last_retrieved_message_id {
             // The reader has restarted. Use the position that it last acknowledged.
-            NOTHING => known,
-            place => Some(place),
+            NO_POSITION => known,
+            position => Some(position),
         })
     }
 
     /// Deletes the messages that every connected peer has received, and those beyond the limit for a peer that does not
     /// read.
-    async fn forget(&self, acks: &BTreeMap<String, i64>, last: i64) {
+    async fn trim(&self, acks: &BTreeMap<String, i64>, last: i64) {
         let view = self.clusters.view();
-        let taken_by_all =
+        let acked_by_all =
             view.records.keys().filter(|name| *name != view.current()).filter_map(|name| acks.get(name.as_str())).min();
-        let taken_by_all = taken_by_all.copied().unwrap_or(NOTHING);
-        let forget = taken_by_all.max(last - LONGEST_QUEUE);
-        if forget > NOTHING
-            && let Err(cause) = self.ports.store.forget_published(forget).await
+        let acked_by_all = acked_by_all.copied().unwrap_or(NO_POSITION);
+        let trim_to = acked_by_all.max(last - MAX_QUEUE_LENGTH);
+        if trim_to > NO_POSITION
+            && let Err(cause) = self.ports.store.forget_published(trim_to).await
         {
             tracing::warn!(%cause, "cannot trim acknowledged messages from the namespace replication queue");
         }
     }
 
-    async fn read(&self, place: Option<i64>) -> Result<ReplicationMessages, Status> {
+    async fn read(&self, position: Option<i64>) -> Result<ReplicationMessages, Status> {
         let store = &self.ports.store;
-        let Some(place) = place else { return self.everything().await };
-        let rows = store.published(place, PAGE).await.map_err(|cause| unavailable(&cause))?;
+        let Some(position) = position else { return self.snapshot().await };
+        let rows = store.published(position, PAGE_SIZE).await.map_err(|cause| unavailable(&cause))?;
         let is_next = match rows.first() {
-            Some((first, _)) => *first == place + 1,
+            Some((first, _)) => *first == position + 1,
             // The reader is at the end, unless later messages were deleted or the queue never reached its position.
-            None => store.last_published().await.map_err(|cause| unavailable(&cause))? == place,
+            None => store.last_published().await.map_err(|cause| unavailable(&cause))? == position,
         };
         if !is_next {
-            return self.everything().await;
+            return self.snapshot().await;
         }
-        let mut messages = ReplicationMessages { last_retrieved_message_id: place, ..Default::default() };
+        let mut messages = ReplicationMessages { last_retrieved_message_id: position, ..Default::default() };
         for (id, bytes) in rows {
             messages.last_retrieved_message_id = id;
             match ReplicationTask::decode(bytes) {
@@ -140,17 +140,19 @@ impl Feed {
     }
 
     /// A snapshot of every global namespace, with the end of the queue as read before the snapshot.
-    async fn everything(&self) -> Result<ReplicationMessages, Status> {
+    async fn snapshot(&self) -> Result<ReplicationMessages, Status> {
         let store = &self.ports.store;
         // A change may be in the queue and not in memory yet. A reader that continues after it would never get it.
-        let mut settled = self.namespaces.settled().await;
+        let mut locked = self.namespaces.lock_writes().await;
         let mut last = store.last_published().await.map_err(|cause| unavailable(&cause))?;
-        settled.read().await?;
+        locked.read().await?;
         let namespaces = self.namespaces.list().into_iter();
-        let is_told = |namespace: &Namespace| namespace.state != NamespaceState::Deleted || namespace.is_removed();
-        let told = namespaces.filter(|namespace| namespace.is_global && is_told(namespace));
-        let tasks: Vec<_> = told.map(|namespace| replication::task(&namespace, NamespaceOperation::Update)).collect();
-        if last == NOTHING
+        let is_replicated =
+            |namespace: &Namespace| namespace.state != NamespaceState::Deleted || namespace.is_removed();
+        let replicated = namespaces.filter(|namespace| namespace.is_global && is_replicated(namespace));
+        let tasks: Vec<_> =
+            replicated.map(|namespace| replication::task(&namespace, NamespaceOperation::Update)).collect();
+        if last == NO_POSITION
             && let Some(first) = tasks.first()
         {
             // Temporal's messages cannot express the end of an empty queue. Publishing a duplicate message gives it an
@@ -169,13 +171,13 @@ fn is_removal(task: &ReplicationTask) -> bool {
 }
 
 /// The position before the first message. Readers also send it to resume from their last position.
-pub(crate) const NOTHING: i64 = -1;
+pub(crate) const NO_POSITION: i64 = -1;
 
 /// Messages per response, as in Temporal.
-const PAGE: usize = 100;
+const PAGE_SIZE: usize = 100;
 
 /// The maximum delay of a response: short enough that proxies do not consider the connection dead.
-const LONGEST_WAIT: Duration = Duration::from_secs(20);
+const MAX_WAIT: Duration = Duration::from_secs(20);
 
 /// The number of messages kept for a peer that does not read. Beyond that it gets a snapshot instead.
-const LONGEST_QUEUE: i64 = 10_000;
+const MAX_QUEUE_LENGTH: i64 = 10_000;

@@ -53,7 +53,7 @@ impl Introduction {
     /// # Errors
     ///
     /// `InvalidArgument`, naming the header that is missing or cannot be read.
-    pub fn of(metadata: &MetadataMap) -> Result<Option<Self>, Status> {
+    pub fn from_metadata(metadata: &MetadataMap) -> Result<Option<Self>, Status> {
         if HEADERS.iter().all(|header| metadata.get(*header).is_none()) {
             return Ok(None);
         }
@@ -103,8 +103,8 @@ impl Introduction {
         }
         match self.difference(known) {
             None => Ok(()),
-            Some((what, here, said)) => {
-                refuse(format!("cluster {name} is known here with the {what} {here}, and says that it has {said}"))
+            Some((field, here, claimed)) => {
+                refuse(format!("cluster {name} is known here with the {field} {here}, and says that it has {claimed}"))
             }
         }
     }
@@ -117,7 +117,7 @@ impl Introduction {
             ("failover version increment", known.failover_version_increment.to_string(), self.increment.to_string()),
             ("cluster id", known.cluster_id.clone(), self.cluster_id.to_string()),
         ];
-        parts.into_iter().find(|(_, known, said)| known != said)
+        parts.into_iter().find(|(_, known, claimed)| known != claimed)
     }
 }
 
@@ -135,7 +135,7 @@ impl Guard {
 
 impl Interceptor for Guard {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(caller) = Introduction::of(request.metadata())? {
+        if let Some(caller) = Introduction::from_metadata(request.metadata())? {
             Certificate::check(request.extensions(), caller.name.as_str())?;
             let view = self.0.view();
             caller.check(&view).inspect_err(|refusal| {
@@ -183,22 +183,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_is_heard() {
+    fn an_introduction_round_trips() {
         let request = introduction().call(Request::new(())).unwrap();
-        assert_eq!(Introduction::of(request.metadata()).unwrap(), Some(introduction()));
-        assert_eq!(Introduction::of(&MetadataMap::new()).unwrap(), None);
+        assert_eq!(Introduction::from_metadata(request.metadata()).unwrap(), Some(introduction()));
+        assert_eq!(Introduction::from_metadata(&MetadataMap::new()).unwrap(), None);
     }
 
     #[test]
-    fn half_an_introduction_is_refused_by_the_name_of_the_rest() {
+    fn a_partial_introduction_is_rejected_naming_the_missing_header() {
         for header in HEADERS {
             let mut request = introduction().call(Request::new(())).unwrap();
             request.metadata_mut().remove(header);
-            let refusal = Introduction::of(request.metadata()).unwrap_err();
+            let refusal = Introduction::from_metadata(request.metadata()).unwrap_err();
             assert_eq!(refusal.message(), format!("{header} is missing or not text"));
         }
         let mut request = introduction().call(Request::new(())).unwrap();
         request.metadata_mut().insert(INCREMENT, "ten".parse().unwrap());
-        assert_eq!(Introduction::of(request.metadata()).unwrap_err().message(), format!("{INCREMENT} is no number"));
+        assert_eq!(
+            Introduction::from_metadata(request.metadata()).unwrap_err().message(),
+            format!("{INCREMENT} is no number")
+        );
     }
 }

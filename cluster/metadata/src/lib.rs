@@ -25,15 +25,15 @@ mod named_peers;
 mod names;
 pub mod nexus_endpoints;
 mod pull;
-mod recall;
 mod refresh;
+mod restore;
 pub mod routings;
 
 pub mod endpoint;
 pub mod service;
 
 pub use certificate::Certificate;
-pub use clusters::{Clusters, Join, OpenError, Own, View};
+pub use clusters::{Clusters, Join, LocalCluster, OpenError, View};
 pub use endpoint::{MessageStream, ReplicationEndpoint};
 pub use introduction::{Guard, Introduction};
 pub use named_peers::name_peers;
@@ -41,8 +41,8 @@ pub use namespaces::Namespaces;
 pub use nexus_endpoints::NexusEndpoints;
 pub use peer::{Peer, PeerChannel, Signature};
 pub use ports::{Ports, Sign};
-pub use pull::SetAside;
-pub use recall::{Arbiter, Ruling};
+pub use pull::SkippedMessage;
+pub use restore::{Arbiter, Ruling};
 pub use routings::Routings;
 
 use std::{
@@ -52,14 +52,14 @@ use std::{
 
 use futures_util::future::join;
 use replicator_types::{
-    ids::{ClusterId, Life, NamespaceId},
+    ids::{ClusterId, NamespaceId, StoreIncarnation},
     namespace::{Collision, Namespace, NamespaceState},
     version::{ClusterName, FailoverVersion},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::{feed::Feed, named_peers::NamedPeers, pull::Pullers, recall::Recall, refresh::Refresher};
+use crate::{feed::Feed, named_peers::NamedPeers, pull::Pullers, refresh::Refresher, restore::RestoreRecovery};
 
 /// Namespaces and clusters. Clones share them.
 #[derive(Clone)]
@@ -71,7 +71,7 @@ pub struct Metadata {
     routings: Routings,
     feed: Feed,
     pullers: Pullers,
-    recall: Recall,
+    recovery: RestoreRecovery,
     refresher: Refresher,
     stop: CancellationToken,
 }
@@ -82,7 +82,7 @@ impl Metadata {
     /// # Errors
     ///
     /// When the store is unavailable, or contradicts `own`.
-    pub async fn open(ports: Ports, own: Own) -> Result<Self, OpenError> {
+    pub async fn open(ports: Ports, own: LocalCluster) -> Result<Self, OpenError> {
         let clusters = Clusters::open(ports.clone(), own).await?;
         let namespaces = Namespaces::open(ports.clone(), clusters.clone()).await?;
         let stop = CancellationToken::new();
@@ -93,37 +93,38 @@ impl Metadata {
             stop: stop.clone(),
         };
         let named = NamedPeers::open(ports.store.clone(), clusters.clone(), &namespaces).await;
-        let recall = Recall::new(clusters.clone(), namespaces.clone(), named.map_err(OpenError::Unavailable)?);
-        let pullers = Pullers::new(ports.clone(), clusters.clone(), namespaces.clone(), recall.clone(), stop.clone());
+        let recovery =
+            RestoreRecovery::new(clusters.clone(), namespaces.clone(), named.map_err(OpenError::Unavailable)?);
+        let pullers = Pullers::new(ports.clone(), clusters.clone(), namespaces.clone(), recovery.clone(), stop.clone());
         let refresher = Refresher::new(clusters.clone(), namespaces.clone());
         let nexus_endpoints = NexusEndpoints::new(ports.clone(), clusters.clone());
         nexus_endpoints.read().await.map_err(OpenError::Unavailable)?;
         let routings = Routings::new(ports.clone(), clusters.clone(), namespaces.clone());
         routings.read().await.map_err(OpenError::Unavailable)?;
-        Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, recall, refresher, stop })
+        Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, recovery, refresher, stop })
     }
 
     /// After a restore, no namespace resumes without this arbiter's ruling. Called once, before [`Self::start`].
-    pub fn defer_to(&self, arbiter: Arbiter) {
-        self.recall.defer_to(arbiter);
+    pub fn set_arbiter(&self, arbiter: Arbiter) {
+        self.recovery.set_arbiter(arbiter);
     }
 
     /// Starts receiving the namespaces of every connected peer.
     pub fn start(&self) {
-        self.hear_peers(self.stop.clone());
+        self.receive_from_peers(self.stop.clone());
     }
 
-    /// Waits until every connected peer has sent its namespaces, for at most `patience`. They may have failed over
+    /// Waits until every connected peer has sent its namespaces, for at most `max_wait`. They may have failed over
     /// while this cluster was down.
-    pub async fn first_word(&self, patience: Duration) {
-        self.recall.first_word(patience).await;
+    pub async fn wait_for_initial_sync(&self, max_wait: Duration) {
+        self.recovery.wait_for_initial_sync(max_wait).await;
     }
 
     /// Receives the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
-    pub fn hear_peers(&self, stop: CancellationToken) {
-        let both = join(self.nexus_endpoints.clone().keep_in_step(), self.routings.clone().keep_in_step());
-        let in_step = stop.clone().run_until_cancelled_owned(both);
-        (self.ports.spawn)(Box::pin(async move { _ = in_step.await }));
+    pub fn receive_from_peers(&self, stop: CancellationToken) {
+        let both = join(self.nexus_endpoints.clone().sync_periodically(), self.routings.clone().sync_periodically());
+        let sync = stop.clone().run_until_cancelled_owned(both);
+        (self.ports.spawn)(Box::pin(async move { _ = sync.await }));
         (self.ports.spawn)(Box::pin(self.pullers.until(stop).run()));
     }
 
@@ -132,10 +133,10 @@ impl Metadata {
     /// # Errors
     ///
     /// When the store is unavailable.
-    pub async fn read_again(&self) -> Result<(), Status> {
+    pub async fn refresh_from_store(&self) -> Result<(), Status> {
         // Clusters first, because namespaces name them.
-        self.clusters.read_again().await?;
-        self.namespaces.read_again().await?;
+        self.clusters.refresh_from_store().await?;
+        self.namespaces.refresh_from_store().await?;
         self.routings.read().await.map_err(|cause| status::unavailable(&cause))?;
         self.nexus_endpoints.read().await.map(drop).map_err(|cause| status::unavailable(&cause))
     }
@@ -178,11 +179,11 @@ impl Metadata {
     pub async fn join(&self, join: Join) -> Result<(), Status> {
         let (clusters, namespaces) = (self.clusters.clone(), self.namespaces.clone());
         let work = async move {
-            let answer = clusters.greet(&join).await?;
-            if let Some((name, channel)) = clusters.newcomer(&join, &answer) {
-                namespaces.names().check_newcomer(&namespaces, &name, channel).await?;
+            let response = clusters.probe(&join).await?;
+            if let Some((name, channel)) = clusters.new_peer(&join, &response) {
+                namespaces.names().check_new_peer(&namespaces, &name, channel).await?;
             }
-            clusters.add_or_update(join, answer).await
+            clusters.add_or_update(join, response).await
         };
         detached::detached(&self.ports.spawn, work).await
     }
@@ -192,7 +193,7 @@ impl Metadata {
     /// # Errors
     ///
     /// See [`Clusters::remove`].
-    pub async fn part(&self, cluster: String) -> Result<(), Status> {
+    pub async fn remove_peer(&self, cluster: String) -> Result<(), Status> {
         let (clusters, namespaces) = (self.clusters.clone(), self.namespaces.clone());
         let work = async move { clusters.remove(&cluster, |name| in_use(&clusters, &namespaces, name)).await };
         detached::detached(&self.ports.spawn, work).await
@@ -233,21 +234,21 @@ impl Metadata {
 
     /// The latest messages of peers that could not be applied, oldest first.
     #[must_use]
-    pub fn set_aside(&self) -> Vec<SetAside> {
-        self.pullers.aside()
+    pub fn skipped_messages(&self) -> Vec<SkippedMessage> {
+        self.pullers.skipped()
     }
 
     /// Whether the store was ever restored from a backup.
     #[must_use]
     pub fn is_restored(&self) -> bool {
-        self.namespaces.life() != Life::FIRST
+        self.namespaces.store_incarnation() != StoreIncarnation::FIRST
     }
 
     /// Namespaces that await recovery after a restore of the store, each with the clusters that have yet to send their
     /// record of it.
     #[must_use]
-    pub fn resting(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
-        self.recall.resting()
+    pub fn awaiting_recovery(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
+        self.recovery.awaiting_recovery()
     }
 
     pub(crate) fn feed(&self) -> &Feed {

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use replicator_types::{ids::Life, namespace::recovery};
+use replicator_types::{ids::StoreIncarnation, namespace::recovery};
 use store::{Store, Unavailable};
 use tonic::{Code, Status};
 
@@ -42,12 +42,15 @@ impl NamedPeers {
         clusters: Clusters,
         namespaces: &Namespaces,
     ) -> Result<Self, Unavailable> {
-        let (mut pending, life, all) = (BTreeSet::new(), namespaces.life(), namespaces.list());
-        if life != Life::FIRST {
+        let (mut pending, store_incarnation, all) =
+            (BTreeSet::new(), namespaces.store_incarnation(), namespaces.list());
+        if store_incarnation != StoreIncarnation::FIRST {
             pending.extend(read(&*store).await?.1);
         }
         // Once every namespace has resumed, a cluster that the store does not know is one that an operator has removed.
-        if life != Life::FIRST && (all.is_empty() || all.iter().any(|known| recovery::is_waiting(known, life))) {
+        if store_incarnation != StoreIncarnation::FIRST
+            && (all.is_empty() || all.iter().any(|known| recovery::needs_recovery(known, store_incarnation)))
+        {
             let view = clusters.view();
             let unknown = clusters.own().configured_peers.iter().filter(|(name, _)| !view.records.contains_key(name));
             pending.extend(unknown.map(|(_, address)| address.clone()));
@@ -65,42 +68,42 @@ impl NamedPeers {
 
     /// Connects all pending peers, however long they take to respond.
     pub(crate) async fn connect(&self) {
-        join_all(self.pending().into_iter().map(|address| self.connect_at_last(address))).await;
+        join_all(self.pending().into_iter().map(|address| self.connect_with_retry(address))).await;
     }
 
-    async fn connect_at_last(&self, address: String) {
+    async fn connect_with_retry(&self, address: String) {
         let mut is_logged = false;
         while let Err(status) = self.connect_one(&address).await {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(address, cause = status.message(), "a peer that must be consulted is not connected yet");
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         self.pending.send_modify(|pending| _ = pending.remove(&address));
     }
 
     async fn connect_one(&self, address: &str) -> Result<(), Status> {
         let own = self.clusters.own();
-        let knows_us = match self.clusters.ask(address, own.name.as_str()).await {
+        let knows_us = match self.clusters.describe(address, own.name.as_str()).await {
             Ok(known) => known.cluster_id == own.cluster_id.to_string(),
             Err(status) if status.code() == Code::NotFound => false,
             Err(status) => return Err(status),
         };
         if knows_us {
             let join = Join { address: address.to_owned(), connection: true, replication: true, ..Join::default() };
-            let answer = self.clusters.greet(&join).await?;
-            if !self.clusters.view().peers.contains_key(&answer.cluster_name.as_str().into()) {
-                self.clusters.add_or_update(join, answer).await?;
+            let response = self.clusters.probe(&join).await?;
+            if !self.clusters.view().peers.contains_key(&response.cluster_name.as_str().into()) {
+                self.clusters.add_or_update(join, response).await?;
             }
         } else {
             tracing::warn!(address, "the cluster at this address does not know this cluster, so it is not consulted");
         }
-        self.strike_off(address).await.map_err(|cause| crate::status::unavailable(&cause))
+        self.remove_stored(address).await.map_err(|cause| crate::status::unavailable(&cause))
     }
 
     /// Removes an address from the stored list: if an operator disconnects the peer later, the next start must not
     /// reconnect it.
-    async fn strike_off(&self, address: &str) -> Result<(), Unavailable> {
+    async fn remove_stored(&self, address: &str) -> Result<(), Unavailable> {
         loop {
             let (version, mut named) = read(&*self.store).await?;
             let before = named.len();
@@ -124,4 +127,4 @@ async fn read(store: &dyn Store) -> Result<(Option<i64>, Vec<String>), Unavailab
 const DOCUMENT: &str = "peers-to-ask";
 
 /// How long to wait before retrying a peer that did not respond.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -21,7 +21,7 @@ use replicator_types::{
     ids::NamespaceId,
     namespace::{
         Collision, Namespace, NamespaceState,
-        collision::{Held, between, concerned},
+        collision::{NameClaim, affected_clusters, between},
     },
     version::ClusterName,
 };
@@ -55,8 +55,8 @@ impl Names {
     /// `FailedPrecondition`, naming both. An unreachable cluster is not an error.
     pub(crate) async fn check_change(&self, old: Option<&Namespace>, new: &Namespace) -> Result<(), Status> {
         let here = &self.clusters.own().name;
-        let ours = Held::after(old, new, here);
-        for peer in concerned(old, new, here) {
+        let ours = NameClaim::after_change(old, new, here);
+        for peer in affected_clusters(old, new, here) {
             self.check(&new.name, &ours, &peer).await?;
         }
         Ok(())
@@ -68,20 +68,20 @@ impl Names {
     ///
     /// Like [`Self::check_change`].
     pub(crate) async fn check_peer(&self, namespace: &Namespace, peer: &ClusterName) -> Result<(), Status> {
-        self.check(&namespace.name, &Held::of(namespace, &self.clusters.own().name), peer).await
+        self.check(&namespace.name, &NameClaim::from_namespace(namespace, &self.clusters.own().name), peer).await
     }
 
-    async fn check(&self, name: &str, ours: &Held, peer: &ClusterName) -> Result<(), Status> {
+    async fn check(&self, name: &str, ours: &NameClaim, peer: &ClusterName) -> Result<(), Status> {
         // A failover must not wait for a result that is already known.
         if ours.id().is_some_and(|id| self.is_same(peer, id)) {
             return Ok(());
         }
         let channel = self.clusters.view().peers.get(peer).map(|peer| peer.channel.clone());
-        let answer = match channel {
-            Some(channel) => ask(channel, name, peer).await,
+        let response = match channel {
+            Some(channel) => look_up(channel, name, peer).await,
             None => Err(Status::unavailable("it is not connected")),
         };
-        let found = match answer {
+        let found = match response {
             Ok(theirs) => theirs.and_then(|theirs| between(name, ours, &theirs)),
             Err(cause) => {
                 let cause = cause.message();
@@ -98,7 +98,7 @@ impl Names {
     /// # Errors
     ///
     /// Like [`Self::check_change`].
-    pub(crate) async fn check_newcomer(
+    pub(crate) async fn check_new_peer(
         &self,
         namespaces: &Namespaces,
         peer: &ClusterName,
@@ -107,11 +107,13 @@ impl Names {
         let here = &self.clusters.own().name;
         let all = namespaces.list();
         let compare = async {
-            for some in all.chunks(AT_ONCE) {
-                let answers = join_all(some.iter().map(|ours| ask(channel.clone(), &ours.name, peer))).await;
-                for (ours, answer) in some.iter().zip(answers) {
-                    let theirs = answer.ok().flatten();
-                    if let Some(found) = theirs.and_then(|theirs| between(&ours.name, &Held::of(ours, here), &theirs)) {
+            for some in all.chunks(MAX_CONCURRENT_LOOKUPS) {
+                let responses = join_all(some.iter().map(|ours| look_up(channel.clone(), &ours.name, peer))).await;
+                for (ours, response) in some.iter().zip(responses) {
+                    let theirs = response.ok().flatten();
+                    if let Some(found) =
+                        theirs.and_then(|theirs| between(&ours.name, &NameClaim::from_namespace(ours, here), &theirs))
+                    {
                         return Err(refusal(&found));
                     }
                 }
@@ -119,7 +121,7 @@ impl Names {
             Ok(())
         };
         // What could not be compared in time is compared once the two are connected.
-        tokio::time::timeout(NEWCOMER, compare).await.unwrap_or(Ok(()))
+        tokio::time::timeout(NEW_PEER_TIMEOUT, compare).await.unwrap_or(Ok(()))
     }
 
     /// Compare shared names with a peer for as long as it is connected, and names of local namespaces once.
@@ -127,68 +129,68 @@ impl Names {
         let mut published = namespaces.published();
         self.same().retain(|(of, _)| *of != peer.name);
         let mut is_first = true;
-        let mut pause = SHORTEST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             published.mark_unchanged();
             let here = &self.clusters.own().name;
-            let mut is_answered = true;
+            let mut is_reachable = true;
             for ours in namespaces.list() {
                 let is_shared = ours.is_global && ours.is_on(&peer.name);
                 // If it is the peer's namespace that is shared, the peer replicates it to this cluster.
-                let is_wanted = is_shared || is_first || self.is_found(&peer.name, &ours.name);
-                if ours.state == NamespaceState::Deleted || !is_wanted || self.is_same(&peer.name, ours.id) {
+                let needs_check = is_shared || is_first || self.is_found(&peer.name, &ours.name);
+                if ours.state == NamespaceState::Deleted || !needs_check || self.is_same(&peer.name, ours.id) {
                     continue;
                 }
-                match ask(peer.channel.clone(), &ours.name, &peer.name).await {
+                match look_up(peer.channel.clone(), &ours.name, &peer.name).await {
                     Ok(theirs) => {
-                        let held = Held::of(&ours, here);
-                        if theirs.as_ref().is_some_and(|theirs| theirs.is_same(&held)) {
+                        let claim = NameClaim::from_namespace(&ours, here);
+                        if theirs.as_ref().is_some_and(|theirs| theirs.is_same(&claim)) {
                             self.same().insert((peer.name.clone(), ours.id));
                         }
-                        self.note(&peer.name, &ours.name, theirs.and_then(|t| between(&ours.name, &held, &t)));
+                        self.record(&peer.name, &ours.name, theirs.and_then(|t| between(&ours.name, &claim, &t)));
                     }
                     Err(cause) => {
                         tracing::debug!(peer = %peer.name, cause = cause.message(), "names cannot be compared yet");
-                        is_answered = false;
+                        is_reachable = false;
                         break;
                     }
                 }
             }
-            if !is_answered {
-                tokio::time::sleep(pause).await;
-                pause = (2 * pause).min(LONGEST_PAUSE);
+            if !is_reachable {
+                tokio::time::sleep(backoff).await;
+                backoff = (2 * backoff).min(MAX_BACKOFF);
                 continue;
             }
-            (is_first, pause) = (false, SHORTEST_PAUSE);
+            (is_first, backoff) = (false, INITIAL_BACKOFF);
             tokio::select! {
                 biased;
                 changed = published.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(AGAIN) => {}
+                () = tokio::time::sleep(RECHECK_INTERVAL) => {}
             }
         }
     }
 
     /// Checks a shared namespace received from a peer.
-    pub(crate) fn hear(&self, namespaces: &Namespaces, peer: &ClusterName, task: &NamespaceTaskAttributes) {
+    pub(crate) fn receive(&self, namespaces: &Namespaces, peer: &ClusterName, task: &NamespaceTaskAttributes) {
         let Some(name) = task.info.as_ref().map(|info| info.name.as_str()) else { return };
-        let ours = namespaces.get(name).map(|ours| Held::of(&ours, &self.clusters.own().name));
-        let theirs = Held::of_task(task, peer);
-        self.note(peer, name, ours.zip(theirs).and_then(|(ours, theirs)| between(name, &ours, &theirs)));
+        let ours = namespaces.get(name).map(|ours| NameClaim::from_namespace(&ours, &self.clusters.own().name));
+        let theirs = NameClaim::from_task(task, peer);
+        self.record(peer, name, ours.zip(theirs).and_then(|(ours, theirs)| between(name, &ours, &theirs)));
     }
 
     /// Collisions that were found and still exist, as far as is known here.
     pub(crate) fn collisions(&self, namespaces: &Namespaces) -> Vec<Collision> {
         let (view, here) = (self.clusters.view(), &self.clusters.own().name);
-        let is_still = |found: &Collision| {
+        let still_exists = |found: &Collision| {
             let ours = namespaces.get(&found.name);
             let is_shared = found.from != *here || ours.is_some_and(|ours| ours.is_on(&found.to));
             let other = if found.from == *here { &found.to } else { &found.from };
             is_shared && view.records.contains_key(other)
         };
-        self.found().values().filter(|found| is_still(found)).cloned().collect()
+        self.found().values().filter(|found| still_exists(found)).cloned().collect()
     }
 
-    fn note(&self, peer: &ClusterName, name: &str, found: Option<Collision>) {
+    fn record(&self, peer: &ClusterName, name: &str, found: Option<Collision>) {
         let key = (peer.clone(), name.to_owned());
         match found {
             Some(collision) => {
@@ -224,13 +226,13 @@ impl Names {
 
 /// Looks up a name in a cluster. The call has no introduction, because a cluster that does not know this one yet would
 /// reject it.
-async fn ask(channel: PeerChannel, name: &str, peer: &ClusterName) -> Result<Option<Held>, Status> {
+async fn look_up(channel: PeerChannel, name: &str, peer: &ClusterName) -> Result<Option<NameClaim>, Status> {
     let mut request = Request::new(GetNamespaceRequest { attributes: Some(Attributes::Namespace(name.to_owned())) });
-    request.set_timeout(PATIENCE);
+    request.set_timeout(LOOKUP_TIMEOUT);
     let mut admin = AdminServiceClient::new(channel);
-    let answer = tokio::time::timeout(PATIENCE, admin.get_namespace(request)).await;
-    match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
-        Ok(answer) => Ok(Held::of_answer(answer.get_ref(), peer)),
+    let response = tokio::time::timeout(LOOKUP_TIMEOUT, admin.get_namespace(request)).await;
+    match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))) {
+        Ok(response) => Ok(NameClaim::from_response(response.get_ref(), peer)),
         Err(status) if status.code() == Code::NotFound => Ok(None),
         Err(status) => Err(status),
     }
@@ -241,13 +243,13 @@ fn refusal(found: &Collision) -> Status {
 }
 
 /// Timeout for one lookup. A caller is waiting for it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the lookups of all names when a cluster is to be connected.
-const NEWCOMER: Duration = Duration::from_secs(10);
+const NEW_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many of those lookups run concurrently.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_LOOKUPS: usize = 32;
 /// Backoff after a peer did not respond.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Interval for rechecking a peer that has a colliding namespace, or has not received ours yet.
-const AGAIN: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);

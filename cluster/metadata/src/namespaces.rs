@@ -12,10 +12,10 @@ use prost::Message;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{
     entropy::Entropy,
-    ids::{Life, NamespaceId},
+    ids::{NamespaceId, StoreIncarnation},
     namespace::{
         Change, Federation, Namespace, Refusal,
-        merge::{self, Known},
+        merge::{self, ExistingNamespaces},
         recovery, removal, replication, stored,
     },
     time::Timestamp,
@@ -30,7 +30,7 @@ use crate::{
     detached::detached,
     names::Names,
     ports::Ports,
-    recall::Ruling,
+    restore::Ruling,
     status::{namespace_not_found, refused, unavailable},
 };
 
@@ -48,7 +48,7 @@ pub struct Namespaces {
 struct Shared {
     ports: Ports,
     /// The store incarnation.
-    life: Life,
+    store_incarnation: StoreIncarnation,
     clusters: Clusters,
     names: Names,
     table: watch::Sender<Table>,
@@ -66,12 +66,12 @@ struct Writer {
 }
 
 /// While this is held, no change is in progress in this process.
-pub(crate) struct Settled<'a> {
+pub(crate) struct WriteGuard<'a> {
     shared: &'a Shared,
     writer: MutexGuard<'a, Writer>,
 }
 
-impl Settled<'_> {
+impl WriteGuard<'_> {
     /// Reloads from the store: another host may have changed something.
     pub(crate) async fn read(&mut self) -> Result<(), Status> {
         self.shared.reload(&mut self.writer).await
@@ -94,11 +94,11 @@ impl Namespaces {
     /// When they cannot be read.
     pub async fn open(ports: Ports, clusters: Clusters) -> Result<Self, OpenError> {
         let stored = ports.store.namespaces().await.map_err(OpenError::Unavailable)?;
-        let life = ports.store.life().await.map_err(OpenError::Unavailable)?;
+        let store_incarnation = ports.store.store_incarnation().await.map_err(OpenError::Unavailable)?;
         let notification = stored.notification;
         let table = Table::decode(&stored).map_err(OpenError::Contradiction)?;
         let shared = Shared {
-            life,
+            store_incarnation,
             names: Names::new(clusters.clone()),
             clusters,
             table: watch::Sender::new(table),
@@ -111,14 +111,14 @@ impl Namespaces {
     }
 
     /// The store incarnation.
-    pub(crate) fn life(&self) -> Life {
-        self.shared.life
+    pub(crate) fn store_incarnation(&self) -> StoreIncarnation {
+        self.shared.store_incarnation
     }
 
     /// Whether a namespace is waiting for other clusters because the store was restored from a backup.
     #[must_use]
-    pub fn is_waiting(&self, namespace: &Namespace) -> bool {
-        recovery::is_waiting(namespace, self.shared.life)
+    pub fn needs_recovery(&self, namespace: &Namespace) -> bool {
+        recovery::needs_recovery(namespace, self.shared.store_incarnation)
     }
 
     /// Compares names with those of peers.
@@ -190,8 +190,8 @@ impl Namespaces {
     }
 
     /// Waits until no change is in progress. While the guard is held, this process changes nothing.
-    pub(crate) async fn settled(&self) -> Settled<'_> {
-        Settled { shared: &self.shared, writer: self.shared.writer.lock().await }
+    pub(crate) async fn lock_writes(&self) -> WriteGuard<'_> {
+        WriteGuard { shared: &self.shared, writer: self.shared.writer.lock().await }
     }
 
     /// Changes whenever a namespace does.
@@ -209,9 +209,9 @@ impl Namespaces {
     /// # Errors
     ///
     /// `InvalidArgument` when it can never be merged. Any other error may be transient.
-    pub async fn hear(&self, task: NamespaceTaskAttributes) -> Result<bool, Status> {
+    pub async fn receive(&self, task: NamespaceTaskAttributes) -> Result<bool, Status> {
         let here = self.shared.clusters.own().name.clone();
-        let wrote = self.write(move |table, _| heard(table, &task, &here)).await?;
+        let wrote = self.write(move |table, _| change_from_peer(table, &task, &here)).await?;
         Ok(wrote.is_some())
     }
 
@@ -286,11 +286,11 @@ impl Namespaces {
     /// # Errors
     ///
     /// When the store is unavailable.
-    pub async fn forget(&self, id: NamespaceId) -> Result<(), Status> {
+    pub async fn purge(&self, id: NamespaceId) -> Result<(), Status> {
         let shared = self.shared.clone();
         detached(&self.shared.ports.spawn, async move {
-            shared.forget(id).await?;
-            shared.ports.tell().await;
+            shared.purge(id).await?;
+            shared.ports.notify_hosts().await;
             Ok(())
         })
         .await
@@ -302,13 +302,14 @@ impl Namespaces {
     ///
     /// When there is no such namespace, or the store is unavailable.
     pub(crate) async fn resume(&self, name: String, ruling: Ruling) -> Result<i64, Status> {
-        let (clock, life) = (self.shared.ports.clock.clone(), self.shared.life);
+        let (clock, store_incarnation) = (self.shared.ports.clock.clone(), self.shared.store_incarnation);
         let known = name.clone();
         let resume = move |table: &Table, federation: &Federation| {
             let old = table.by_name(&known).ok_or_else(|| Refusal::NotFound(known.clone()))?;
             Ok(match ruling {
-                Ruling::Ungoverned if old.is_global => recovery::resume(old, life, clock(), federation),
-                _ => recovery::is_waiting(old, life).then(|| recovery::resume_unchanged(old, life)),
+                Ruling::Ungoverned if old.is_global => recovery::resume(old, store_incarnation, clock(), federation),
+                _ => recovery::needs_recovery(old, store_incarnation)
+                    .then(|| recovery::resume_unchanged(old, store_incarnation)),
             })
         };
         self.write(resume).await?;
@@ -326,7 +327,8 @@ impl Namespaces {
             .write(move |table, federation| {
                 let mut change = decide(table.by_name.contains_key(&name), shared.fresh_id(table), federation)?;
                 // A new namespace has lost nothing by the restore.
-                change.namespace.resumed_in = (shared.life != Life::FIRST).then_some(shared.life);
+                change.namespace.resumed_in =
+                    (shared.store_incarnation != StoreIncarnation::FIRST).then_some(shared.store_incarnation);
                 Ok(Some(change))
             })
             .await?;
@@ -342,7 +344,7 @@ impl Namespaces {
             let wrote = shared.write(decide).await;
             if !matches!(wrote, Ok(None)) {
                 // The lock is released first: other hosts may be about to notify this one of a change, too.
-                shared.ports.tell().await;
+                shared.ports.notify_hosts().await;
             }
             wrote
         })
@@ -354,7 +356,7 @@ impl Namespaces {
     /// # Errors
     ///
     /// When the store is unavailable.
-    pub async fn read_again(&self) -> Result<(), Status> {
+    pub async fn refresh_from_store(&self) -> Result<(), Status> {
         let mut writer = self.shared.writer.lock().await;
         self.shared.reload(&mut writer).await?;
         // The messages for peers are in the store.
@@ -370,9 +372,9 @@ impl Shared {
     ) -> Result<Option<Arc<Namespace>>, Status> {
         let mut writer = self.writer.lock().await;
         // The record that a write with an unknown outcome would have stored.
-        let mut doubtful: Option<Namespace> = None;
-        for _ in 0..ATTEMPTS {
-            if let Some(namespace) = doubtful.take()
+        let mut unconfirmed: Option<Namespace> = None;
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some(namespace) = unconfirmed.take()
                 && let Some(now) = self.table.borrow().by_id.get(&namespace.id)
                 && **now == namespace
             {
@@ -385,14 +387,14 @@ impl Shared {
                 .map(|operation| replication::task(&change.namespace, operation).encode_to_vec().into())
                 .into_iter()
                 .collect();
-            let is_news = !publish.is_empty();
+            let is_published = !publish.is_empty();
             let write = NamespaceWrite::Put(change.namespace.id, stored::encode(&change.namespace).into());
             match self.ports.store.write_namespaces(writer.notification, vec![write], publish).await {
                 Ok(NamespacesWritten::Committed { notification }) => {
                     writer.notification = notification;
                     let namespace = Arc::new(change.namespace);
                     self.install(&writer, namespace.clone());
-                    if is_news {
+                    if is_published {
                         self.published.send_modify(|step| *step += 1);
                     }
                     return Ok(Some(namespace));
@@ -400,8 +402,8 @@ impl Shared {
                 Ok(NamespacesWritten::Conflict) => self.reload(&mut writer).await?,
                 Ok(NamespacesWritten::Unknown) => {
                     tracing::warn!(namespace = change.namespace.name, "the outcome of a namespace write is unknown");
-                    doubtful = Some(change.namespace);
-                    self.reload_at_last(&mut writer).await;
+                    unconfirmed = Some(change.namespace);
+                    self.reload_with_retry(&mut writer).await;
                     // If it was written, so was its message to peers.
                     self.published.send_modify(|step| *step += 1);
                 }
@@ -411,9 +413,9 @@ impl Shared {
         Err(Status::unavailable("namespaces are being changed concurrently; try again"))
     }
 
-    async fn forget(&self, id: NamespaceId) -> Result<(), Status> {
+    async fn purge(&self, id: NamespaceId) -> Result<(), Status> {
         let mut writer = self.writer.lock().await;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if !self.table.borrow().by_id.contains_key(&id) {
                 return Ok(());
             }
@@ -460,8 +462,8 @@ impl Shared {
         }
         let changed: Vec<_> = {
             let table = self.table.borrow();
-            let news = |namespace: &&Arc<Namespace>| table.by_id.get(&namespace.id) != Some(*namespace);
-            fresh.by_name.values().map(|id| &fresh.by_id[id]).filter(news).cloned().collect()
+            let is_changed = |namespace: &&Arc<Namespace>| table.by_id.get(&namespace.id) != Some(*namespace);
+            fresh.by_name.values().map(|id| &fresh.by_id[id]).filter(is_changed).cloned().collect()
         };
         for namespace in changed {
             self.install(writer, namespace);
@@ -470,12 +472,12 @@ impl Shared {
     }
 
     /// Reloads, retrying with backoff while the store is unavailable: until then the true state is unknown.
-    async fn reload_at_last(&self, writer: &mut Writer) {
-        let mut pause = RELOAD_PAUSE;
+    async fn reload_with_retry(&self, writer: &mut Writer) {
+        let mut backoff = INITIAL_RELOAD_BACKOFF;
         while let Err(cause) = self.reload(writer).await {
             tracing::warn!(%cause, "cannot reload the namespaces yet");
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(RELOAD_PAUSE_LONGEST);
+            tokio::time::sleep(backoff).await;
+            backoff = (2 * backoff).min(MAX_RELOAD_BACKOFF);
         }
     }
 }
@@ -514,17 +516,21 @@ impl Table {
 }
 
 /// The change that results from a peer's record.
-fn heard(table: &Table, task: &NamespaceTaskAttributes, here: &ClusterName) -> Result<Option<Change>, Refusal> {
+fn change_from_peer(
+    table: &Table,
+    task: &NamespaceTaskAttributes,
+    here: &ClusterName,
+) -> Result<Option<Change>, Refusal> {
     let by_id = NamespaceId::parse(&task.id).ok().and_then(|id| table.by_id.get(&id));
     let by_name = task.info.as_ref().and_then(|info| table.by_name(&info.name));
-    let known = Known { by_id: by_id.map(Arc::as_ref), by_name: by_name.map(Arc::as_ref) };
+    let known = ExistingNamespaces { by_id: by_id.map(Arc::as_ref), by_name: by_name.map(Arc::as_ref) };
     Ok(merge::merge(known, task, here)?
-        .map(|namespace| Change { publish: merge::passed_on(known.by_id, &namespace), namespace }))
+        .map(|namespace| Change { publish: merge::operation_to_forward(known.by_id, &namespace), namespace }))
 }
 
 /// Maximum attempts of a change on conflicts. Temporal tries a peer's record as often.
-const ATTEMPTS: usize = 30;
+const MAX_ATTEMPTS: usize = 30;
 
 /// Backoff between attempts to reload.
-const RELOAD_PAUSE: Duration = Duration::from_millis(50);
-const RELOAD_PAUSE_LONGEST: Duration = Duration::from_secs(1);
+const INITIAL_RELOAD_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_RELOAD_BACKOFF: Duration = Duration::from_secs(1);

@@ -79,7 +79,7 @@ impl Peer {
     pub fn admin(&self) -> AdminServiceClient<InterceptedService<Channel, Introduced>> {
         let introduced = Introduced(self.signature.clone(), self.introduction.clone());
         AdminServiceClient::with_interceptor(self.unsigned.clone(), introduced)
-            .max_decoding_message_size(LONGEST_ANSWER)
+            .max_decoding_message_size(MAX_RESPONSE_SIZE)
     }
 }
 
@@ -91,7 +91,7 @@ pub fn is_address(text: &str) -> bool {
 }
 
 /// The largest response that Temporal lets a peer receive.
-const LONGEST_ANSWER: usize = 128 << 20;
+const MAX_RESPONSE_SIZE: usize = 128 << 20;
 
 #[cfg(test)]
 mod tests {

@@ -19,7 +19,7 @@ pub type Sign = Arc<dyn Fn(&ClusterName, &mut MetadataMap) + Send + Sync>;
 
 /// Notifies the other hosts of this cluster that the metadata has changed. Waits until each has received that or is
 /// currently unreachable.
-pub type Tell = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub type NotifyHosts = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// The external dependencies of this crate.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub struct Ports {
     /// Seeds the ids of new namespaces; different at every start.
     pub seed: u64,
     /// Notifies the other hosts; `None` when there are none.
-    pub tell: Option<Tell>,
+    pub notify_hosts: Option<NotifyHosts>,
 }
 
 impl Ports {
@@ -47,9 +47,9 @@ impl Ports {
     }
 
     /// Notifies the other hosts of a durable change.
-    pub(crate) async fn tell(&self) {
-        if let Some(tell) = &self.tell {
-            tell().await;
+    pub(crate) async fn notify_hosts(&self) {
+        if let Some(notify_hosts) = &self.notify_hosts {
+            notify_hosts().await;
         }
     }
 }

@@ -18,11 +18,11 @@ use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use crate::{
     clusters::Clusters,
-    feed::{KNOWS_REMOVALS, NOTHING, WAIT},
+    feed::{KNOWS_REMOVALS, NO_POSITION, WAIT_HEADER},
     namespaces::Namespaces,
     peer::Peer,
     ports::Ports,
-    recall::Recall,
+    restore::RestoreRecovery,
 };
 
 /// Reads the queue of every connected peer.
@@ -31,14 +31,14 @@ pub(crate) struct Pullers {
     ports: Ports,
     clusters: Clusters,
     namespaces: Namespaces,
-    recall: Recall,
+    recovery: RestoreRecovery,
     stop: CancellationToken,
-    aside: Arc<Mutex<VecDeque<SetAside>>>,
+    skipped: Arc<Mutex<VecDeque<SkippedMessage>>>,
 }
 
 /// A message that could not be applied and was skipped. Later messages were applied.
 #[derive(Clone, Debug, PartialEq)]
-pub struct SetAside {
+pub struct SkippedMessage {
     /// The peer that sent it.
     pub from: ClusterName,
     /// The message.
@@ -52,10 +52,10 @@ impl Pullers {
         ports: Ports,
         clusters: Clusters,
         namespaces: Namespaces,
-        recall: Recall,
+        recovery: RestoreRecovery,
         stop: CancellationToken,
     ) -> Self {
-        Self { ports, clusters, namespaces, recall, stop, aside: Arc::default() }
+        Self { ports, clusters, namespaces, recovery, stop, skipped: Arc::default() }
     }
 
     /// A clone with a different stop token.
@@ -64,23 +64,23 @@ impl Pullers {
     }
 
     /// The latest messages that could not be applied, oldest first.
-    pub(crate) fn aside(&self) -> Vec<SetAside> {
-        self.aside.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    pub(crate) fn skipped(&self) -> Vec<SkippedMessage> {
+        self.skipped.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 
     /// Run one reader for each connected peer, until `stop`.
     pub(crate) async fn run(self) {
-        (self.ports.spawn)(Box::pin(self.recall.clone().run(self.stop.clone())));
+        (self.ports.spawn)(Box::pin(self.recovery.clone().run(self.stop.clone())));
         let mut view = self.clusters.watch();
         let mut readers: BTreeMap<ClusterName, (String, CancellationToken)> = BTreeMap::new();
         loop {
             let peers = view.borrow_and_update().peers.clone();
             readers.retain(|name, (address, stop)| {
-                let wanted = peers.get(name).is_some_and(|peer| peer.address == *address);
-                if !wanted {
+                let is_current = peers.get(name).is_some_and(|peer| peer.address == *address);
+                if !is_current {
                     stop.cancel();
                 }
-                wanted
+                is_current
             });
             for (name, peer) in peers {
                 readers.entry(name).or_insert_with(|| {
@@ -118,92 +118,92 @@ impl Puller {
     }
 
     async fn read(&self) {
-        let mut place = NOTHING;
-        let mut pause = Duration::ZERO;
+        let mut position = NO_POSITION;
+        let mut backoff = Duration::ZERO;
         let mut failures = 0;
-        let recall = &self.shared.recall;
+        let recovery = &self.shared.recovery;
         // Request a snapshot first: a peer may hold any other request until it has an update. A restored store may lack
         // any record, and earlier releases did not receive deleted namespaces.
-        let mut all_after = Some(NOWHERE);
+        let mut snapshot_from = Some(SNAPSHOT_POSITION);
         loop {
             let asked = Instant::now();
-            let answer = match all_after {
-                Some(after) => self.ask(after, NOTHING).await,
-                None => self.ask(place, place).await,
+            let response = match snapshot_from {
+                Some(after) => self.fetch(after, NO_POSITION).await,
+                None => self.fetch(position, position).await,
             };
-            match answer {
-                Ok((messages, waited)) => {
-                    if LASTING <= failures {
+            match response {
+                Ok((messages, is_long_poll)) => {
+                    if WARN_AFTER_FAILURES <= failures {
                         tracing::info!(peer = %self.peer.name, "receiving namespaces from the peer again");
                     }
-                    (pause, failures) = (Duration::ZERO, 0);
-                    if all_after == Some(NOWHERE) && !waited {
+                    (backoff, failures) = (Duration::ZERO, 0);
+                    if snapshot_from == Some(SNAPSHOT_POSITION) && !is_long_poll {
                         // A Temporal cluster has nothing at that position. Reading from position 0 gets what it has
                         // retained.
-                        all_after = recall.wants(&self.peer.name).then_some(0);
+                        snapshot_from = recovery.needs_snapshot(&self.peer.name).then_some(0);
                         continue;
                     }
-                    place = messages.last_retrieved_message_id;
-                    let was_silent = messages.replication_tasks.is_empty();
+                    position = messages.last_retrieved_message_id;
+                    let was_empty = messages.replication_tasks.is_empty();
                     for task in messages.replication_tasks {
-                        self.take(task).await;
+                        self.apply(task).await;
                     }
                     // A reader without a position also gets all namespaces.
-                    all_after = None;
-                    recall.note(&self.peer.name);
-                    if was_silent && !waited {
+                    snapshot_from = None;
+                    recovery.record_response(&self.peer.name);
+                    if was_empty && !is_long_poll {
                         // A Temporal cluster responds immediately, so it is polled once a second.
-                        tokio::time::sleep_until(asked + POLL).await;
+                        tokio::time::sleep_until(asked + POLL_INTERVAL).await;
                     }
                 }
                 Err(cause) => {
                     failures += 1;
-                    if failures == LASTING {
+                    if failures == WARN_AFTER_FAILURES {
                         tracing::warn!(peer = %self.peer.name, %cause, "cannot receive namespaces from the peer");
                     }
-                    pause = (2 * pause).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-                    tokio::time::sleep(pause).await;
+                    backoff = (2 * backoff).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
+                    tokio::time::sleep(backoff).await;
                 }
             }
         }
     }
 
-    /// Fetches the messages after a position, and acknowledges that everything up to `taken` was applied. Also returns
+    /// Fetches the messages after a position, and acknowledges that everything up to `processed` was applied. Also returns
     /// whether the peer supports long polls.
-    async fn ask(&self, after: i64, taken: i64) -> Result<(ReplicationMessages, bool), Status> {
+    async fn fetch(&self, after: i64, processed: i64) -> Result<(ReplicationMessages, bool), Status> {
         let mut request = Request::new(GetNamespaceReplicationMessagesRequest {
             last_retrieved_message_id: after,
-            last_processed_message_id: taken,
+            last_processed_message_id: processed,
             cluster_name: self.shared.clusters.own().name.to_string(),
         });
-        request.metadata_mut().insert(WAIT, MetadataValue::from_static(KNOWS_REMOVALS));
-        request.set_timeout(FETCH);
+        request.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static(KNOWS_REMOVALS));
+        request.set_timeout(FETCH_TIMEOUT);
         let mut admin = self.peer.admin();
-        let answer = tokio::time::timeout(FETCH, admin.get_namespace_replication_messages(request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))?;
-        let waited = answer.metadata().contains_key(WAIT);
-        let messages = answer.into_inner().messages;
-        Ok((messages.ok_or_else(|| Status::internal("a response without messages"))?, waited))
+        let response = tokio::time::timeout(FETCH_TIMEOUT, admin.get_namespace_replication_messages(request)).await;
+        let response = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))?;
+        let is_long_poll = response.metadata().contains_key(WAIT_HEADER);
+        let messages = response.into_inner().messages;
+        Ok((messages.ok_or_else(|| Status::internal("a response without messages"))?, is_long_poll))
     }
 
     /// Applies a message, or skips and records it when that is impossible.
-    async fn take(&self, task: ReplicationTask) {
+    async fn apply(&self, task: ReplicationTask) {
         let cause = match &task.attributes {
             Some(Attributes::NamespaceTaskAttributes(attributes)) => {
                 let namespaces = &self.shared.namespaces;
-                namespaces.names().hear(namespaces, &self.peer.name, attributes);
+                namespaces.names().receive(namespaces, &self.peer.name, attributes);
                 let mut attempt = 1;
                 loop {
-                    match namespaces.hear(attributes.clone()).await {
+                    match namespaces.receive(attributes.clone()).await {
                         Ok(_) => return,
-                        Err(status) if is_final(&status) => break status.message().to_owned(),
+                        Err(status) if is_permanent(&status) => break status.message().to_owned(),
                         // The store is unavailable. That is not the message's fault, and no other message could be
                         // applied either.
                         Err(status) if status.code() == Code::Unavailable => {}
-                        Err(status) if attempt == ATTEMPTS => break status.message().to_owned(),
+                        Err(status) if attempt == MAX_ATTEMPTS => break status.message().to_owned(),
                         Err(_) => attempt += 1,
                     }
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }
             // Task queues have no user data here.
@@ -211,16 +211,16 @@ impl Puller {
             _ => format!("messages of type {} are not known", type_name(&task)),
         };
         tracing::error!(peer = %self.peer.name, cause, "skipped a namespace message that cannot be applied");
-        let mut aside = self.shared.aside.lock().unwrap_or_else(PoisonError::into_inner);
-        if aside.len() == LONGEST_ASIDE {
-            aside.pop_front();
+        let mut skipped = self.shared.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        if skipped.len() == MAX_SKIPPED {
+            skipped.pop_front();
         }
-        aside.push_back(SetAside { from: self.peer.name.clone(), task, cause });
+        skipped.push_back(SkippedMessage { from: self.peer.name.clone(), task, cause });
     }
 }
 
 /// Whether the same message will always fail in the same way.
-fn is_final(status: &Status) -> bool {
+fn is_permanent(status: &Status) -> bool {
     matches!(status.code(), Code::InvalidArgument | Code::Unimplemented)
 }
 
@@ -230,25 +230,25 @@ fn type_name(task: &ReplicationTask) -> String {
 }
 
 /// A position that no queue has. A Meridian cluster responds to it with a snapshot of all namespaces.
-const NOWHERE: i64 = i64::MAX;
+const SNAPSHOT_POSITION: i64 = i64::MAX;
 
 /// Poll interval for a Temporal cluster.
-const POLL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout for a response. Long polls of peers are shorter than this.
-const FETCH: Duration = Duration::from_secs(30);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Backoff after a peer did not respond. The maximum is also how long the return of a peer may go unnoticed.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The number of consecutive failures before a warning. A peer that is starting, or does not know this cluster yet,
 /// responds sooner.
-const LASTING: u32 = 10;
+const WARN_AFTER_FAILURES: u32 = 10;
 
 /// Maximum attempts to apply a message, and the interval between them.
-const ATTEMPTS: usize = 30;
-const RETRY: Duration = Duration::from_millis(200);
+const MAX_ATTEMPTS: usize = 30;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How many skipped messages are remembered.
-const LONGEST_ASIDE: usize = 1000;
+const MAX_SKIPPED: usize = 1000;

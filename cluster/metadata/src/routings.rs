@@ -26,7 +26,7 @@ use tonic::{Request, Response, Status};
 use crate::{
     Clusters, Namespaces, Peer, Ports,
     detached::detached,
-    documents::{self, AGAIN, PATIENCE, SOON},
+    documents::{self, PROPAGATION_TIMEOUT, SYNC_INTERVAL, SYNC_TIMEOUT},
 };
 
 /// Changes a record, or refuses to. It is called again after a conflict with another host.
@@ -87,13 +87,13 @@ impl Routings {
         let (index, _) = documents::read::<Index>(&self.0.ports, INDEX).await?;
         let ids: Vec<_> = index.namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok()).collect();
         let reads = ids.into_iter().map(|id| async move {
-            documents::read(&self.0.ports, &name(id)).await.map(|document| self.keep(id, document))
+            documents::read(&self.0.ports, &name(id)).await.map(|document| self.install(id, document))
         });
         try_join_all(reads).await.map(drop)
     }
 
     /// Installs a document if it is newer than the known one, and returns whether it was.
-    fn keep(&self, namespace: NamespaceId, (record, version): (Record, Option<i64>)) -> bool {
+    fn install(&self, namespace: NamespaceId, (record, version): (Record, Option<i64>)) -> bool {
         let mut known = self.known();
         if known.documents.get(&namespace).is_some_and(|(newest, _)| version <= *newest) {
             return false;
@@ -112,17 +112,17 @@ impl Routings {
     /// When `decide` fails, the record would be too large, or the store is unavailable.
     pub async fn change(&self, namespace: NamespaceId, mut decide: Decide) -> Result<(), Status> {
         let bounded = move |record: &mut Record| {
-            let most = LARGEST.max(record.encoded_len());
+            let max_size = MAX_SIZE.max(record.encoded_len());
             decide(record)?;
-            if most < record.encoded_len() {
+            if max_size < record.encoded_len() {
                 let text =
-                    format!("the deployments and task queue settings of a namespace may have at most {LARGEST} bytes");
+                    format!("the deployments and task queue settings of a namespace may have at most {MAX_SIZE} bytes");
                 return Err(Status::failed_precondition(text));
             }
             Ok(())
         };
         if self.write(namespace, Box::new(bounded)).await? {
-            self.meet_peers(&[namespace], SOON).await;
+            self.sync_with_peers(&[namespace], PROPAGATION_TIMEOUT).await;
         }
         Ok(())
     }
@@ -139,7 +139,7 @@ impl Routings {
                 };
                 documents::change(&this.0.ports, INDEX, list).await?;
             }
-            Ok(this.keep(namespace, documents::change(&this.0.ports, &name(namespace), decide).await?))
+            Ok(this.install(namespace, documents::change(&this.0.ports, &name(namespace), decide).await?))
         };
         detached(&self.0.ports.spawn, work).await
     }
@@ -160,27 +160,27 @@ impl Routings {
     }
 
     /// Syncs the routings with the peers periodically. Never returns.
-    pub(crate) async fn keep_in_step(self) {
+    pub(crate) async fn sync_periodically(self) {
         loop {
-            self.meet_peers(&Vec::from_iter(self.all().keys().copied()), PATIENCE).await;
-            sleep(AGAIN).await;
+            self.sync_with_peers(&Vec::from_iter(self.all().keys().copied()), SYNC_TIMEOUT).await;
+            sleep(SYNC_INTERVAL).await;
         }
     }
 
-    async fn meet_peers(&self, namespaces: &[NamespaceId], patience: Duration) {
-        let compare = |peer: Peer| async move { self.meet(&peer, namespaces).await };
-        documents::compare_with_peers(&self.0.clusters, "worker deployments", patience, compare).await;
+    async fn sync_with_peers(&self, namespaces: &[NamespaceId], max_wait: Duration) {
+        let compare = |peer: Peer| async move { self.sync_with(&peer, namespaces).await };
+        documents::compare_with_peers(&self.0.clusters, "worker deployments", max_wait, compare).await;
     }
 
-    async fn meet(&self, peer: &Peer, namespaces: &[NamespaceId]) -> Result<(), Status> {
-        let is_there =
+    async fn sync_with(&self, peer: &Peer, namespaces: &[NamespaceId]) -> Result<(), Status> {
+        let is_on_peer =
             |id: &&NamespaceId| self.0.namespaces.get_by_id(**id).is_some_and(|known| known.is_on(&peer.name));
         let digests: BTreeMap<_, _> =
-            namespaces.iter().filter(is_there).map(|id| (id.to_string(), self.digest(*id))).collect();
+            namespaces.iter().filter(is_on_peer).map(|id| (id.to_string(), self.digest(*id))).collect();
         if digests.is_empty() {
             return Ok(());
         }
-        let mut client = RoutingServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * LARGEST);
+        let mut client = RoutingServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * MAX_SIZE);
         let others =
             client.tell_routings(TellRoutingsRequest { digests: digests.clone(), ..Default::default() }).await?;
         for (id, theirs) in others.into_inner().records {
@@ -207,7 +207,7 @@ impl RoutingService for Routings {
         }
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
         for (id, digest) in told.digests {
-            if let Some(namespace) = self.shared(&id).filter(|id| bytes < LARGEST && self.digest(*id) != digest) {
+            if let Some(namespace) = self.shared(&id).filter(|id| bytes < MAX_SIZE && self.digest(*id) != digest) {
                 let record = Routing::of(&self.all(), namespace).record().clone();
                 bytes += record.encoded_len();
                 records.insert(id, record);
@@ -224,4 +224,4 @@ fn name(namespace: NamespaceId) -> String {
 const INDEX: &str = "routings";
 
 /// Maximum size of one record, in bytes.
-const LARGEST: usize = 4 << 20;
+const MAX_SIZE: usize = 4 << 20;

@@ -13,15 +13,15 @@ pub type Destination = (NamespaceId, String);
 pub struct Breakers {
     failing: BTreeMap<Destination, Failing>,
     /// When idle destinations were last removed.
-    swept: Timestamp,
+    last_sweep: Timestamp,
 }
 
 #[derive(Debug)]
 struct Failing {
     failures: u32,
     /// While the breaker is open, nothing is sent before this time.
-    until: Timestamp,
-    rest: Duration,
+    open_until: Timestamp,
+    backoff: Duration,
 }
 
 impl Breakers {
@@ -31,41 +31,44 @@ impl Breakers {
     ///
     /// How long the breaker stays open.
     pub fn admit(&mut self, now: Timestamp, to: &Destination) -> Result<(), Duration> {
-        let Some(open) = self.failing.get_mut(to).filter(|failing| TOO_MANY <= failing.failures) else { return Ok(()) };
-        if now < open.until {
-            return Err(open.until.since(now));
+        let Some(open) = self.failing.get_mut(to).filter(|failing| FAILURE_THRESHOLD <= failing.failures) else {
+            return Ok(());
+        };
+        if now < open.open_until {
+            return Err(open.open_until.since(now));
         }
-        open.rest = LONGEST.min(2 * open.rest);
-        open.until = now + open.rest;
+        open.backoff = MAX_BACKOFF.min(2 * open.backoff);
+        open.open_until = now + open.backoff;
         Ok(())
     }
 
     /// Records the outcome of a request.
-    pub fn note(&mut self, now: Timestamp, to: Destination, has_failed: bool) {
-        if FORGOTTEN < now.since(self.swept) {
-            self.failing.retain(|_, failing| now.since(failing.until) < FORGOTTEN);
-            self.swept = now;
+    pub fn record(&mut self, now: Timestamp, to: Destination, has_failed: bool) {
+        if FAILURE_TTL < now.since(self.last_sweep) {
+            self.failing.retain(|_, failing| now.since(failing.open_until) < FAILURE_TTL);
+            self.last_sweep = now;
         }
         if !has_failed {
             self.failing.remove(&to);
             return;
         }
-        let failing = self.failing.entry(to).or_insert(Failing { failures: 0, until: now, rest: FIRST });
-        if failing.failures < TOO_MANY {
-            (failing.failures, failing.until) = (failing.failures + 1, now + FIRST);
+        let failing =
+            self.failing.entry(to).or_insert(Failing { failures: 0, open_until: now, backoff: INITIAL_BACKOFF });
+        if failing.failures < FAILURE_THRESHOLD {
+            (failing.failures, failing.open_until) = (failing.failures + 1, now + INITIAL_BACKOFF);
         }
     }
 }
 
 /// Consecutive failures that open the breaker.
-const TOO_MANY: u32 = 6;
+const FAILURE_THRESHOLD: u32 = 6;
 
 /// The initial backoff, which doubles up to the maximum.
-const FIRST: Duration = Duration::from_secs(5);
-const LONGEST: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How long failures are remembered.
-const FORGOTTEN: Duration = Duration::from_secs(600);
+const FAILURE_TTL: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {
@@ -75,14 +78,14 @@ mod tests {
     fn a_destination_that_keeps_failing_is_left_alone_but_for_one_try() {
         let [bad, good] = ["bad", "good"].map(|name| (NamespaceId::from_bytes([1; 16]), name.to_owned()));
         let (mut breakers, now) = (Breakers::default(), Timestamp::ZERO);
-        for _ in 0..TOO_MANY {
+        for _ in 0..FAILURE_THRESHOLD {
             assert_eq!(breakers.admit(now, &bad), Ok(()));
-            breakers.note(now, bad.clone(), true);
+            breakers.record(now, bad.clone(), true);
         }
-        assert_eq!((breakers.admit(now, &bad), breakers.admit(now, &good)), (Err(FIRST), Ok(())));
-        let later = now + FIRST;
-        assert_eq!((breakers.admit(later, &bad), breakers.admit(later, &bad)), (Ok(()), Err(2 * FIRST)));
-        breakers.note(later, bad.clone(), false);
+        assert_eq!((breakers.admit(now, &bad), breakers.admit(now, &good)), (Err(INITIAL_BACKOFF), Ok(())));
+        let later = now + INITIAL_BACKOFF;
+        assert_eq!((breakers.admit(later, &bad), breakers.admit(later, &bad)), (Ok(()), Err(2 * INITIAL_BACKOFF)));
+        breakers.record(later, bad.clone(), false);
         assert_eq!(breakers.admit(later, &bad), Ok(()));
     }
 }

@@ -15,7 +15,7 @@ use proto::{
         nexus::v1::{self as api, request::Variant},
     },
 };
-use replicator_types::{io::Delivery, nexus::LONGEST_TOKEN};
+use replicator_types::{io::Delivery, nexus::MAX_TOKEN_LENGTH};
 use serde_json::Value;
 
 use crate::{
@@ -39,11 +39,11 @@ pub fn request(url: &str, request: &api::Request, timeout: Duration) -> Result<R
             false => Ok(format!("{}/{}/{}", url.trim_end_matches('/'), escaped(service), escaped(operation))),
         };
     let head = post(&request.header).header("request-timeout", format!("{}ms", timeout.as_millis()));
-    let mut head = head.header(headers::KNOWS_CAUSES, "true");
+    let mut head = head.header(headers::FAILURE_SUPPORT, "true");
     match request.variant.as_ref().ok_or("it asks for nothing")? {
         Variant::StartOperation(start) => {
             for (name, value) in &start.callback_header {
-                head = head.header(format!("{}{name}", headers::OF_CALLBACK), value);
+                head = head.header(format!("{}{name}", headers::CALLBACK_PREFIX), value);
             }
             let url = format!("{}?callback={}", path(&start.service, &start.operation)?, escaped(&start.callback));
             finish(
@@ -85,7 +85,8 @@ pub fn callback(to: &callback::Nexus, completion: &Completion) -> Result<Request
 }
 
 fn post(given: &BTreeMap<String, String>) -> Builder {
-    let is_ours = |name: &str| headers::is_of_transport(name) || [headers::STATE, headers::REQUEST_ID].contains(&name);
+    let is_ours =
+        |name: &str| headers::is_transport_header(name) || [headers::STATE, headers::REQUEST_ID].contains(&name);
     let given = given.iter().filter(|(name, _)| !is_ours(name));
     given.fold(Request::builder().method("POST"), |head, (name, value)| head.header(name, value))
 }
@@ -100,7 +101,7 @@ fn finish(head: Builder, links: &[api::Link], (kind, body): (String, Bytes)) -> 
 #[must_use]
 pub fn delivery(response: &Response<Bytes>, is_start: bool) -> Delivery {
     let (head, body) = (response.headers(), response.body());
-    let links = || links::read_all(&links::of_headers(head));
+    let links = || links::read_all(&links::from_headers(head));
     let unreadable = |why: &str| failed(handler_error(500, format!("the response cannot be read: {why}")));
     match (response.status().as_u16(), is_start) {
         (200..300, false) => Delivery::Accepted,
@@ -111,9 +112,9 @@ pub fn delivery(response: &Response<Bytes>, is_start: bool) -> Delivery {
         (201, true) => {
             let info: Value = serde_json::from_slice(body).unwrap_or_default();
             let token = info["token"].as_str().or(info["id"].as_str());
-            match token.filter(|token| (1..=LONGEST_TOKEN).contains(&token.len())) {
+            match token.filter(|token| (1..=MAX_TOKEN_LENGTH).contains(&token.len())) {
                 Some(token) => Delivery::Started(token.into(), links()),
-                None => unreadable(&format!("it has no token of 1 to {LONGEST_TOKEN} bytes")),
+                None => unreadable(&format!("it has no token of 1 to {MAX_TOKEN_LENGTH} bytes")),
             }
         }
         (424, true) => {
@@ -131,9 +132,9 @@ pub fn delivery(response: &Response<Bytes>, is_start: bool) -> Delivery {
 fn error(response: &Response<Bytes>) -> Failure {
     let status = response.status();
     let mut error = match failures::parse(response.body()) {
-        Some(said) if failures::handler_info(&said).is_some() => said,
-        said => Failure {
-            cause: said.map(Box::new),
+        Some(reported) if failures::handler_info(&reported).is_some() => reported,
+        reported => Failure {
+            cause: reported.map(Box::new),
             ..handler_error(status.as_u16(), format!("the destination answers {status}"))
         },
     };

@@ -33,10 +33,10 @@ const TYPES: [(&str, u16, bool); 11] = [
 pub fn handler_error(status: u16, message: impl Into<String>) -> Failure {
     let of_class = if (400..500).contains(&status) { "BAD_REQUEST" } else { "INTERNAL" };
     let kind = TYPES.iter().find(|(_, known, _)| *known == status).map_or(of_class, |(kind, ..)| kind);
-    Failure { message: message.into(), failure_info: Some(of_handler(kind, None)), ..Failure::default() }
+    Failure { message: message.into(), failure_info: Some(handler_failure_info(kind, None)), ..Failure::default() }
 }
 
-fn of_handler(kind: &str, is_retryable: Option<bool>) -> FailureInfo {
+fn handler_failure_info(kind: &str, is_retryable: Option<bool>) -> FailureInfo {
     let retry_behavior = behavior(is_retryable).into();
     FailureInfo::NexusHandlerFailureInfo(NexusHandlerFailureInfo { r#type: kind.into(), retry_behavior })
 }
@@ -58,8 +58,8 @@ pub(crate) fn handler_info(failure: &Failure) -> Option<&NexusHandlerFailureInfo
 
 /// The retry behavior that a handler has set explicitly, if any.
 pub(crate) fn retry_override(failure: &Failure) -> Option<bool> {
-    let said = handler_info(failure)?.retry_behavior();
-    (said != Retry::Unspecified).then_some(said == Retry::Retryable)
+    let explicit = handler_info(failure)?.retry_behavior();
+    (explicit != Retry::Unspecified).then_some(explicit == Retry::Retryable)
 }
 
 fn row(failure: &Failure) -> Option<&'static (&'static str, u16, bool)> {
@@ -78,24 +78,24 @@ pub(crate) fn is_retryable(failure: &Failure) -> bool {
 }
 
 /// Converts a handler error from an older worker.
-pub(crate) fn of_old_error(error: &api::HandlerError) -> Failure {
+pub(crate) fn from_legacy_error(error: &api::HandlerError) -> Failure {
     let info = NexusHandlerFailureInfo { r#type: error.error_type.clone(), retry_behavior: error.retry_behavior };
     Failure {
-        cause: error.failure.as_ref().map(|failure| Box::new(read(&write_old(failure)))),
+        cause: error.failure.as_ref().map(|failure| Box::new(read(&write_legacy(failure)))),
         failure_info: Some(FailureInfo::NexusHandlerFailureInfo(info)),
         ..Failure::default()
     }
 }
 
 /// Converts a failure from an older worker to JSON.
-pub(crate) fn write_old(failure: &api::Failure) -> Value {
+pub(crate) fn write_legacy(failure: &api::Failure) -> Value {
     let details = serde_json::from_slice(&failure.details).unwrap_or_default();
     object(
         &failure.message,
         &failure.stack_trace,
         json!(failure.metadata),
         details,
-        failure.cause.as_deref().map(write_old),
+        failure.cause.as_deref().map(write_legacy),
     )
 }
 
@@ -107,9 +107,10 @@ pub(crate) fn write(failure: &Failure) -> Value {
 /// Older callers read causes from the details. Only the first failure with such details includes them.
 fn write_part(failure: &Failure, with_causes: bool) -> Value {
     let (kind, details) = match handler_info(failure) {
-        Some(info) => {
-            (HANDLER_ERROR.into(), filled(json!({"type": info.r#type, "retryableOverride": retry_override(failure)})))
-        }
+        Some(info) => (
+            HANDLER_ERROR.into(),
+            without_empty_fields(json!({"type": info.r#type, "retryableOverride": retry_override(failure)})),
+        ),
         None => {
             let rest = Failure {
                 source: failure.source.clone(),
@@ -140,11 +141,11 @@ pub(crate) fn operation_error(state: &str, cause: Value) -> Value {
 fn object(message: &str, stack_trace: &str, metadata: Value, details: Value, cause: Option<Value>) -> Value {
     let mut object = json!({"message": message, "stackTrace": stack_trace});
     (object["metadata"], object["details"], object["cause"]) = (metadata, details, cause.unwrap_or_default());
-    filled(object)
+    without_empty_fields(object)
 }
 
 /// Removes the empty fields of an object.
-fn filled(mut object: Value) -> Value {
+fn without_empty_fields(mut object: Value) -> Value {
     if let Some(fields) = object.as_object_mut() {
         fields.retain(|_, value| !value.is_null() && *value != "" && *value != json!({}));
     }
@@ -164,7 +165,7 @@ pub(crate) fn read(json: &Value) -> Failure {
     let with = |info| Failure { failure_info: Some(info), ..Failure::default() };
     let foreign = || {
         // Same field order as Temporal's server.
-        let rest = filled(json!({"metadata": metadata, "details": details}));
+        let rest = without_empty_fields(json!({"metadata": metadata, "details": details}));
         let fields = ["metadata", "details"].map(|name| Some(format!("\"{name}\":{}", rest.get(name)?)));
         let rest = format!("{{{}}}", Vec::from_iter(fields.into_iter().flatten()).join(","));
         let details = payloads::read(JSON, rest.into()).ok().map(|rest| Payloads { payloads: vec![rest] });
@@ -181,7 +182,7 @@ pub(crate) fn read(json: &Value) -> Failure {
                 ApplicationFailureInfo { r#type: "OperationError".into(), non_retryable: true, ..Default::default() };
             with(FailureInfo::ApplicationFailureInfo(info))
         }
-        HANDLER_ERROR => with(of_handler(&text(&details["type"]), details["retryableOverride"].as_bool())),
+        HANDLER_ERROR => with(handler_failure_info(&text(&details["type"]), details["retryableOverride"].as_bool())),
         kind if details.is_null() && (metadata.is_null() || kind == Failure::full_name()) => Failure::default(),
         kind if kind == Failure::full_name() => {
             let options = DeserializeOptions::new().deny_unknown_fields(false);

@@ -12,11 +12,11 @@ pub(crate) const TOKEN: &str = "nexus-operation-token";
 pub(crate) const START_TIME: &str = "nexus-operation-start-time";
 pub(crate) const CLOSE_TIME: &str = "nexus-operation-close-time";
 /// The prefix of the callback's headers in a start request.
-pub(crate) const OF_CALLBACK: &str = "nexus-callback-";
+pub(crate) const CALLBACK_PREFIX: &str = "nexus-callback-";
 /// Identifies the operation that a callback completes.
 pub(crate) const CALLBACK_TOKEN: &str = "temporal-callback-token";
 /// Indicates that the caller understands failures with causes.
-pub(crate) const KNOWS_CAUSES: &str = "temporal-nexus-failure-support";
+pub(crate) const FAILURE_SUPPORT: &str = "temporal-nexus-failure-support";
 
 pub(crate) const JSON: &str = "application/json";
 
@@ -26,7 +26,7 @@ pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
 }
 
 /// Whether a header describes the connection or the body. Such headers are not forwarded.
-pub(crate) fn is_of_transport(name: &str) -> bool {
+pub(crate) fn is_transport_header(name: &str) -> bool {
     let named = [
         "accept-encoding",
         "connection",

@@ -50,7 +50,7 @@ fn query(reference: &Reference) -> String {
 
 /// Parses the links that an event can hold, and drops the others.
 pub(crate) fn read_all(links: &[api::Link]) -> Vec<Link> {
-    links.iter().filter(|link| link.url.len() <= LONGEST).filter_map(read).take(MOST).collect()
+    links.iter().filter(|link| link.url.len() <= MAX_URL_LEN).filter_map(read).take(MAX_LINKS).collect()
 }
 
 fn read(link: &api::Link) -> Option<Link> {
@@ -80,10 +80,10 @@ fn read(link: &api::Link) -> Option<Link> {
 fn reference(query: &str) -> Option<Reference> {
     // SDKs write the type in either form.
     let name = parameter(query, "eventType");
-    let shouted =
+    let upper_snake =
         name.chars().flat_map(|letter| [letter.is_uppercase().then_some('_'), Some(letter.to_ascii_uppercase())]);
-    let shouted = format!("EVENT_TYPE{}", shouted.flatten().collect::<String>());
-    let event_type = EventType::from_str_name(&name).or_else(|| EventType::from_str_name(&shouted))?.into();
+    let upper_snake = format!("EVENT_TYPE{}", upper_snake.flatten().collect::<String>());
+    let event_type = EventType::from_str_name(&name).or_else(|| EventType::from_str_name(&upper_snake))?.into();
     match parameter(query, "referenceType").as_str() {
         "EventReference" => Some(Reference::EventRef(EventReference {
             event_id: parameter(query, "eventID").parse().unwrap_or(0),
@@ -102,7 +102,7 @@ pub(crate) fn header(link: &api::Link) -> String {
 }
 
 /// Parses the links in headers.
-pub(crate) fn of_headers(headers: &HeaderMap) -> Vec<api::Link> {
+pub(crate) fn from_headers(headers: &HeaderMap) -> Vec<api::Link> {
     let one = |text: &str| {
         let (url, rest) = text.split_once('>')?;
         let kind = rest.split([';', ',']).find_map(|part| part.trim().strip_prefix("type="))?;
@@ -115,5 +115,5 @@ pub(crate) fn of_headers(headers: &HeaderMap) -> Vec<api::Link> {
 const SCHEME: &str = "temporal://";
 
 /// Maximum number of links per event, and maximum bytes per link.
-const MOST: usize = 10;
-const LONGEST: usize = 4000;
+const MAX_LINKS: usize = 10;
+const MAX_URL_LEN: usize = 4000;

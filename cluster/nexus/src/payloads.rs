@@ -21,7 +21,7 @@ pub(crate) fn write(payload: Option<&Payload>) -> (String, Bytes) {
         ("json/protobuf", 2, Some(name), _) => format!("{JSON}; format=protobuf; message-type=\"{name}\""),
         ("binary/protobuf", 2, Some(name), _) => format!("{PROTOBUF}; message-type=\"{name}\""),
         (UNKNOWN, 2, _, Some(kind)) => kind.into(),
-        _ => return (WHOLE.into(), payload.encode_to_vec().into()),
+        _ => return (TEMPORAL_PAYLOAD.into(), payload.encode_to_vec().into()),
     };
     (kind, payload.data.clone())
 }
@@ -32,7 +32,7 @@ pub(crate) fn read(content_type: &str, data: Bytes) -> Result<Payload, &'static 
     let kind = parts.next().unwrap_or_default().to_ascii_lowercase();
     let name = parts.find_map(|part| part.strip_prefix("message-type=")).map(|name| name.trim_matches('"'));
     let (encoding, more) = match (kind.as_str(), name) {
-        (WHOLE, _) => return Payload::decode(data).map_err(|_| "the body is no payload"),
+        (TEMPORAL_PAYLOAD, _) => return Payload::decode(data).map_err(|_| "the body is no payload"),
         ("", _) if data.is_empty() => ("binary/null", None),
         (JSON, None) => ("json/plain", None),
         (BYTES, None) => ("binary/plain", None),
@@ -48,6 +48,6 @@ pub(crate) fn read(content_type: &str, data: Bytes) -> Result<Payload, &'static 
 const BYTES: &str = "application/octet-stream";
 const PROTOBUF: &str = "application/x-protobuf";
 /// The content type of a body that is a whole payload message, with its metadata.
-const WHOLE: &str = "application/x-temporal-payload";
+const TEMPORAL_PAYLOAD: &str = "application/x-temporal-payload";
 /// The encoding for a content type that maps to no other encoding.
 const UNKNOWN: &str = "unknown/nexus-content";

@@ -18,7 +18,7 @@ use proto::{
         },
     },
 };
-use replicator_types::{io::Delivery, nexus::LONGEST_TOKEN};
+use replicator_types::{io::Delivery, nexus::MAX_TOKEN_LENGTH};
 
 use crate::{
     failures::{self, handler_error},
@@ -100,7 +100,7 @@ pub fn failed(error: Failure) -> Delivery {
 pub fn delivery(answer: Answer, is_start: bool) -> Delivery {
     let started = match answer {
         Answer::Failure(error) => return failed(error),
-        Answer::Error(error) => return failed(failures::of_old_error(&error)),
+        Answer::Error(error) => return failed(failures::from_legacy_error(&error)),
         Answer::Silence(why) => return failed(handler_error(520, why)),
         Answer::Response(_) if !is_start => return Delivery::Accepted,
         Answer::Response(response) => match response.variant {
@@ -115,15 +115,15 @@ pub fn delivery(answer: Answer, is_start: bool) -> Delivery {
         Some(Started::SyncSuccess(done)) => {
             Delivery::Ended(Outcome { result: done.payload, ..Outcome::default() }, links::read_all(&done.links))
         }
-        Some(Started::AsyncSuccess(begun)) if (1..=LONGEST_TOKEN).contains(&begun.operation_token.len()) => {
+        Some(Started::AsyncSuccess(begun)) if (1..=MAX_TOKEN_LENGTH).contains(&begun.operation_token.len()) => {
             Delivery::Started(begun.operation_token, links::read_all(&begun.links))
         }
         Some(Started::AsyncSuccess(_)) => {
-            failed(handler_error(400, format!("the operation token must have 1 to {LONGEST_TOKEN} bytes")))
+            failed(handler_error(400, format!("the operation token must have 1 to {MAX_TOKEN_LENGTH} bytes")))
         }
         Some(Started::Failure(failure)) => unsuccessful(is_cancellation(&failure), failure),
         Some(Started::OperationError(error)) => {
-            let failure = failures::read(&failures::write_old(&error.failure.unwrap_or_default()));
+            let failure = failures::read(&failures::write_legacy(&error.failure.unwrap_or_default()));
             unsuccessful(error.operation_state == "canceled", failure)
         }
         None => failed(handler_error(500, "the handler's answer says nothing of the operation")),

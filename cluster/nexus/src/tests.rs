@@ -72,7 +72,7 @@ fn a_start_arrives_as_it_was_sent_but_for_the_secrets_of_its_caller() {
     let sent = tasks::start(&operation, &Reference::default(), &link(), None, "http://back/?a=b".into());
     let (head, body) =
         calling::request("http://there/nexus/endpoints/1/services/", &sent, Duration::ZERO).unwrap().into_parts();
-    let Some(Route::Handler(_, path)) = Route::of(head.uri.path()) else { panic!("{}", head.uri) };
+    let Some(Route::Handler(_, path)) = Route::from_path(head.uri.path()) else { panic!("{}", head.uri) };
     let arrived = serving::request(&path, &head, body).unwrap();
     assert_eq!(arrived.variant, sent.variant);
     assert_eq!(["authorization", "host", "tenant"].map(|name| arrived.header.contains_key(name)), [false, false, true]);
@@ -102,7 +102,7 @@ fn handler_errors_keep_their_causes_and_say_whether_to_try_again() {
 }
 
 #[test]
-fn a_result_that_comes_at_once_has_its_state() {
+fn a_synchronous_result_has_its_state() {
     use proto::temporal::api::nexus::v1::{Response, StartOperationResponse, response, start_operation_response};
     let variant = Some(start_operation_response::Variant::SyncSuccess(Default::default()));
     let variant = Some(response::Variant::StartOperation(StartOperationResponse { variant }));

@@ -9,8 +9,8 @@ use replicator_types::{
 };
 
 use crate::{
-    journal::{Deed, KEPT, Kind},
-    order::{Move, Order, What},
+    command::{Action, Command, Failover},
+    journal::{JournalEntry, Kind, MAX_JOURNAL_ENTRIES},
     policy::{Durability, Mode, Policy},
 };
 
@@ -54,9 +54,9 @@ pub struct Decisions {
     /// Automatic failover is paused for all namespaces, and no cluster needs a lease.
     pub is_paused: bool,
     /// The latest journal entries, oldest first.
-    pub journal: VecDeque<Deed>,
+    pub journal: VecDeque<JournalEntry>,
     /// For each cluster, the log index of the last forced takeover from it.
-    pub(crate) deposed: BTreeMap<ClusterName, u64>,
+    pub(crate) last_takeover: BTreeMap<ClusterName, u64>,
 }
 
 /// A namespace that the quorum governs.
@@ -67,14 +67,14 @@ pub struct Governed {
     /// The failover policy.
     pub policy: Policy,
     /// The active cluster.
-    pub holder: ClusterName,
+    pub active_cluster: ClusterName,
     /// The failover version.
     pub version: FailoverVersion,
     /// The log index of the last change to where the namespace is active or who serves it. A command that names another
     /// revision is stale.
     pub revision: u64,
     /// Who may serve the namespace.
-    pub tenancy: Tenancy,
+    pub ownership: Ownership,
     /// When the active cluster became active.
     pub since: Timestamp,
     /// Whether automatic failover is paused.
@@ -83,15 +83,15 @@ pub struct Governed {
     /// entry must not become active.
     pub governed_from: u64,
     /// The synchronous replica, if there is a cluster that is guaranteed to have every acknowledged write.
-    pub partner: Option<ClusterName>,
+    pub sync_replica: Option<ClusterName>,
 }
 
 impl Governed {
     /// Whether a cluster has every acknowledged write, or is not required to.
     #[must_use]
     pub fn is_safe_in(&self, cluster: &ClusterName) -> bool {
-        match &self.partner {
-            Some(partner) => partner == cluster,
+        match &self.sync_replica {
+            Some(sync_replica) => sync_replica == cluster,
             None => self.policy.durability != Durability::RemoteOrWait,
         }
     }
@@ -99,9 +99,9 @@ impl Governed {
 
 /// Who may serve a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Tenancy {
+pub enum Ownership {
     /// The active cluster, possibly without a lease: it may not know yet that it needs one.
-    Free,
+    Unleased,
     /// No cluster, until the active cluster accepts the namespace.
     Vacant,
     /// This process incarnation of the active cluster, while it holds a lease.
@@ -135,35 +135,35 @@ impl Decisions {
     }
 
     /// Applies the entry at `index`.
-    pub(crate) fn apply(&mut self, index: u64, order: &Order) -> Result<(), Refusal> {
+    pub(crate) fn apply(&mut self, index: u64, command: &Command) -> Result<(), Refusal> {
         self.index = index;
-        match &order.what {
-            What::SetPolicy { namespace, name, policy, holder, version } => {
-                self.set_policy(index, order, *namespace, (name, policy, holder, *version))
+        match &command.action {
+            Action::SetPolicy { namespace, name, policy, active_cluster, version } => {
+                self.set_policy(index, command, *namespace, (name, policy, active_cluster, *version))
             }
-            What::Accept { namespace, revision, by, incarnation, version } => {
-                self.accept(index, order, (*namespace, *revision), (by, *incarnation, *version))
+            Action::Accept { namespace, revision, by, incarnation, version } => {
+                self.accept(index, command, (*namespace, *revision), (by, *incarnation, *version))
             }
-            What::Move(wanted) => self.shift(index, order, wanted),
-            What::Pair { namespace, revision, partner } => {
-                self.pair(index, order, (*namespace, *revision), partner.as_ref())
+            Action::Failover(request) => self.fail_over(index, command, request),
+            Action::SetSyncReplica { namespace, revision, sync_replica } => {
+                self.set_sync_replica(index, command, (*namespace, *revision), sync_replica.as_ref())
             }
-            What::Pause { namespace, is_paused } => self.pause(index, order, *namespace, *is_paused),
-            What::Join(peer) => {
+            Action::Pause { namespace, is_paused } => self.pause(index, command, *namespace, *is_paused),
+            Action::Join(peer) => {
                 let name = peer.name.to_string();
                 self.members.insert(peer.id, Peer { joined: index, ..peer.clone() });
-                self.note(index, order, name, Kind::Joined);
+                self.append_journal(index, command, name, Kind::Joined);
                 Ok(())
             }
-            What::Enfranchise(_) => Ok(()),
-            What::Leave(id) => {
+            Action::Promote(_) => Ok(()),
+            Action::Leave(id) => {
                 let gone = self.members.remove(id).ok_or("it is not a member")?;
-                self.note(index, order, gone.name.to_string(), Kind::Left);
+                self.append_journal(index, command, gone.name.to_string(), Kind::Left);
                 Ok(())
             }
-            What::Advise { namespace, to } => {
+            Action::Advise { namespace, to } => {
                 let name = self.governed(*namespace)?.name.clone();
-                self.note(index, order, name, Kind::Advised(to.clone()));
+                self.append_journal(index, command, name, Kind::Advised(to.clone()));
                 Ok(())
             }
         }
@@ -176,9 +176,9 @@ impl Decisions {
     fn set_policy(
         &mut self,
         index: u64,
-        order: &Order,
+        command: &Command,
         namespace: NamespaceId,
-        (name, policy, holder, version): (&str, &Policy, &ClusterName, FailoverVersion),
+        (name, policy, active_cluster, version): (&str, &Policy, &ClusterName, FailoverVersion),
     ) -> Result<(), Refusal> {
         policy.check(self)?;
         let before = self.namespaces.get(&namespace);
@@ -190,110 +190,117 @@ impl Decisions {
         let fresh = || Governed {
             name: name.to_owned(),
             policy: policy.clone(),
-            holder: holder.clone(),
+            active_cluster: active_cluster.clone(),
             version,
             revision: index,
-            tenancy: Tenancy::Free,
-            since: order.at,
+            ownership: Ownership::Unleased,
+            since: command.at,
             is_paused: false,
             governed_from: index,
-            partner: None,
+            sync_replica: None,
         };
         let next = known.map(|known| Governed { policy: policy.clone(), governed_from: index, ..known });
         let next = next.unwrap_or_else(fresh);
         // A cluster that did not need a lease may not know yet that it does.
-        let tenancy = if policy.mode == Mode::Automatic { next.tenancy } else { Tenancy::Free };
-        let revision = if tenancy == next.tenancy { next.revision } else { index };
-        let partner = next.partner.filter(|_| policy.mode == Mode::Automatic);
-        self.namespaces.insert(namespace, Governed { tenancy, revision, partner, ..next });
-        self.note(index, order, name.to_owned(), Kind::Policy);
+        let ownership = if policy.mode == Mode::Automatic { next.ownership } else { Ownership::Unleased };
+        let revision = if ownership == next.ownership { next.revision } else { index };
+        let sync_replica = next.sync_replica.filter(|_| policy.mode == Mode::Automatic);
+        self.namespaces.insert(namespace, Governed { ownership, revision, sync_replica, ..next });
+        self.append_journal(index, command, name.to_owned(), Kind::Policy);
         Ok(())
     }
 
     fn accept(
         &mut self,
         index: u64,
-        order: &Order,
+        command: &Command,
         (namespace, revision): (NamespaceId, u64),
         (by, incarnation, version): (&ClusterName, u64, FailoverVersion),
     ) -> Result<(), Refusal> {
         let is_leased = self.namespaces.get(&namespace).is_some_and(|governed| self.is_leased(governed));
         let governed = self.governed(namespace)?;
         if governed.revision != revision {
-            return Err(OVERTAKEN.into());
+            return Err(STALE_REVISION.into());
         }
-        let has_moved = governed.tenancy == Tenancy::Free && governed.version < version;
-        if governed.holder != *by && !has_moved {
-            return Err(format!("the namespace is active in cluster {}", governed.holder));
+        let has_failed_over = governed.ownership == Ownership::Unleased && governed.version < version;
+        if governed.active_cluster != *by && !has_failed_over {
+            return Err(format!("the namespace is active in cluster {}", governed.active_cluster));
         }
-        let from = std::mem::replace(&mut governed.holder, by.clone());
+        let from = std::mem::replace(&mut governed.active_cluster, by.clone());
         governed.version = governed.version.max(version);
-        governed.tenancy = if is_leased { Tenancy::Held(incarnation) } else { Tenancy::Free };
+        governed.ownership = if is_leased { Ownership::Held(incarnation) } else { Ownership::Unleased };
         governed.revision = index;
         if from != *by {
-            governed.since = order.at;
-            governed.partner = None;
+            governed.since = command.at;
+            governed.sync_replica = None;
             let (name, version) = (governed.name.clone(), governed.version);
-            self.note(index, order, name, Kind::Moved { from, to: by.clone(), version });
+            self.append_journal(index, command, name, Kind::FailedOver { from, to: by.clone(), version });
         }
         Ok(())
     }
 
-    fn shift(&mut self, index: u64, order: &Order, wanted: &Move) -> Result<(), Refusal> {
-        let Move { namespace, revision, from, to, version, is_seizure, is_complete } = wanted;
-        if *is_seizure {
-            self.deposed.insert(from.clone(), index);
+    fn fail_over(&mut self, index: u64, command: &Command, request: &Failover) -> Result<(), Refusal> {
+        let Failover { namespace, revision, from, to, version, is_forced_takeover, is_complete } = request;
+        if *is_forced_takeover {
+            self.last_takeover.insert(from.clone(), index);
         }
         let versions = self.cluster(to).and_then(|peer| peer.versions);
         let versions = versions.ok_or_else(|| format!("cluster {to} has no member in the quorum"))?;
         let is_leased = self.namespaces.get(namespace).is_some_and(|governed| self.is_leased(governed));
         let governed = self.governed(*namespace)?;
-        if governed.revision != *revision || governed.holder != *from {
-            return Err(OVERTAKEN.into());
+        if governed.revision != *revision || governed.active_cluster != *from {
+            return Err(STALE_REVISION.into());
         }
-        if *is_seizure && !(is_leased && matches!(governed.tenancy, Tenancy::Held(_))) {
+        if *is_forced_takeover && !(is_leased && matches!(governed.ownership, Ownership::Held(_))) {
             return Err("the active cluster may be serving the namespace without a lease".into());
         }
-        if let Some(partner) = governed.partner.as_ref().filter(|partner| !is_complete && *partner != to) {
-            return Err(lacks(partner, to));
+        if let Some(sync_replica) =
+            governed.sync_replica.as_ref().filter(|sync_replica| !is_complete && *sync_replica != to)
+        {
+            return Err(not_sync_replica(sync_replica, to));
         }
         governed.version = next_version(versions.initial, versions.increment, governed.version.max(*version));
-        governed.holder = to.clone();
-        governed.partner = None;
+        governed.active_cluster = to.clone();
+        governed.sync_replica = None;
         governed.revision = index;
-        governed.since = order.at;
-        governed.tenancy = if is_leased { Tenancy::Vacant } else { Tenancy::Free };
+        governed.since = command.at;
+        governed.ownership = if is_leased { Ownership::Vacant } else { Ownership::Unleased };
         let (name, version) = (governed.name.clone(), governed.version);
-        self.note(index, order, name, Kind::Moved { from: from.clone(), to: to.clone(), version });
+        self.append_journal(index, command, name, Kind::FailedOver { from: from.clone(), to: to.clone(), version });
         Ok(())
     }
 
-    fn pair(
+    fn set_sync_replica(
         &mut self,
         index: u64,
-        order: &Order,
+        command: &Command,
         (namespace, revision): (NamespaceId, u64),
-        partner: Option<&ClusterName>,
+        sync_replica: Option<&ClusterName>,
     ) -> Result<(), Refusal> {
         let governed = self.governed(namespace)?;
         if governed.revision != revision {
-            return Err(OVERTAKEN.into());
+            return Err(STALE_REVISION.into());
         }
         // Invalidates commands that were based on the previous state.
         governed.revision = index;
-        let before = std::mem::replace(&mut governed.partner, partner.cloned());
+        let before = std::mem::replace(&mut governed.sync_replica, sync_replica.cloned());
         let name = governed.name.clone();
-        if before.as_ref() == partner {
+        if before.as_ref() == sync_replica {
             return Ok(());
         }
-        self.note(index, order, name, partner.map_or(Kind::Alone, |partner| Kind::Confirmed(partner.clone())));
+        self.append_journal(
+            index,
+            command,
+            name,
+            sync_replica.map_or(Kind::SyncReplicaCleared, |sync_replica| Kind::SyncReplicaSet(sync_replica.clone())),
+        );
         Ok(())
     }
 
     fn pause(
         &mut self,
         index: u64,
-        order: &Order,
+        command: &Command,
         namespace: Option<NamespaceId>,
         is_paused: bool,
     ) -> Result<(), Refusal> {
@@ -309,19 +316,26 @@ impl Decisions {
         }
         // A partitioned cluster may not know that it needs a lease again.
         for (_, governed) in self.namespaces.iter_mut().filter(|(id, _)| namespace.is_none_or(|only| only == **id)) {
-            governed.tenancy = Tenancy::Free;
-            governed.partner = None;
+            governed.ownership = Ownership::Unleased;
+            governed.sync_replica = None;
             governed.revision = index;
             governed.governed_from = index;
         }
-        self.note(index, order, name, if is_paused { Kind::Paused } else { Kind::Resumed });
+        self.append_journal(index, command, name, if is_paused { Kind::Paused } else { Kind::Resumed });
         Ok(())
     }
 
-    fn note(&mut self, index: u64, order: &Order, what: String, kind: Kind) {
-        let Order { at, who, why, .. } = order;
-        self.journal.push_back(Deed { index, at: *at, who: who.clone(), why: why.clone(), what, kind });
-        let surplus = self.journal.len().saturating_sub(KEPT);
+    fn append_journal(&mut self, index: u64, command: &Command, subject: String, kind: Kind) {
+        let Command { at, requester, reason, .. } = command;
+        self.journal.push_back(JournalEntry {
+            index,
+            at: *at,
+            requester: requester.clone(),
+            reason: reason.clone(),
+            subject,
+            kind,
+        });
+        let surplus = self.journal.len().saturating_sub(MAX_JOURNAL_ENTRIES);
         self.journal.drain(..surplus);
     }
 }
@@ -331,9 +345,9 @@ impl Decisions {
 mod tests;
 
 /// The error for a failover to a cluster other than the synchronous replica.
-pub(crate) fn lacks(partner: &ClusterName, to: &ClusterName) -> String {
-    format!("cluster {partner} has every acknowledged write, and {to} may not: fail over to {partner}")
+pub(crate) fn not_sync_replica(sync_replica: &ClusterName, to: &ClusterName) -> String {
+    format!("cluster {sync_replica} has every acknowledged write, and {to} may not: fail over to {sync_replica}")
 }
 
 /// The error for a command with a stale revision.
-const OVERTAKEN: &str = "another decision about the namespace was made in the meantime";
+const STALE_REVISION: &str = "another decision about the namespace was made in the meantime";

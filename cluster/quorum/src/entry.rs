@@ -11,17 +11,17 @@ use raft::eraftpb::{
 };
 
 use crate::{
+    command::{Action, Command},
     decisions::Decisions,
-    order::{Order, What},
     wire::Malformed,
 };
 
 /// The `raft` configuration change for a command, if the command changes the membership.
-pub(crate) fn change(order: &Order) -> Option<ConfChange> {
-    let (kind, id) = match &order.what {
-        What::Join(peer) => (ConfChangeType::AddLearnerNode, peer.id),
-        What::Enfranchise(id) => (ConfChangeType::AddNode, *id),
-        What::Leave(id) => (ConfChangeType::RemoveNode, *id),
+pub(crate) fn change(command: &Command) -> Option<ConfChange> {
+    let (kind, id) = match &command.action {
+        Action::Join(peer) => (ConfChangeType::AddLearnerNode, peer.id),
+        Action::Promote(id) => (ConfChangeType::AddNode, *id),
+        Action::Leave(id) => (ConfChangeType::RemoveNode, *id),
         _ => return None,
     };
     let mut change = ConfChange::default();
@@ -31,34 +31,35 @@ pub(crate) fn change(order: &Order) -> Option<ConfChange> {
 }
 
 /// Encodes a command.
-pub(crate) fn encode(order: &Order) -> Vec<u8> {
-    wire::Order::from(order).encode_to_vec()
+pub(crate) fn encode(command: &Command) -> Vec<u8> {
+    wire::Order::from(command).encode_to_vec()
 }
 
 /// The command in an entry; `None` for a leader's first, empty entry.
-pub(crate) fn order(entry: &Entry) -> Option<Order> {
+pub(crate) fn command(entry: &Entry) -> Option<Command> {
     let bytes = if entry.get_entry_type() == EntryType::EntryNormal { &entry.data } else { &entry.context };
     if bytes.is_empty() {
         return None;
     }
-    let order = wire::Order::decode(&**bytes).map_err(|_| Malformed("order")).and_then(|order| Order::try_from(&order));
-    Some(order.expect("entries are validated on receipt"))
+    let command =
+        wire::Order::decode(&**bytes).map_err(|_| Malformed("order")).and_then(|command| Command::try_from(&command));
+    Some(command.expect("entries are validated on receipt"))
 }
 
 fn entry_out(entry: &Entry) -> wire::Entry {
-    let order = order(entry);
+    let order = command(entry);
     wire::Entry { index: entry.index, term: entry.term, order: order.as_ref().map(Into::into) }
 }
 
 pub(crate) fn entry_in(entry: &wire::Entry) -> Result<Entry, Malformed> {
     let mut made = Entry { index: entry.index, term: entry.term, ..Entry::default() };
-    let Some(order) = entry.order.as_ref().map(Order::try_from).transpose()? else { return Ok(made) };
-    match change(&order) {
-        None => made.data = encode(&order).into(),
+    let Some(command) = entry.order.as_ref().map(Command::try_from).transpose()? else { return Ok(made) };
+    match change(&command) {
+        None => made.data = encode(&command).into(),
         Some(change) => {
             made.set_entry_type(EntryType::EntryConfChange);
             made.data = change.write_to_bytes().map_err(|_| Malformed("order"))?.into();
-            made.context = encode(&order).into();
+            made.context = encode(&command).into();
         }
     }
     Ok(made)

@@ -7,17 +7,17 @@ use replicator_types::{
 
 /// A decision that is of interest to operators.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Deed {
+pub struct JournalEntry {
     /// The log index of the decision.
     pub index: u64,
     /// When the decision was requested, by the requester's clock.
     pub at: Timestamp,
     /// Who requested it.
-    pub who: String,
+    pub requester: String,
     /// The reason given.
-    pub why: String,
+    pub reason: String,
     /// The namespace or member concerned; empty for all.
-    pub what: String,
+    pub subject: String,
     /// What happened to the subject.
     pub kind: Kind,
 }
@@ -26,7 +26,7 @@ pub struct Deed {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Kind {
     /// A namespace failed over.
-    Moved {
+    FailedOver {
         /// The previously active cluster.
         from: ClusterName,
         /// The new active cluster.
@@ -45,12 +45,12 @@ pub enum Kind {
     /// A member left.
     Left,
     /// This cluster became the synchronous replica: it has every acknowledged write.
-    Confirmed(ClusterName),
+    SyncReplicaSet(ClusterName),
     /// The namespace no longer has a synchronous replica.
-    Alone,
+    SyncReplicaCleared,
     /// A failover to this cluster is recommended.
     Advised(ClusterName),
 }
 
 /// How many journal entries are kept.
-pub(crate) const KEPT: usize = 500;
+pub(crate) const MAX_JOURNAL_ENTRIES: usize = 500;

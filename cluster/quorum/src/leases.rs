@@ -10,39 +10,39 @@ use replicator_types::{
 
 use crate::{
     decisions::MemberId,
-    timing::{DRIFT, LEASE, Steady},
+    timing::{DRIFT, LEASE, MonotonicTime},
 };
 
 /// The lease grants that this member has issued.
 #[derive(Debug)]
-pub(crate) struct Promises {
+pub(crate) struct LeaseGrants {
     /// For each cluster, when its grant expires and its applied index at the time of the grant. The cluster knows of
     /// all takeovers up to that index.
-    given: BTreeMap<ClusterName, (Steady, u64)>,
+    given: BTreeMap<ClusterName, (MonotonicTime, u64)>,
     /// Until this time, the member must assume that any cluster holds a grant.
-    unknown: Steady,
+    unknown_until: MonotonicTime,
 }
 
-impl Promises {
+impl LeaseGrants {
     /// The state of a starting member, which does not remember its earlier grants.
-    pub(crate) fn new(now: Steady) -> Self {
-        let unknown = if planted(Defect::PromiseIsForgotten) { now } else { now + LEASE };
-        Self { given: BTreeMap::new(), unknown }
+    pub(crate) fn new(now: MonotonicTime) -> Self {
+        let unknown_until = if planted(Defect::PromiseIsForgotten) { now } else { now + LEASE };
+        Self { given: BTreeMap::new(), unknown_until }
     }
 
     /// Handles a change of voters. Leases that the previous voters granted remain valid for a while.
-    pub(crate) fn renew(&mut self, now: Steady) {
-        self.unknown = self.unknown.max(now + LEASE);
+    pub(crate) fn handle_voter_change(&mut self, now: MonotonicTime) {
+        self.unknown_until = self.unknown_until.max(now + LEASE);
     }
 
-    pub(crate) fn give(&mut self, to: &ClusterName, applied: u64, now: Steady) {
+    pub(crate) fn grant(&mut self, to: &ClusterName, applied: u64, now: MonotonicTime) {
         self.given.insert(to.clone(), (now + LEASE, applied));
     }
 
     /// Whether a forced takeover from a cluster, in the entry at `index`, would violate a lease grant.
-    pub(crate) fn bind(&self, to: &ClusterName, index: u64, now: Steady) -> bool {
+    pub(crate) fn blocks_takeover(&self, to: &ClusterName, index: u64, now: MonotonicTime) -> bool {
         let is_given = self.given.get(to).is_some_and(|(until, applied)| now < *until && *applied < index);
-        now < self.unknown || is_given
+        now < self.unknown_until || is_given
     }
 }
 
@@ -50,39 +50,39 @@ impl Promises {
 #[derive(Debug)]
 pub(crate) struct Lease {
     /// The numbers and send times of the latest lease requests.
-    asked: VecDeque<(u64, Steady)>,
+    requests: VecDeque<(u64, MonotonicTime)>,
     next: u64,
     /// For each member, the send time of the latest request that it granted.
-    granted: BTreeMap<MemberId, Steady>,
+    granted: BTreeMap<MemberId, MonotonicTime>,
 }
 
 impl Lease {
     /// The state of a starting process. `first` must differ from the request numbers of other processes, because
     /// responses to those may still arrive.
     pub(crate) fn new(first: u64) -> Self {
-        Self { asked: VecDeque::new(), next: first, granted: BTreeMap::new() }
+        Self { requests: VecDeque::new(), next: first, granted: BTreeMap::new() }
     }
 
     /// Starts a new lease request and returns its number.
-    pub(crate) fn ask(&mut self, now: Steady) -> u64 {
+    pub(crate) fn request(&mut self, now: MonotonicTime) -> u64 {
         self.next = self.next.wrapping_add(1);
-        self.asked.push_back((self.next, now));
-        if REMEMBERED < self.asked.len() {
-            self.asked.pop_front();
+        self.requests.push_back((self.next, now));
+        if MAX_REQUESTS < self.requests.len() {
+            self.requests.pop_front();
         }
         self.next
     }
 
-    pub(crate) fn grant(&mut self, from: MemberId, number: u64, now: Steady) {
-        let Some((_, asked)) = self.asked.iter().find(|(asked, _)| *asked == number) else { return };
+    pub(crate) fn handle_grant(&mut self, from: MemberId, number: u64, now: MonotonicTime) {
+        let Some((_, asked)) = self.requests.iter().find(|(asked, _)| *asked == number) else { return };
         let since = if planted(Defect::LeaseCountsFromTheAnswer) { now } else { *asked };
         let known = self.granted.entry(from).or_default();
         *known = since.max(*known);
     }
 
     /// When the lease that a majority of the voters has granted expires.
-    pub(crate) fn until(&self, voters: &[u64]) -> Option<Steady> {
-        let mut since: Vec<Steady> =
+    pub(crate) fn until(&self, voters: &[u64]) -> Option<MonotonicTime> {
+        let mut since: Vec<MonotonicTime> =
             voters.iter().filter_map(|voter| self.granted.get(&MemberId(*voter)).copied()).collect();
         since.sort_unstable_by(|one, other| other.cmp(one));
         let length = if planted(Defect::LeaseIgnoresDrift) { LEASE } else { LEASE - DRIFT };
@@ -91,7 +91,7 @@ impl Lease {
 }
 
 /// How many requests may still be granted: more than are sent within one lease duration.
-const REMEMBERED: usize = 16;
+const MAX_REQUESTS: usize = 16;
 
 #[cfg(test)]
 mod tests {
@@ -99,41 +99,41 @@ mod tests {
 
     use super::*;
 
-    fn at(millis: u64) -> Steady {
-        Steady(Duration::from_millis(millis))
+    fn at(millis: u64) -> MonotonicTime {
+        MonotonicTime(Duration::from_millis(millis))
     }
 
     #[test]
-    fn a_lease_runs_from_the_question_that_a_majority_answered() {
+    fn a_lease_runs_from_the_request_that_a_majority_granted() {
         let mut lease = Lease::new(u64::MAX);
-        let (first, second) = (lease.ask(at(100)), lease.ask(at(600)));
+        let (first, second) = (lease.request(at(100)), lease.request(at(600)));
         let until = |lease: &Lease| lease.until(&[1, 2, 3]);
-        lease.grant(MemberId(1), second, at(600));
+        lease.handle_grant(MemberId(1), second, at(600));
         assert_eq!(until(&lease), None, "one of three is no majority");
-        lease.grant(MemberId(2), first, at(900));
+        lease.handle_grant(MemberId(2), first, at(900));
         assert_eq!(until(&lease), Some(at(100) + (LEASE - DRIFT)));
-        lease.grant(MemberId(3), second, at(700));
+        lease.handle_grant(MemberId(3), second, at(700));
         assert_eq!(until(&lease), Some(at(600) + (LEASE - DRIFT)));
-        lease.grant(MemberId(2), 99, at(800));
+        lease.handle_grant(MemberId(2), 99, at(800));
         assert_eq!(until(&lease), Some(at(600) + (LEASE - DRIFT)), "nobody asked that");
     }
 
     #[test]
-    fn an_answer_to_an_earlier_process_promises_nothing() {
+    fn a_grant_to_an_earlier_process_is_ignored() {
         let (mut before, mut after) = (Lease::new(7), Lease::new(70_000));
-        let late = before.ask(at(100));
-        after.ask(at(9_000));
-        after.grant(MemberId(1), late, at(9_001));
+        let late = before.request(at(100));
+        after.request(at(9_000));
+        after.handle_grant(MemberId(1), late, at(9_001));
         assert_eq!(after.until(&[1]), None);
     }
 
     #[test]
-    fn a_member_that_starts_may_have_promised_anything() {
-        let (a, mut promises) = ("a".into(), Promises::new(at(0)));
-        assert!(promises.bind(&a, 7, at(2_999)) && !promises.bind(&a, 7, at(3_000)));
-        promises.give(&a, 6, at(3_500));
-        assert!(promises.bind(&a, 7, at(6_499)) && !promises.bind(&a, 7, at(6_500)));
-        assert!(!promises.bind(&a, 6, at(3_500)), "the cluster knows that it was seized");
-        assert!(!promises.bind(&"b".into(), 7, at(3_500)));
+    fn a_starting_member_may_have_granted_any_lease() {
+        let (a, mut grants) = ("a".into(), LeaseGrants::new(at(0)));
+        assert!(grants.blocks_takeover(&a, 7, at(2_999)) && !grants.blocks_takeover(&a, 7, at(3_000)));
+        grants.grant(&a, 6, at(3_500));
+        assert!(grants.blocks_takeover(&a, 7, at(6_499)) && !grants.blocks_takeover(&a, 7, at(6_500)));
+        assert!(!grants.blocks_takeover(&a, 6, at(3_500)), "the cluster knows that it was seized");
+        assert!(!grants.blocks_takeover(&"b".into(), 7, at(3_500)));
     }
 }

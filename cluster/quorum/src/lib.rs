@@ -12,7 +12,7 @@
 //!
 //! - The cluster periodically requests a lease from every member. A member that grants it guarantees not to support any
 //!   takeover from that cluster for [`timing::LEASE`]. Grants from a majority form the lease. The cluster counts from
-//!   when it sent the request, the members from when they responded, each on a monotonic clock ([`Steady`]).
+//!   when it sent the request, the members from when they responded, each on a monotonic clock ([`MonotonicTime`]).
 //! - An entry that takes a namespace from a cluster without its consent is a *forced takeover*. A member does not
 //!   append such an entry while that cluster holds its grant, and afterwards grants nothing to that cluster until it
 //!   has applied the log that far.
@@ -27,9 +27,9 @@ pub mod timing;
 
 pub mod policy;
 
+pub mod command;
 pub mod decisions;
 pub mod journal;
-pub mod order;
 
 mod entry;
 mod wire;
@@ -39,22 +39,22 @@ mod log;
 mod leases;
 mod reports;
 
-mod judgement;
-mod pursuit;
+mod evaluation;
+mod pending_failover;
 mod stored;
 
-pub mod tenure;
+pub mod lease_state;
 
 pub mod member;
 
-pub use decisions::{Decisions, Governed, MemberId, Peer, Tenancy};
-pub use journal::{Deed, Kind};
-pub use judgement::Finding;
+pub use command::{Action, Command};
+pub use decisions::{Decisions, Governed, MemberId, Ownership, Peer};
+pub use evaluation::Finding;
+pub use journal::{JournalEntry, Kind};
+pub use lease_state::{Denied, LeaseState};
 pub use member::{Identity, Member, Output};
-pub use order::{Order, What};
 pub use policy::{Durability, Mode, Policy};
-pub use reports::{Partner, Report, Standing, Trouble};
-pub use stored::belonged;
-pub use tenure::{Denied, Tenure};
-pub use timing::Steady;
+pub use reports::{ClusterFault, NamespaceStatus, Report, SyncReplica};
+pub use stored::belonged_to_group;
+pub use timing::MonotonicTime;
 pub use wire::Malformed;

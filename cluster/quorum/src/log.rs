@@ -7,7 +7,7 @@ use raft::{
     eraftpb::{ConfState, Entry, HardState, Snapshot},
 };
 
-use crate::{decisions::Decisions, entry, order::Order};
+use crate::{command::Command, decisions::Decisions, entry};
 
 /// The log.
 #[derive(Clone, Debug, Default)]
@@ -43,8 +43,8 @@ impl Log {
     }
 
     /// Commands that are not applied yet, with their indexes.
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = (u64, Order)> + '_ {
-        self.pending().iter().filter_map(|one| Some((one.index, entry::order(one)?)))
+    pub(crate) fn pending_commands(&self) -> impl Iterator<Item = (u64, Command)> + '_ {
+        self.pending().iter().filter_map(|one| Some((one.index, entry::command(one)?)))
     }
 
     /// Appends entries at their index, replacing any existing entries from there on.
@@ -70,10 +70,10 @@ impl Log {
     /// Discards most applied entries once there are many.
     pub(crate) fn compact(&mut self) {
         let done = usize::try_from(self.applied.0 - self.base.0).unwrap_or(usize::MAX).min(self.entries.len());
-        if MANY < done {
-            let last = &self.entries[done - FEW - 1];
+        if COMPACTION_THRESHOLD < done {
+            let last = &self.entries[done - RETAINED_ENTRIES - 1];
             self.base = (last.index, last.term);
-            self.entries.drain(..done - FEW);
+            self.entries.drain(..done - RETAINED_ENTRIES);
         }
     }
 }
@@ -121,5 +121,5 @@ impl Storage for Log {
 }
 
 /// The number of applied entries that triggers compaction, and how many are retained for slightly lagging members.
-const MANY: usize = 256;
-const FEW: usize = 32;
+const COMPACTION_THRESHOLD: usize = 256;
+const RETAINED_ENTRIES: usize = 32;

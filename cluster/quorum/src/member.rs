@@ -7,7 +7,7 @@
 mod leading;
 mod leasing;
 mod outbox;
-mod pairing;
+mod sync_replica;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,19 +25,19 @@ use replicator_types::{
     version::{ClusterName, FailoverVersion},
 };
 
-use self::{outbox::Outbox, pairing::Pairing};
+use self::{outbox::Outbox, sync_replica::SyncReplicaState};
 use crate::{
-    decisions::{Decisions, MemberId, Peer, Tenancy},
+    command::{Action, Command, Failover},
+    decisions::{Decisions, MemberId, Ownership, Peer},
     entry,
-    judgement::Finding,
-    leases::{Lease, Promises},
+    evaluation::Finding,
+    lease_state::LeaseState,
+    leases::{Lease, LeaseGrants},
     log::Log,
-    order::{Move, Order, What},
-    pursuit::Pursuit,
-    reports::{Report, Reports, Standing, Trouble},
+    pending_failover::PendingFailover,
+    reports::{ClusterFault, NamespaceStatus, Report, Reports},
     stored::{self, Stored},
-    tenure::Tenure,
-    timing::{ELECTION_TICKS, HEARTBEAT_TICKS, RENEWAL, Steady, TICK},
+    timing::{ELECTION_TICKS, HEARTBEAT_TICKS, MonotonicTime, RENEWAL_INTERVAL, TICK},
     wire::{Malformed, namespace_of},
 };
 
@@ -48,7 +48,7 @@ pub struct Identity {
     pub me: Peer,
     /// The store incarnation. State written in another incarnation is discarded, because a member restored from a
     /// backup may have forgotten a vote.
-    pub life: u64,
+    pub store_incarnation: u64,
     /// The store was restored from a backup, and the quorum may govern namespaces for which this cluster believes that
     /// it is active.
     pub is_restored: bool,
@@ -64,10 +64,10 @@ pub enum Output {
     /// These decisions are committed and durable.
     Decided(Arc<Decisions>),
     /// The result of the proposal with this ticket.
-    Answer(u64, Result<(), String>),
+    ProposalResult(u64, Result<(), String>),
     /// Set or clear the synchronous replica, which must have every write of the namespace before it is acknowledged,
-    /// then call [`Member::handle_paired`].
-    Pair(NamespaceId, Option<ClusterName>),
+    /// then call [`Member::handle_sync_replica_set`].
+    SetSyncReplica(NamespaceId, Option<ClusterName>),
     /// The quorum asks this cluster for a graceful handover of a namespace.
     HandOver {
         /// The namespace.
@@ -75,57 +75,57 @@ pub enum Output {
         /// The target cluster.
         to: ClusterName,
         /// The reason.
-        why: String,
+        reason: String,
     },
 }
 
 /// An undecided proposal of this cluster.
 #[derive(Clone, Debug)]
-struct Wish {
-    order: Order,
-    is_yielded: bool,
-    until: Steady,
-    sent: Option<Steady>,
+struct Proposal {
+    command: Command,
+    has_stepped_down: bool,
+    until: MonotonicTime,
+    sent: Option<MonotonicTime>,
     /// Whether a caller is waiting for the result.
-    is_asked: bool,
+    has_waiter: bool,
 }
 
 /// A member.
 pub struct Member {
     me: Peer,
-    life: u64,
+    store_incarnation: u64,
     is_restored: bool,
     group: u64,
     /// The process incarnation.
     incarnation: u64,
     node: RawNode<Log>,
     entropy: Entropy,
-    now: Steady,
+    now: MonotonicTime,
     wall: Timestamp,
-    ticked: Steady,
-    renewed: Option<Steady>,
-    promises: Promises,
+    ticked: MonotonicTime,
+    renewed: Option<MonotonicTime>,
+    grants: LeaseGrants,
     lease: Lease,
     /// Forced takeovers that a lease grant blocks, by cluster: their log index, and when they were last received.
-    sought: BTreeMap<ClusterName, (u64, Steady)>,
+    blocked_takeovers: BTreeMap<ClusterName, (u64, MonotonicTime)>,
     /// The member that added this one, until the log contains that member.
-    host: Option<Peer>,
+    inviter: Option<Peer>,
     reports: Reports,
-    own: Report,
+    own_report: Report,
     /// The active cluster and failover version of each namespace, according to this cluster's records.
     records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
     /// Namespaces for which this cluster has stepped down: at which revision, and when.
-    yielded: BTreeMap<NamespaceId, (u64, Steady)>,
+    stepped_down: BTreeMap<NamespaceId, (u64, MonotonicTime)>,
     /// Namespaces that an operator made active in this cluster without the quorum, with their failover versions.
     forced: BTreeMap<NamespaceId, FailoverVersion>,
     /// The state of synchronous replication, by namespace.
-    pairings: BTreeMap<NamespaceId, Pairing>,
-    wishes: BTreeMap<u64, Wish>,
-    pursuits: BTreeMap<NamespaceId, Pursuit>,
+    sync_replica_states: BTreeMap<NamespaceId, SyncReplicaState>,
+    proposals: BTreeMap<u64, Proposal>,
+    pending_failovers: BTreeMap<NamespaceId, PendingFailover>,
     /// Tickets of the commands that this member has appended to the log as leader.
     proposed: BTreeSet<u64>,
-    leads_since: Option<Steady>,
-    suggested: BTreeMap<NamespaceId, Steady>,
+    leader_since: Option<MonotonicTime>,
+    suggested: BTreeMap<NamespaceId, MonotonicTime>,
     outbox: Outbox,
 }
 
@@ -135,12 +135,16 @@ impl Member {
     /// # Errors
     ///
     /// If the stored state cannot be parsed.
-    pub fn new(identity: Identity, kept: Option<&[u8]>, seed: u64, now: Steady) -> Result<Self, Malformed> {
+    pub fn new(identity: Identity, persisted: Option<&[u8]>, seed: u64, now: MonotonicTime) -> Result<Self, Malformed> {
         let mut entropy = Entropy::new(seed);
-        let Identity { mut me, life, is_restored } = identity;
-        let kept = kept.map(Stored::read).transpose()?.filter(|kept| kept.life == life);
-        let is_new = kept.is_none();
-        let Stored { id, group, log, yielded, forced, .. } = kept.unwrap_or_else(|| Stored::new(me.id, life));
+        let Identity { mut me, store_incarnation, is_restored } = identity;
+        let persisted = persisted
+            .map(Stored::read)
+            .transpose()?
+            .filter(|persisted| persisted.store_incarnation == store_incarnation);
+        let is_new = persisted.is_none();
+        let Stored { id, group, log, stepped_down, forced, .. } =
+            persisted.unwrap_or_else(|| Stored::new(me.id, store_incarnation));
         me.id = id;
         let decisions = log.decisions.clone();
         let config = Config {
@@ -148,7 +152,7 @@ impl Member {
             election_tick: ELECTION_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied: log.applied.0,
-            max_size_per_msg: LONGEST_MESSAGE,
+            max_size_per_msg: MAX_MESSAGE_BYTES,
             check_quorum: true,
             pre_vote: true,
             ..Config::default()
@@ -160,12 +164,12 @@ impl Member {
         // State from an earlier store incarnation is the evidence of data loss, so it is kept until a group readmits
         // the member.
         if is_new && !is_restored {
-            outbox.change();
+            outbox.mark_changed();
         }
-        outbox.later(Output::Decided(decisions));
+        outbox.push_after_write(Output::Decided(decisions));
         let mut member = Self {
             me,
-            life,
+            store_incarnation,
             is_restored,
             group,
             incarnation,
@@ -175,24 +179,24 @@ impl Member {
             wall: Timestamp::ZERO,
             ticked: now,
             renewed: None,
-            promises: Promises::new(now),
+            grants: LeaseGrants::new(now),
             lease: Lease::new(incarnation),
-            sought: BTreeMap::new(),
-            host: None,
+            blocked_takeovers: BTreeMap::new(),
+            inviter: None,
             reports: Reports::default(),
-            own: Report::default(),
+            own_report: Report::default(),
             records: BTreeMap::new(),
-            yielded: yielded.into_iter().map(|(namespace, revision)| (namespace, (revision, now))).collect(),
+            stepped_down: stepped_down.into_iter().map(|(namespace, revision)| (namespace, (revision, now))).collect(),
             forced,
-            pairings: BTreeMap::new(),
-            wishes: BTreeMap::new(),
-            pursuits: BTreeMap::new(),
+            sync_replica_states: BTreeMap::new(),
+            proposals: BTreeMap::new(),
+            pending_failovers: BTreeMap::new(),
             proposed: BTreeSet::new(),
-            leads_since: None,
+            leader_since: None,
             suggested: BTreeMap::new(),
             outbox,
         };
-        member.draw_patience();
+        member.set_election_timeout();
         Ok(member)
     }
 
@@ -211,7 +215,7 @@ impl Member {
     /// Members without a recent report. The driver should check who is at their addresses, which may be a member whose
     /// store was restored.
     pub fn silent(&self) -> impl Iterator<Item = &Peer> {
-        let leads = self.leads_since.is_some();
+        let leads = self.leader_since.is_some();
         let members = self.decisions().members.values().filter(move |_| leads);
         members.filter(|peer| self.reports.fresh(peer.id, self.now).is_none())
     }
@@ -236,34 +240,34 @@ impl Member {
 
     /// A member's latest report, and its age.
     #[must_use]
-    pub fn heard(&self, member: MemberId) -> Option<(&Report, Duration)> {
-        self.reports.of(member, self.now)
+    pub fn last_report(&self, member: MemberId) -> Option<(&Report, Duration)> {
+        self.reports.latest(member, self.now)
     }
 
     /// Which namespaces this member's cluster may serve. Must be published after every other call, before any output is
     /// processed.
     #[must_use]
-    pub fn tenure(&self) -> Tenure {
-        Tenure {
+    pub fn lease_state(&self) -> LeaseState {
+        LeaseState {
             decisions: self.outbox.decided.clone(),
             // The first thing that a new member applies is a snapshot taken after it joined.
-            is_lost: self.is_restored && self.outbox.decided.index == 0,
+            is_awaiting_readmission: self.is_restored && self.outbox.decided.index == 0,
             incarnation: self.incarnation,
             lease: self.lease.until(self.voters()).filter(|_| self.group != 0),
-            yielded: self.yielded.iter().map(|(namespace, (revision, _))| (*namespace, *revision)).collect(),
+            stepped_down: self.stepped_down.iter().map(|(namespace, (revision, _))| (*namespace, *revision)).collect(),
             forced: self.forced.clone(),
-            paired: self.paired(),
+            sync_replicated: self.sync_replicated(),
         }
     }
 
     /// The namespaces that should fail over, in this member's view.
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
-        self.moment().findings()
+        self.evaluator().findings()
     }
 
     /// Bootstraps a new group. Returns `false`, and does nothing, if the member already belongs to one.
-    pub fn found(&mut self) -> bool {
+    pub fn bootstrap(&mut self) -> bool {
         if self.group != 0 {
             return false;
         }
@@ -278,14 +282,14 @@ impl Member {
         let mut decisions = Decisions { index: 1, ..Decisions::default() };
         decisions.members.insert(self.me.id, self.me.clone());
         log.decisions = Arc::new(decisions);
-        let kept = self.stored();
-        let identity = Identity { me: self.me.clone(), life: self.life, is_restored: false };
+        let persisted = self.stored();
+        let identity = Identity { me: self.me.clone(), store_incarnation: self.store_incarnation, is_restored: false };
         let (seed, now) = (self.entropy.next_u64(), self.now);
-        let mut founded = Self::new(identity, Some(&kept), seed, now).expect("the state was just encoded");
+        let mut founded = Self::new(identity, Some(&persisted), seed, now).expect("the state was just encoded");
         founded.wall = self.wall;
         founded.records = std::mem::take(&mut self.records);
-        founded.own = std::mem::take(&mut self.own);
-        founded.outbox.change();
+        founded.own_report = std::mem::take(&mut self.own_report);
+        founded.outbox.mark_changed();
         // This member is the only candidate.
         _ = founded.node.campaign();
         founded.advance();
@@ -294,13 +298,13 @@ impl Member {
     }
 
     /// Advances time. Called every [`TICK`].
-    pub fn handle_time(&mut self, now: Steady, wall: Timestamp) {
+    pub fn handle_time(&mut self, now: MonotonicTime, wall: Timestamp) {
         (self.now, self.wall) = (now, wall);
         if self.group == 0 {
             return;
         }
         // After a long pause, a few ticks have the same effect as all of them.
-        for _ in 0..MOST_TICKS {
+        for _ in 0..MAX_CATCH_UP_TICKS {
             if now.since(self.ticked) < TICK {
                 break;
             }
@@ -311,12 +315,12 @@ impl Member {
             self.ticked = now;
         }
         self.advance();
-        if self.renewed.is_none_or(|renewed| RENEWAL <= now.since(renewed)) {
+        if self.renewed.is_none_or(|renewed| RENEWAL_INTERVAL <= now.since(renewed)) {
             self.renewed = Some(now);
             self.renew();
         }
         self.accept();
-        self.pair();
+        self.reconcile_sync_replicas();
         self.resend();
         if self.node.raft.state == StateRole::Leader {
             self.lead();
@@ -324,9 +328,9 @@ impl Member {
     }
 
     /// Updates this cluster's health, and its status for each namespace that it knows.
-    pub fn handle_state(&mut self, trouble: Option<Trouble>, standings: BTreeMap<NamespaceId, Standing>) {
-        (self.own.trouble, self.own.standings) = (trouble, standings);
-        self.look_at_pairings();
+    pub fn handle_state(&mut self, fault: Option<ClusterFault>, statuses: BTreeMap<NamespaceId, NamespaceStatus>) {
+        (self.own_report.fault, self.own_report.statuses) = (fault, statuses);
+        self.count_shard_check();
     }
 
     /// Updates a namespace's active cluster and version from this cluster's record; `None` if the namespace is gone.
@@ -341,14 +345,14 @@ impl Member {
     /// Records that an operator has made this cluster active for a namespace at a version, bypassing the quorum.
     pub fn handle_force(&mut self, namespace: NamespaceId, version: FailoverVersion) {
         self.forced.insert(namespace, version);
-        self.yielded.remove(&namespace);
-        self.outbox.change();
+        self.stepped_down.remove(&namespace);
+        self.outbox.mark_changed();
     }
 
     /// Records that the backup's group has since removed this cluster, which will therefore not be readmitted.
-    pub fn handle_dismissal(&mut self) {
+    pub fn handle_removal(&mut self) {
         self.is_restored = false;
-        self.outbox.change();
+        self.outbox.mark_changed();
     }
 
     /// Reports that the pending write is durable.
@@ -356,28 +360,28 @@ impl Member {
         self.outbox.written();
     }
 
-    /// Submits a proposal. Returns the ticket that identifies its [`Output::Answer`].
+    /// Submits a proposal. Returns the ticket that identifies its [`Output::ProposalResult`].
     ///
-    /// `is_yielded`: this cluster steps down for the namespace that is to fail over.
-    pub fn wish(&mut self, who: String, why: String, what: What, is_yielded: bool) -> u64 {
+    /// `has_stepped_down`: this cluster steps down for the namespace that is to fail over.
+    pub fn submit(&mut self, requester: String, reason: String, action: Action, has_stepped_down: bool) -> u64 {
         let ticket = self.entropy.next_u64() | 1;
-        if is_yielded && let What::Move(Move { namespace, revision, .. }) = &what {
-            self.give_up(*namespace, *revision);
+        if has_stepped_down && let Action::Failover(Failover { namespace, revision, .. }) = &action {
+            self.step_down_for(*namespace, *revision);
         }
-        let order = Order { at: self.wall, who, why, ticket, what };
-        self.want(order, is_yielded, true);
+        let command = Command { at: self.wall, requester, reason, ticket, action };
+        self.enqueue_proposal(command, has_stepped_down, true);
         ticket
     }
 
     /// Stops serving a namespace until there is a newer decision about it.
-    fn give_up(&mut self, namespace: NamespaceId, revision: u64) {
-        self.yielded.insert(namespace, (revision, self.now));
-        self.outbox.change();
+    fn step_down_for(&mut self, namespace: NamespaceId, revision: u64) {
+        self.stepped_down.insert(namespace, (revision, self.now));
+        self.outbox.mark_changed();
     }
 
-    fn want(&mut self, order: Order, is_yielded: bool, is_asked: bool) {
-        let until = self.now + LONGEST_WISH;
-        self.wishes.insert(order.ticket, Wish { order, is_yielded, until, sent: None, is_asked });
+    fn enqueue_proposal(&mut self, command: Command, has_stepped_down: bool, has_waiter: bool) {
+        let until = self.now + PROPOSAL_TIMEOUT;
+        self.proposals.insert(command.ticket, Proposal { command, has_stepped_down, until, sent: None, has_waiter });
         self.resend();
     }
 
@@ -386,7 +390,7 @@ impl Member {
     /// # Errors
     ///
     /// If the packet is malformed. It is then ignored.
-    pub fn handle_packet(&mut self, now: Steady, packet: &wire::Packet) -> Result<(), Malformed> {
+    pub fn handle_packet(&mut self, now: MonotonicTime, packet: &wire::Packet) -> Result<(), Malformed> {
         // A grant counts from now. Counted from the last tick, it could expire before the lease that it is part of.
         self.now = self.now.max(now);
         if packet.to != self.me.id.0 || packet.group == 0 || packet.from == self.me.id.0 {
@@ -395,55 +399,55 @@ impl Member {
         if self.group == 0 && matches!(packet.body, Some(Body::Message(_))) {
             // A member without a group joins the first group that adds it.
             self.group = packet.group;
-            self.outbox.change();
+            self.outbox.mark_changed();
         }
         if packet.group != self.group {
             return Ok(());
         }
         let from = MemberId(packet.from);
         if let Some(sender) = packet.sender.as_ref().filter(|_| !self.decisions().members.contains_key(&from)) {
-            self.host = Some(Peer::try_from(sender)?).filter(|sender| sender.id == from);
+            self.inviter = Some(Peer::try_from(sender)?).filter(|sender| sender.id == from);
         }
         match packet.body.as_ref().ok_or(Malformed("packet.body"))? {
             Body::Message(message) => {
                 let message = entry::message_in(message, packet.from, packet.to)?;
-                if self.may_take(&message) {
+                if self.may_step(&message) {
                     // Errors only indicate a sender outside the group or a stale message.
                     _ = self.node.step(message);
                     self.advance();
                 }
             }
-            Body::Renewal(renewal) => self.answer(from, renewal),
-            Body::Grant(grant) => self.lease.grant(from, grant.number, self.now),
-            Body::Report(report) => self.reports.hear(from, self.now, report.try_into()?),
+            Body::Renewal(renewal) => self.handle_renewal(from, renewal),
+            Body::Grant(grant) => self.lease.handle_grant(from, grant.number, self.now),
+            Body::Report(report) => self.reports.record(from, self.now, report.try_into()?),
             Body::Yield(asked) => {
                 let namespace = namespace_of(&asked.namespace_id)?;
                 let governed = self.decisions().namespaces.get(&namespace);
-                let ours = governed.filter(|one| one.revision == asked.revision && one.holder == self.me.name);
-                let Some(tenancy) = ours.map(|governed| governed.tenancy) else { return Ok(()) };
-                self.give_up(namespace, asked.revision);
-                match tenancy {
+                let ours = governed.filter(|one| one.revision == asked.revision && one.active_cluster == self.me.name);
+                let Some(ownership) = ours.map(|governed| governed.ownership) else { return Ok(()) };
+                self.step_down_for(namespace, asked.revision);
+                match ownership {
                     // No need to wait for the write: another process incarnation would not serve the namespace before
                     // the quorum knows of it.
-                    Tenancy::Held(_) => self.tell(from, Body::Yielded(asked.clone())),
-                    Tenancy::Free | Tenancy::Vacant => self.send(from, Body::Yielded(asked.clone())),
+                    Ownership::Held(_) => self.send_now(from, Body::Yielded(asked.clone())),
+                    Ownership::Unleased | Ownership::Vacant => self.send(from, Body::Yielded(asked.clone())),
                 }
             }
-            Body::Yielded(yielded) => {
-                if let Some(pursuit) = self.pursuits.get_mut(&namespace_of(&yielded.namespace_id)?) {
-                    (pursuit.yielded, pursuit.tried) = (Some(yielded.revision), None);
-                    self.pursue();
+            Body::Yielded(stepped_down) => {
+                if let Some(pending) = self.pending_failovers.get_mut(&namespace_of(&stepped_down.namespace_id)?) {
+                    (pending.stepped_down, pending.tried) = (Some(stepped_down.revision), None);
+                    self.advance_failovers();
                 }
             }
-            Body::Wish(wish) => {
-                let order = Order::try_from(wish.order.as_ref().ok_or(Malformed("wish.order"))?)?;
-                self.consider(from, order, wish.is_yielded);
+            Body::Wish(proposal) => {
+                let command = Command::try_from(proposal.order.as_ref().ok_or(Malformed("wish.order"))?)?;
+                self.handle_proposal(from, command, proposal.is_yielded);
             }
-            Body::Refusal(refusal) => self.settle(refusal.ticket, Err(refusal.text.clone())),
+            Body::Refusal(refusal) => self.complete_proposal(refusal.ticket, Err(refusal.text.clone())),
             Body::Suggestion(suggestion) => {
-                let (to, why) = (suggestion.to.as_str().into(), suggestion.why.clone());
+                let (to, reason) = (suggestion.to.as_str().into(), suggestion.why.clone());
                 let namespace = namespace_of(&suggestion.namespace_id)?;
-                self.outbox.now(Output::HandOver { namespace, to, why });
+                self.outbox.push_now(Output::HandOver { namespace, to, reason });
             }
         }
         Ok(())
@@ -451,8 +455,8 @@ impl Member {
 
     /// Encodes the persistent state.
     fn stored(&self) -> Vec<u8> {
-        let yielded = self.yielded.iter().map(|(namespace, (revision, _))| (*namespace, *revision));
-        stored::write(self.me.id, self.life, self.group, self.node.store(), yielded, &self.forced)
+        let stepped_down = self.stepped_down.iter().map(|(namespace, (revision, _))| (*namespace, *revision));
+        stored::write(self.me.id, self.store_incarnation, self.group, self.node.store(), stepped_down, &self.forced)
     }
 
     /// The next output.
@@ -465,7 +469,7 @@ impl Member {
             // These decisions include the outcome of earlier step-downs.
             let revision =
                 |id: &NamespaceId| decisions.namespaces.get(id).map_or(u64::MAX, |governed| governed.revision);
-            self.yielded.retain(|id, (yielded, _)| revision(id) <= *yielded);
+            self.stepped_down.retain(|id, (stepped_down, _)| revision(id) <= *stepped_down);
             // Likewise, forced failovers are either decided or superseded.
             let version = |id: &NamespaceId| decisions.namespaces.get(id).map(|governed| governed.version);
             self.forced.retain(|id, forced| version(id) < Some(*forced));
@@ -481,40 +485,41 @@ impl Member {
     }
 
     /// Sets the randomized election timeout deterministically. `raft` would use system randomness.
-    fn draw_patience(&mut self) {
+    fn set_election_timeout(&mut self) {
         let raft = &mut self.node.raft;
-        let mut drawn = Entropy::new(self.me.id.0 ^ raft.term.wrapping_mul(PRIME) ^ raft.state as u64);
-        let more = drawn.next_u64() % ELECTION_TICKS as u64;
+        let mut entropy_of_term = Entropy::new(self.me.id.0 ^ raft.term.wrapping_mul(PRIME) ^ raft.state as u64);
+        let more = entropy_of_term.next_u64() % ELECTION_TICKS as u64;
         raft.set_randomized_election_timeout(ELECTION_TICKS + usize::try_from(more).unwrap_or(0));
     }
 
     /// Whether a message may be passed to `raft`: nothing in it violates a lease grant. `raft` retransmits a dropped
     /// message.
-    fn may_take(&mut self, message: &raft::eraftpb::Message) -> bool {
+    fn may_step(&mut self, message: &raft::eraftpb::Message) -> bool {
         let last = self.node.store().last();
-        let mut seized: Vec<(ClusterName, u64)> = Vec::new();
+        let mut takeovers: Vec<(ClusterName, u64)> = Vec::new();
         let mut has_voters = false;
         for entry in message.get_entries() {
             let is_known = entry.index <= last && self.node.store().term_of(entry.index) == Some(entry.term);
-            let Some(order) = entry::order(entry).filter(|_| !is_known) else { continue };
-            has_voters |= matches!(order.what, What::Enfranchise(_) | What::Leave(_));
-            seized.extend(order.seized_from().map(|cluster| (cluster.clone(), entry.index)));
+            let Some(command) = entry::command(entry).filter(|_| !is_known) else { continue };
+            has_voters |= matches!(command.action, Action::Promote(_) | Action::Leave(_));
+            takeovers.extend(command.taken_over_from().map(|cluster| (cluster.clone(), entry.index)));
         }
         if !message.get_snapshot().is_empty() {
-            let told = entry::decisions(message.get_snapshot());
-            let known = &self.decisions().deposed;
-            seized.extend(told.deposed.into_iter().filter(|(cluster, index)| known.get(cluster) < Some(index)));
+            let received = entry::decisions(message.get_snapshot());
+            let known = &self.decisions().last_takeover;
+            takeovers
+                .extend(received.last_takeover.into_iter().filter(|(cluster, index)| known.get(cluster) < Some(index)));
         }
-        let is_bound = |(cluster, index): &(ClusterName, u64)| self.promises.bind(cluster, *index, self.now);
-        let bound: Vec<_> = seized.into_iter().filter(is_bound).collect();
-        if bound.is_empty() {
+        let is_blocked = |(cluster, index): &(ClusterName, u64)| self.grants.blocks_takeover(cluster, *index, self.now);
+        let blocked: Vec<_> = takeovers.into_iter().filter(is_blocked).collect();
+        if blocked.is_empty() {
             if has_voters {
-                self.promises.renew(self.now);
+                self.grants.handle_voter_change(self.now);
             }
             return true;
         }
         // The cluster gets no further grant, so the block is temporary.
-        self.sought.extend(bound.into_iter().map(|(cluster, index)| (cluster, (index, self.now))));
+        self.blocked_takeovers.extend(blocked.into_iter().map(|(cluster, index)| (cluster, (index, self.now))));
         false
     }
 
@@ -525,25 +530,25 @@ impl Member {
             let log = self.node.mut_store();
             if !ready.snapshot().is_empty() {
                 log.restore(ready.snapshot());
-                self.outbox.later(Output::Decided(log.decisions.clone()));
+                self.outbox.push_after_write(Output::Decided(log.decisions.clone()));
             }
             log.append(ready.entries());
             if let Some(hard) = ready.hs() {
                 log.hard = hard.clone();
             }
             if !ready.snapshot().is_empty() || !ready.entries().is_empty() || ready.hs().is_some() {
-                self.outbox.change();
+                self.outbox.mark_changed();
             }
             let mut messages = ready.take_messages();
             messages.extend(ready.take_persisted_messages());
             let mut committed = ready.take_committed_entries();
-            let mut rest = self.node.advance_append(ready);
-            if let Some(commit) = rest.commit_index() {
+            let mut light_ready = self.node.advance_append(ready);
+            if let Some(commit) = light_ready.commit_index() {
                 self.node.mut_store().hard.commit = commit;
-                self.outbox.change();
+                self.outbox.mark_changed();
             }
-            messages.extend(rest.take_messages());
-            committed.extend(rest.take_committed_entries());
+            messages.extend(light_ready.take_messages());
+            committed.extend(light_ready.take_committed_entries());
             self.apply(&committed);
             self.node.advance_apply();
             for message in messages {
@@ -555,21 +560,21 @@ impl Member {
                 }
             }
         }
-        self.draw_patience();
+        self.set_election_timeout();
         let leads = self.node.raft.state == StateRole::Leader;
-        if leads != self.leads_since.is_some() {
-            self.leads_since = leads.then_some(self.now);
-            self.pursuits.clear();
+        if leads != self.leader_since.is_some() {
+            self.leader_since = leads.then_some(self.now);
+            self.pending_failovers.clear();
             self.proposed.clear();
             self.suggested.clear();
         }
     }
 
     fn apply(&mut self, entries: &[Entry]) {
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for one in entries {
-            let order = entry::order(one);
-            if let Some(change) = order.as_ref().and_then(entry::change) {
+            let command = entry::command(one);
+            if let Some(change) = command.as_ref().and_then(entry::change) {
                 let members =
                     self.node.apply_conf_change(&change).expect("a single-member configuration change is valid");
                 let log = self.node.mut_store();
@@ -578,17 +583,17 @@ impl Member {
             }
             let log = self.node.mut_store();
             log.applied = (one.index, one.term);
-            if let Some(order) = order {
-                let verdict = Arc::make_mut(&mut log.decisions).apply(one.index, &order);
-                answers.push((order.ticket, verdict));
+            if let Some(command) = command {
+                let verdict = Arc::make_mut(&mut log.decisions).apply(one.index, &command);
+                results.push((command.ticket, verdict));
             }
         }
-        if !answers.is_empty() {
+        if !results.is_empty() {
             let log = self.node.mut_store();
             log.compact();
-            self.reports.expect(&log.decisions.members, self.now);
-            self.outbox.later(Output::Decided(log.decisions.clone()));
-            answers.into_iter().for_each(|(ticket, verdict)| self.settle(ticket, verdict));
+            self.reports.set_members(&log.decisions.members, self.now);
+            self.outbox.push_after_write(Output::Decided(log.decisions.clone()));
+            results.into_iter().for_each(|(ticket, verdict)| self.complete_proposal(ticket, verdict));
         }
     }
 
@@ -600,29 +605,29 @@ impl Member {
         }
     }
 
-    fn settle(&mut self, ticket: u64, verdict: Result<(), String>) {
-        if self.wishes.remove(&ticket).is_some_and(|wish| wish.is_asked) {
-            self.outbox.later(Output::Answer(ticket, verdict));
+    fn complete_proposal(&mut self, ticket: u64, verdict: Result<(), String>) {
+        if self.proposals.remove(&ticket).is_some_and(|proposal| proposal.has_waiter) {
+            self.outbox.push_after_write(Output::ProposalResult(ticket, verdict));
         }
     }
 
     /// Sends a message that depends on the state, once that state is durable.
     fn send(&mut self, to: MemberId, body: Body) {
         if let Some(output) = self.packet(to, body) {
-            self.outbox.later(output);
+            self.outbox.push_after_write(output);
         }
     }
 
     /// Sends a transient message immediately.
-    fn tell(&mut self, to: MemberId, body: Body) {
+    fn send_now(&mut self, to: MemberId, body: Body) {
         if let Some(output) = self.packet(to, body) {
-            self.outbox.now(output);
+            self.outbox.push_now(output);
         }
     }
 
     fn packet(&self, to: MemberId, body: Body) -> Option<Output> {
-        let host = self.host.as_ref().filter(|host| host.id == to);
-        let peer = self.decisions().members.get(&to).or(host)?.clone();
+        let inviter = self.inviter.as_ref().filter(|inviter| inviter.id == to);
+        let peer = self.decisions().members.get(&to).or(inviter)?.clone();
         let sender = matches!(body, Body::Message(_)).then(|| (&self.me).into());
         let packet = wire::Packet { group: self.group, from: self.me.id.0, to: to.0, sender, body: Some(body) };
         Some(Output::Send(peer, Box::new(packet)))
@@ -630,12 +635,12 @@ impl Member {
 }
 
 /// How long a proposal waits for a decision. The caller waits slightly longer.
-const LONGEST_WISH: Duration = Duration::from_secs(8);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Maximum number of ticks that one call catches up on.
-const MOST_TICKS: usize = 3;
+const MAX_CATCH_UP_TICKS: usize = 3;
 
 /// Maximum size of the entries in one message, in bytes.
-const LONGEST_MESSAGE: u64 = 1 << 20;
+const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 
 const PRIME: u64 = 0x9e37_79b9_7f4a_7c15;

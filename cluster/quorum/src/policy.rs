@@ -18,7 +18,7 @@ pub struct Policy {
     /// Minimum time before the namespace leaves a cluster that is still serving, even if another would be better.
     pub minimum_stay: Duration,
     /// Whether the namespace fails back to the first cluster of `order` once that is healthy again.
-    pub returns: bool,
+    pub fails_back: bool,
     /// Which clusters have a write when it is acknowledged.
     pub durability: Durability,
 }
@@ -66,7 +66,7 @@ impl Default for Policy {
             order: Vec::new(),
             is_fast: false,
             minimum_stay: Duration::from_secs(300),
-            returns: false,
+            fails_back: false,
             durability: Durability::Local,
         }
     }
@@ -75,7 +75,7 @@ impl Default for Policy {
 impl Policy {
     /// How long a cluster must be unhealthy before the quorum acts.
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub fn fault_timeout(&self) -> Duration {
         if self.is_fast { Duration::from_millis(1_500) } else { Duration::from_secs(5) }
     }
 
@@ -91,7 +91,7 @@ impl Policy {
                 "order" => self.order.clone_from(&before.order),
                 "is_fast" => self.is_fast = before.is_fast,
                 "minimum_stay" => self.minimum_stay = before.minimum_stay,
-                "returns" => self.returns = before.returns,
+                "returns" => self.fails_back = before.fails_back,
                 "durability" if self.mode == Mode::Automatic || before.durability == Durability::Local => {
                     self.durability = before.durability;
                 }
@@ -119,8 +119,8 @@ impl Policy {
         if self.order.len() < 2 {
             return Err("needs at least two clusters in its order".into());
         }
-        if let Some(stranger) = self.order.iter().find(|name| decisions.cluster(name).is_none()) {
-            return Err(format!("names cluster {stranger}, which has no member in the quorum"));
+        if let Some(unknown) = self.order.iter().find(|name| decisions.cluster(name).is_none()) {
+            return Err(format!("names cluster {unknown}, which has no member in the quorum"));
         }
         if self.mode == Mode::Automatic && decisions.members.len() < 3 {
             return Err("needs a quorum of at least three members: of two, neither can tell whether the other one is \

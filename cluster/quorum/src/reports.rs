@@ -15,7 +15,7 @@ use replicator_types::{
 
 use crate::{
     decisions::{MemberId, Peer},
-    timing::{FRESH, Steady},
+    timing::{MAX_REPORT_AGE, MonotonicTime},
     wire::{Malformed, names, namespace_bytes, namespace_of},
 };
 
@@ -25,16 +25,16 @@ pub struct Report {
     /// The member's applied index.
     pub applied: u64,
     /// Clusters that hold an unexpired lease grant from the member.
-    pub promised: Vec<ClusterName>,
+    pub granted_to: Vec<ClusterName>,
     /// The fault that impairs the member's cluster, if any.
-    pub trouble: Option<Trouble>,
+    pub fault: Option<ClusterFault>,
     /// The cluster's status for each namespace that the quorum governs.
-    pub standings: BTreeMap<NamespaceId, Standing>,
+    pub statuses: BTreeMap<NamespaceId, NamespaceStatus>,
 }
 
 /// A fault that prevents a cluster from serving normally.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Trouble {
+pub struct ClusterFault {
     /// A human-readable description.
     pub text: String,
     /// How long the cluster has been unhealthy.
@@ -45,19 +45,19 @@ pub struct Trouble {
 
 /// A cluster's status for one namespace.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Standing {
+pub struct NamespaceStatus {
     /// What prevents the cluster from taking over the namespace.
     pub obstacle: Option<String>,
     /// If the cluster is active: the synchronous replica, which must have a write before it is acknowledged. Not sent
     /// to other members.
-    pub partner: Option<Partner>,
+    pub sync_replica: Option<SyncReplica>,
     /// If the cluster is active: the clusters that lack only the most recent writes. Not sent to other members.
-    pub near: BTreeSet<ClusterName>,
+    pub nearly_caught_up: BTreeSet<ClusterName>,
 }
 
 /// The synchronous replica that the shards currently use.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Partner {
+pub struct SyncReplica {
     /// The replica's cluster.
     pub name: ClusterName,
     /// Whether the replica has every write that was ever acknowledged.
@@ -68,18 +68,18 @@ pub struct Partner {
 
 impl From<&Report> for wire::Report {
     fn from(report: &Report) -> Self {
-        let Trouble { text, lasted, is_down } = report.trouble.clone().unwrap_or_default();
-        let standing = |(id, standing): (&NamespaceId, &Standing)| wire::Standing {
+        let ClusterFault { text, lasted, is_down } = report.fault.clone().unwrap_or_default();
+        let status = |(id, status): (&NamespaceId, &NamespaceStatus)| wire::Standing {
             namespace_id: namespace_bytes(*id),
-            obstacle: standing.obstacle.clone().unwrap_or_default(),
+            obstacle: status.obstacle.clone().unwrap_or_default(),
         };
         Self {
             applied: report.applied,
-            promised: report.promised.iter().map(ToString::to_string).collect(),
+            promised: report.granted_to.iter().map(ToString::to_string).collect(),
             trouble: text,
             troubled_for: Some(proto_duration(lasted)),
             is_down,
-            standings: report.standings.iter().map(standing).collect(),
+            standings: report.statuses.iter().map(status).collect(),
         }
     }
 }
@@ -89,22 +89,22 @@ impl TryFrom<&wire::Report> for Report {
 
     fn try_from(report: &wire::Report) -> Result<Self, Malformed> {
         let given = |text: &String| (!text.is_empty()).then(|| text.clone());
-        let mut standings = BTreeMap::new();
-        for standing in &report.standings {
-            standings.insert(
-                namespace_of(&standing.namespace_id)?,
-                Standing { obstacle: given(&standing.obstacle), ..Standing::default() },
+        let mut statuses = BTreeMap::new();
+        for status in &report.standings {
+            statuses.insert(
+                namespace_of(&status.namespace_id)?,
+                NamespaceStatus { obstacle: given(&status.obstacle), ..NamespaceStatus::default() },
             );
         }
         Ok(Self {
             applied: report.applied,
-            promised: names(&report.promised),
-            trouble: given(&report.trouble).map(|text| Trouble {
+            granted_to: names(&report.promised),
+            fault: given(&report.trouble).map(|text| ClusterFault {
                 text,
                 lasted: duration(report.troubled_for.as_ref()),
                 is_down: report.is_down,
             }),
-            standings,
+            statuses,
         })
     }
 }
@@ -112,18 +112,18 @@ impl TryFrom<&wire::Report> for Report {
 /// The latest report of every member.
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
-    latest: BTreeMap<MemberId, (Steady, Report)>,
+    latest: BTreeMap<MemberId, (MonotonicTime, Report)>,
     /// When each member became known here. A member cannot have been silent for longer.
-    known_since: BTreeMap<MemberId, Steady>,
+    known_since: BTreeMap<MemberId, MonotonicTime>,
 }
 
 impl Reports {
-    pub(crate) fn hear(&mut self, from: MemberId, now: Steady, report: Report) {
+    pub(crate) fn record(&mut self, from: MemberId, now: MonotonicTime, report: Report) {
         self.latest.insert(from, (now, report));
     }
 
     /// Sets the current members.
-    pub(crate) fn expect(&mut self, members: &BTreeMap<MemberId, Peer>, now: Steady) {
+    pub(crate) fn set_members(&mut self, members: &BTreeMap<MemberId, Peer>, now: MonotonicTime) {
         self.latest.retain(|id, _| members.contains_key(id));
         self.known_since.retain(|id, _| members.contains_key(id));
         for id in members.keys() {
@@ -132,24 +132,24 @@ impl Reports {
     }
 
     /// When a member became known here.
-    pub(crate) fn known_since(&self, member: MemberId) -> Steady {
+    pub(crate) fn known_since(&self, member: MemberId) -> MonotonicTime {
         self.known_since.get(&member).copied().unwrap_or_default()
     }
 
     /// A member's latest report, and its age.
-    pub(crate) fn of(&self, member: MemberId, now: Steady) -> Option<(&Report, Duration)> {
+    pub(crate) fn latest(&self, member: MemberId, now: MonotonicTime) -> Option<(&Report, Duration)> {
         self.latest.get(&member).map(|(at, report)| (report, now.since(*at)))
     }
 
     /// A member's latest report, if it is recent.
-    pub(crate) fn fresh(&self, member: MemberId, now: Steady) -> Option<&Report> {
-        self.of(member, now).filter(|(_, ago)| *ago <= FRESH).map(|(report, _)| report)
+    pub(crate) fn fresh(&self, member: MemberId, now: MonotonicTime) -> Option<&Report> {
+        self.latest(member, now).filter(|(_, ago)| *ago <= MAX_REPORT_AGE).map(|(report, _)| report)
     }
 
     /// Whether a majority of the voters has no unexpired lease grant to a cluster.
-    pub(crate) fn have_let_go(&self, cluster: &ClusterName, voters: &[u64], now: Steady) -> bool {
+    pub(crate) fn is_lease_expired(&self, cluster: &ClusterName, voters: &[u64], now: MonotonicTime) -> bool {
         let free = voters.iter().filter(|voter| {
-            self.fresh(MemberId(**voter), now).is_some_and(|report| !report.promised.contains(cluster))
+            self.fresh(MemberId(**voter), now).is_some_and(|report| !report.granted_to.contains(cluster))
         });
         voters.len() / 2 < free.count()
     }

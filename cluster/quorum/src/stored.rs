@@ -21,19 +21,26 @@ use crate::{
 pub(crate) struct Stored {
     pub(crate) id: MemberId,
     /// The store incarnation in which the state was written.
-    pub(crate) life: u64,
+    pub(crate) store_incarnation: u64,
     pub(crate) group: u64,
     pub(crate) log: Log,
     /// Namespaces for which the cluster has stepped down, and at which revision.
-    pub(crate) yielded: BTreeMap<NamespaceId, u64>,
+    pub(crate) stepped_down: BTreeMap<NamespaceId, u64>,
     /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub(crate) forced: BTreeMap<NamespaceId, FailoverVersion>,
 }
 
 impl Stored {
     /// The empty state.
-    pub(crate) fn new(id: MemberId, life: u64) -> Self {
-        Self { id, life, group: 0, log: Log::default(), yielded: BTreeMap::new(), forced: BTreeMap::new() }
+    pub(crate) fn new(id: MemberId, store_incarnation: u64) -> Self {
+        Self {
+            id,
+            store_incarnation,
+            group: 0,
+            log: Log::default(),
+            stepped_down: BTreeMap::new(),
+            forced: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Malformed> {
@@ -53,28 +60,35 @@ impl Stored {
         if stored.id == 0 || log.last() < stored.commit || log.applied.0 < log.base.0 {
             return Err(Malformed("the stored state of the quorum's member"));
         }
-        let yielded = stored.yielded.iter().map(|one| Ok((namespace_of(&one.namespace_id)?, one.revision)));
-        let yielded = yielded.collect::<Result<_, _>>()?;
+        let stepped_down = stored.yielded.iter().map(|one| Ok((namespace_of(&one.namespace_id)?, one.revision)));
+        let stepped_down = stepped_down.collect::<Result<_, _>>()?;
         let forced = stored.forced.iter();
         let forced = forced.map(|one| Ok((namespace_of(&one.namespace_id)?, FailoverVersion(one.failover_version))));
         let forced = forced.collect::<Result<_, _>>()?;
-        Ok(Self { id: MemberId(stored.id), life: stored.life, group: stored.group, log, yielded, forced })
+        Ok(Self {
+            id: MemberId(stored.id),
+            store_incarnation: stored.life,
+            group: stored.group,
+            log,
+            stepped_down,
+            forced,
+        })
     }
 }
 
 /// Whether the member that stored this state belonged to a group.
 #[must_use]
-pub fn belonged(kept: &[u8]) -> bool {
-    Stored::read(kept).is_ok_and(|kept| kept.group != 0)
+pub fn belonged_to_group(stored: &[u8]) -> bool {
+    Stored::read(stored).is_ok_and(|stored| stored.group != 0)
 }
 
 /// Encodes a member's state.
 pub(crate) fn write(
     id: MemberId,
-    life: u64,
+    store_incarnation: u64,
     group: u64,
     log: &Log,
-    yielded: impl Iterator<Item = (NamespaceId, u64)>,
+    stepped_down: impl Iterator<Item = (NamespaceId, u64)>,
     forced: &BTreeMap<NamespaceId, FailoverVersion>,
 ) -> Vec<u8> {
     let taken = |(namespace, version): (&NamespaceId, &FailoverVersion)| wire::Accept {
@@ -87,7 +101,7 @@ pub(crate) fn write(
     let applied = snapshot(&log.decisions, index, term, &log.members);
     let stored = wire::Stored {
         id: id.0,
-        life,
+        life: store_incarnation,
         group,
         term: log.hard.term,
         vote: log.hard.vote,
@@ -96,7 +110,7 @@ pub(crate) fn write(
         base_index: log.base.0,
         base_term: log.base.1,
         entries: entries_out(&log.entries),
-        yielded: yielded.map(given_up).collect(),
+        yielded: stepped_down.map(given_up).collect(),
         forced: forced.iter().map(taken).collect(),
     };
     stored.encode_to_vec()

@@ -7,9 +7,9 @@ use std::{
 
 /// An instant on a monotonic clock that keeps running while the machine is suspended. Meaningless on another machine.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Steady(pub Duration);
+pub struct MonotonicTime(pub Duration);
 
-impl Steady {
+impl MonotonicTime {
     /// Time since `earlier`, zero if that is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
@@ -17,7 +17,7 @@ impl Steady {
     }
 }
 
-impl Add<Duration> for Steady {
+impl Add<Duration> for MonotonicTime {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
@@ -25,7 +25,7 @@ impl Add<Duration> for Steady {
     }
 }
 
-impl Sub<Duration> for Steady {
+impl Sub<Duration> for MonotonicTime {
     type Output = Self;
 
     fn sub(self, duration: Duration) -> Self {
@@ -44,20 +44,20 @@ pub const LEASE: Duration = Duration::from_secs(3);
 pub const DRIFT: Duration = Duration::from_millis(60);
 
 /// How often a cluster renews its lease and sends its report.
-pub(crate) const RENEWAL: Duration = Duration::from_millis(500);
+pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A member counts as reachable if its last report is at most this old.
-pub(crate) const FRESH: Duration = Duration::from_millis(1_600);
+pub(crate) const MAX_REPORT_AGE: Duration = Duration::from_millis(1_600);
 
 /// How often a proposal is resent.
-pub(crate) const AGAIN: Duration = Duration::from_millis(500);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a cluster waits, after stepping down, for another to take over the namespace. Then it reclaims the
 /// namespace.
-pub(crate) const YIELDED: Duration = Duration::from_secs(2);
+pub(crate) const RECLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a cluster continues without a synchronous replica after one was late to confirm writes.
-pub(crate) const LONELY: Duration = Duration::from_secs(30);
+pub(crate) const SYNC_REPLICA_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Ticks between two leader heartbeats, and ticks without a heartbeat after which a member starts an election. The
 /// actual timeout is up to twice as long, so that two members rarely campaign at the same time.

@@ -10,9 +10,9 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::{Decisions, Governed, MemberId, Peer, Tenancy, Versions},
-    journal::{Deed, Kind},
-    order::{Move, Order, What},
+    command::{Action, Command, Failover},
+    decisions::{Decisions, Governed, MemberId, Ownership, Peer, Versions},
+    journal::{JournalEntry, Kind},
     policy::{Durability, Mode, Policy},
 };
 
@@ -59,7 +59,7 @@ impl From<&Policy> for wire::Policy {
             order: policy.order.iter().map(ToString::to_string).collect(),
             is_fast: policy.is_fast,
             minimum_stay: Some(proto_duration(policy.minimum_stay)),
-            returns: policy.returns,
+            returns: policy.fails_back,
             durability: match policy.durability {
                 Durability::Local => wire::Durability::Unspecified,
                 Durability::Remote => wire::Durability::Remote,
@@ -85,7 +85,7 @@ impl TryFrom<&wire::Policy> for Policy {
             order: policy.order.iter().map(|name| name.as_str().into()).collect(),
             is_fast: policy.is_fast,
             minimum_stay: duration(policy.minimum_stay.as_ref()),
-            returns: policy.returns,
+            fails_back: policy.returns,
             durability: match wire::Durability::try_from(policy.durability) {
                 Ok(wire::Durability::Unspecified) => Durability::Local,
                 Ok(wire::Durability::Remote) => Durability::Remote,
@@ -134,24 +134,24 @@ impl TryFrom<&wire::Member> for Peer {
 
 impl From<&Governed> for wire::Governed {
     fn from(governed: &Governed) -> Self {
-        let (tenancy, incarnation) = match governed.tenancy {
-            Tenancy::Free => (wire::Tenancy::Unspecified, 0),
-            Tenancy::Vacant => (wire::Tenancy::Vacant, 0),
-            Tenancy::Held(incarnation) => (wire::Tenancy::Held, incarnation),
+        let (ownership, incarnation) = match governed.ownership {
+            Ownership::Unleased => (wire::Tenancy::Unspecified, 0),
+            Ownership::Vacant => (wire::Tenancy::Vacant, 0),
+            Ownership::Held(incarnation) => (wire::Tenancy::Held, incarnation),
         };
         Self {
             namespace_id: bytes::Bytes::new(),
             name: governed.name.clone(),
             policy: Some((&governed.policy).into()),
-            holder: governed.holder.to_string(),
+            holder: governed.active_cluster.to_string(),
             failover_version: governed.version.0,
             revision: governed.revision,
-            tenancy: tenancy.into(),
+            tenancy: ownership.into(),
             incarnation,
             since: Some(governed.since.into()),
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
-            partner: governed.partner.as_ref().map(ToString::to_string).unwrap_or_default(),
+            partner: governed.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
     }
 }
@@ -160,39 +160,39 @@ impl TryFrom<&wire::Governed> for Governed {
     type Error = Malformed;
 
     fn try_from(governed: &wire::Governed) -> Result<Self, Malformed> {
-        let tenancy = match wire::Tenancy::try_from(governed.tenancy) {
-            Ok(wire::Tenancy::Unspecified) => Tenancy::Free,
-            Ok(wire::Tenancy::Vacant) => Tenancy::Vacant,
-            Ok(wire::Tenancy::Held) => Tenancy::Held(governed.incarnation),
+        let ownership = match wire::Tenancy::try_from(governed.tenancy) {
+            Ok(wire::Tenancy::Unspecified) => Ownership::Unleased,
+            Ok(wire::Tenancy::Vacant) => Ownership::Vacant,
+            Ok(wire::Tenancy::Held) => Ownership::Held(governed.incarnation),
             Err(_) => return Err(Malformed("tenancy")),
         };
         Ok(Self {
             name: governed.name.clone(),
             policy: governed.policy.as_ref().ok_or(Malformed("policy"))?.try_into()?,
-            holder: governed.holder.as_str().into(),
+            active_cluster: governed.holder.as_str().into(),
             version: FailoverVersion(governed.failover_version),
             revision: governed.revision,
-            tenancy,
+            ownership,
             since: time(governed.since.as_ref()),
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
-            partner: name(&governed.partner),
+            sync_replica: name(&governed.partner),
         })
     }
 }
 
-impl From<&Deed> for wire::Deed {
-    fn from(deed: &Deed) -> Self {
+impl From<&JournalEntry> for wire::Deed {
+    fn from(entry: &JournalEntry) -> Self {
         let mut message = Self {
-            index: deed.index,
-            at: Some(deed.at.into()),
-            who: deed.who.clone(),
-            why: deed.why.clone(),
-            what: deed.what.clone(),
+            index: entry.index,
+            at: Some(entry.at.into()),
+            who: entry.requester.clone(),
+            why: entry.reason.clone(),
+            what: entry.subject.clone(),
             ..Self::default()
         };
-        let kind = match &deed.kind {
-            Kind::Moved { from, to, version } => {
+        let kind = match &entry.kind {
+            Kind::FailedOver { from, to, version } => {
                 (message.from, message.to, message.failover_version) = (from.to_string(), to.to_string(), version.0);
                 wire::Kind::Moved
             }
@@ -201,11 +201,11 @@ impl From<&Deed> for wire::Deed {
             Kind::Resumed => wire::Kind::Resumed,
             Kind::Joined => wire::Kind::Joined,
             Kind::Left => wire::Kind::Left,
-            Kind::Confirmed(by) => {
+            Kind::SyncReplicaSet(by) => {
                 message.to = by.to_string();
                 wire::Kind::Confirmed
             }
-            Kind::Alone => wire::Kind::Alone,
+            Kind::SyncReplicaCleared => wire::Kind::Alone,
             Kind::Advised(to) => {
                 message.to = to.to_string();
                 wire::Kind::Advised
@@ -216,28 +216,28 @@ impl From<&Deed> for wire::Deed {
     }
 }
 
-impl TryFrom<&wire::Deed> for Deed {
+impl TryFrom<&wire::Deed> for JournalEntry {
     type Error = Malformed;
 
-    fn try_from(deed: &wire::Deed) -> Result<Self, Malformed> {
-        let kind = match wire::Kind::try_from(deed.kind) {
-            Ok(wire::Kind::Moved) => Kind::Moved {
-                from: deed.from.as_str().into(),
-                to: deed.to.as_str().into(),
-                version: FailoverVersion(deed.failover_version),
+    fn try_from(entry: &wire::Deed) -> Result<Self, Malformed> {
+        let kind = match wire::Kind::try_from(entry.kind) {
+            Ok(wire::Kind::Moved) => Kind::FailedOver {
+                from: entry.from.as_str().into(),
+                to: entry.to.as_str().into(),
+                version: FailoverVersion(entry.failover_version),
             },
             Ok(wire::Kind::Policy) => Kind::Policy,
             Ok(wire::Kind::Paused) => Kind::Paused,
             Ok(wire::Kind::Resumed) => Kind::Resumed,
             Ok(wire::Kind::Joined) => Kind::Joined,
             Ok(wire::Kind::Left) => Kind::Left,
-            Ok(wire::Kind::Confirmed) => Kind::Confirmed(deed.to.as_str().into()),
-            Ok(wire::Kind::Alone) => Kind::Alone,
-            Ok(wire::Kind::Advised) => Kind::Advised(deed.to.as_str().into()),
+            Ok(wire::Kind::Confirmed) => Kind::SyncReplicaSet(entry.to.as_str().into()),
+            Ok(wire::Kind::Alone) => Kind::SyncReplicaCleared,
+            Ok(wire::Kind::Advised) => Kind::Advised(entry.to.as_str().into()),
             Ok(wire::Kind::Unspecified) | Err(_) => return Err(Malformed("kind")),
         };
-        let (who, why, what) = (deed.who.clone(), deed.why.clone(), deed.what.clone());
-        Ok(Self { index: deed.index, at: time(deed.at.as_ref()), who, why, what, kind })
+        let (requester, reason, subject) = (entry.who.clone(), entry.why.clone(), entry.what.clone());
+        Ok(Self { index: entry.index, at: time(entry.at.as_ref()), requester, reason, subject, kind })
     }
 }
 
@@ -253,7 +253,7 @@ impl From<&Decisions> for wire::Decisions {
             index: decisions.index,
             is_paused: decisions.is_paused,
             journal: decisions.journal.iter().map(Into::into).collect(),
-            deposed: decisions.deposed.iter().map(|(name, index)| (name.to_string(), *index)).collect(),
+            deposed: decisions.last_takeover.iter().map(|(name, index)| (name.to_string(), *index)).collect(),
         }
     }
 }
@@ -273,107 +273,109 @@ impl TryFrom<&wire::Decisions> for Decisions {
             members,
             namespaces,
             is_paused: decisions.is_paused,
-            journal: decisions.journal.iter().map(Deed::try_from).collect::<Result<_, _>>()?,
-            deposed: decisions.deposed.iter().map(|(name, index)| (name.as_str().into(), *index)).collect(),
+            journal: decisions.journal.iter().map(JournalEntry::try_from).collect::<Result<_, _>>()?,
+            last_takeover: decisions.deposed.iter().map(|(name, index)| (name.as_str().into(), *index)).collect(),
         })
     }
 }
 
-impl From<&Order> for wire::Order {
-    fn from(order: &Order) -> Self {
+impl From<&Command> for wire::Order {
+    fn from(command: &Command) -> Self {
         use wire::order::What as Wire;
-        let what = match &order.what {
-            What::SetPolicy { namespace, name, policy, holder, version } => Wire::SetPolicy(wire::SetPolicy {
-                namespace_id: namespace_bytes(*namespace),
-                name: name.clone(),
-                policy: Some(policy.into()),
-                holder: holder.to_string(),
-                failover_version: version.0,
-            }),
-            What::Accept { namespace, revision, by, incarnation, version } => Wire::Accept(wire::Accept {
+        let what = match &command.action {
+            Action::SetPolicy { namespace, name, policy, active_cluster, version } => {
+                Wire::SetPolicy(wire::SetPolicy {
+                    namespace_id: namespace_bytes(*namespace),
+                    name: name.clone(),
+                    policy: Some(policy.into()),
+                    holder: active_cluster.to_string(),
+                    failover_version: version.0,
+                })
+            }
+            Action::Accept { namespace, revision, by, incarnation, version } => Wire::Accept(wire::Accept {
                 namespace_id: namespace_bytes(*namespace),
                 revision: *revision,
                 by: by.to_string(),
                 incarnation: *incarnation,
                 failover_version: version.0,
             }),
-            What::Move(wanted) => Wire::Move(wire::Move {
-                namespace_id: namespace_bytes(wanted.namespace),
-                revision: wanted.revision,
-                from: wanted.from.to_string(),
-                to: wanted.to.to_string(),
-                failover_version: wanted.version.0,
-                is_seizure: wanted.is_seizure,
-                is_complete: wanted.is_complete,
+            Action::Failover(failover) => Wire::Move(wire::Move {
+                namespace_id: namespace_bytes(failover.namespace),
+                revision: failover.revision,
+                from: failover.from.to_string(),
+                to: failover.to.to_string(),
+                failover_version: failover.version.0,
+                is_seizure: failover.is_forced_takeover,
+                is_complete: failover.is_complete,
             }),
-            What::Pair { namespace, revision, partner } => Wire::Pair(wire::Pair {
+            Action::SetSyncReplica { namespace, revision, sync_replica } => Wire::Pair(wire::Pair {
                 namespace_id: namespace_bytes(*namespace),
                 revision: *revision,
-                partner: partner.as_ref().map(ToString::to_string).unwrap_or_default(),
+                partner: sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
             }),
-            What::Pause { namespace, is_paused } => Wire::Pause(wire::Pause {
+            Action::Pause { namespace, is_paused } => Wire::Pause(wire::Pause {
                 namespace_id: namespace.map(namespace_bytes).unwrap_or_default(),
                 is_paused: *is_paused,
             }),
-            What::Join(peer) => Wire::Join(peer.into()),
-            What::Enfranchise(id) => Wire::Enfranchise(id.0),
-            What::Leave(id) => Wire::Leave(id.0),
-            What::Advise { namespace, to } => {
+            Action::Join(peer) => Wire::Join(peer.into()),
+            Action::Promote(id) => Wire::Enfranchise(id.0),
+            Action::Leave(id) => Wire::Leave(id.0),
+            Action::Advise { namespace, to } => {
                 Wire::Advise(wire::Advise { namespace_id: namespace_bytes(*namespace), to: to.to_string() })
             }
         };
-        let (who, why, ticket) = (order.who.clone(), order.why.clone(), order.ticket);
-        Self { at: Some(order.at.into()), who, why, ticket, what: Some(what) }
+        let (who, why, ticket) = (command.requester.clone(), command.reason.clone(), command.ticket);
+        Self { at: Some(command.at.into()), who, why, ticket, what: Some(what) }
     }
 }
 
-impl TryFrom<&wire::Order> for Order {
+impl TryFrom<&wire::Order> for Command {
     type Error = Malformed;
 
-    fn try_from(order: &wire::Order) -> Result<Self, Malformed> {
+    fn try_from(command: &wire::Order) -> Result<Self, Malformed> {
         use wire::order::What as Wire;
-        let what = match order.what.as_ref().ok_or(Malformed("order.what"))? {
-            Wire::SetPolicy(set) => What::SetPolicy {
+        let action = match command.what.as_ref().ok_or(Malformed("order.what"))? {
+            Wire::SetPolicy(set) => Action::SetPolicy {
                 namespace: namespace_of(&set.namespace_id)?,
                 name: set.name.clone(),
                 policy: set.policy.as_ref().ok_or(Malformed("policy"))?.try_into()?,
-                holder: set.holder.as_str().into(),
+                active_cluster: set.holder.as_str().into(),
                 version: FailoverVersion(set.failover_version),
             },
-            Wire::Accept(accept) => What::Accept {
+            Wire::Accept(accept) => Action::Accept {
                 namespace: namespace_of(&accept.namespace_id)?,
                 revision: accept.revision,
                 by: accept.by.as_str().into(),
                 incarnation: accept.incarnation,
                 version: FailoverVersion(accept.failover_version),
             },
-            Wire::Move(wanted) => What::Move(Move {
-                namespace: namespace_of(&wanted.namespace_id)?,
-                revision: wanted.revision,
-                from: wanted.from.as_str().into(),
-                to: wanted.to.as_str().into(),
-                version: FailoverVersion(wanted.failover_version),
-                is_seizure: wanted.is_seizure,
-                is_complete: wanted.is_complete,
+            Wire::Move(failover) => Action::Failover(Failover {
+                namespace: namespace_of(&failover.namespace_id)?,
+                revision: failover.revision,
+                from: failover.from.as_str().into(),
+                to: failover.to.as_str().into(),
+                version: FailoverVersion(failover.failover_version),
+                is_forced_takeover: failover.is_seizure,
+                is_complete: failover.is_complete,
             }),
-            Wire::Pair(pair) => What::Pair {
+            Wire::Pair(pair) => Action::SetSyncReplica {
                 namespace: namespace_of(&pair.namespace_id)?,
                 revision: pair.revision,
-                partner: name(&pair.partner),
+                sync_replica: name(&pair.partner),
             },
-            Wire::Pause(pause) => What::Pause {
+            Wire::Pause(pause) => Action::Pause {
                 namespace: (!pause.namespace_id.is_empty()).then(|| namespace_of(&pause.namespace_id)).transpose()?,
                 is_paused: pause.is_paused,
             },
-            Wire::Join(peer) => What::Join(peer.try_into()?),
-            Wire::Enfranchise(id) => What::Enfranchise(member(*id)?),
-            Wire::Leave(id) => What::Leave(member(*id)?),
+            Wire::Join(peer) => Action::Join(peer.try_into()?),
+            Wire::Enfranchise(id) => Action::Promote(member(*id)?),
+            Wire::Leave(id) => Action::Leave(member(*id)?),
             Wire::Advise(advise) => {
-                What::Advise { namespace: namespace_of(&advise.namespace_id)?, to: advise.to.as_str().into() }
+                Action::Advise { namespace: namespace_of(&advise.namespace_id)?, to: advise.to.as_str().into() }
             }
         };
-        let (who, why, ticket) = (order.who.clone(), order.why.clone(), order.ticket);
-        Ok(Self { at: time(order.at.as_ref()), who, why, ticket, what })
+        let (requester, reason, ticket) = (command.who.clone(), command.why.clone(), command.ticket);
+        Ok(Self { at: time(command.at.as_ref()), requester, reason, ticket, action })
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cli::{Answer, Output, Table, Text};
+use cli::{CommandResult, Output, Table, Text};
 use config::{Config, Level, Location};
 use serde::Serialize;
 use system::Failed;
@@ -54,13 +54,13 @@ pub enum LogLevel {
 /// The command's output: the running clusters and their addresses.
 #[derive(Debug, Serialize)]
 struct Running {
-    clusters: Vec<Place>,
+    clusters: Vec<ClusterSummary>,
     namespace: &'static str,
     active: String,
 }
 
 #[derive(Debug, Serialize)]
-struct Place {
+struct ClusterSummary {
     name: String,
     initial_failover_version: i64,
     grpc: String,
@@ -88,7 +88,7 @@ impl Dev {
         if let Some(folder) = &self.db_dir {
             prepare(folder, &plan.clusters)?;
         }
-        logs::begin(&plan.clusters[0].log);
+        logs::init(&plan.clusters[0].log);
         let running = Running::new(&plan.clusters);
         let members = plan.clusters.into_iter().zip(members).collect();
         process::run_connected(members, |active| Running { active, ..running }.write(output)).await
@@ -125,7 +125,7 @@ impl Running {
         let page = |address: Option<std::net::SocketAddr>, path| {
             address.map_or_else(String::new, |address| format!("http://{address}/{path}"))
         };
-        let places = clusters.iter().map(|config| Place {
+        let summaries = clusters.iter().map(|config| ClusterSummary {
             name: config.cluster.name.clone(),
             initial_failover_version: config.cluster.initial_failover_version,
             grpc: config.frontend.grpc.to_string(),
@@ -139,7 +139,7 @@ impl Running {
                 Location::Cassandra(keyspace) => Some(keyspace.name.as_str().into()),
             },
         });
-        Self { clusters: places.collect(), namespace: NAMESPACE, active: clusters[0].cluster.name.clone() }
+        Self { clusters: summaries.collect(), namespace: NAMESPACE, active: clusters[0].cluster.name.clone() }
     }
 }
 
@@ -147,14 +147,14 @@ impl fmt::Display for Running {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { clusters, namespace, active } = self;
         let mut table = Table::new(&["CLUSTER", "VERSION", "GRPC", "HEALTH", "METRICS", "STORE"]);
-        for place in clusters {
+        for summary in clusters {
             table.row([
-                place.name.clone(),
-                place.initial_failover_version.to_string(),
-                place.grpc.clone(),
-                place.health.clone(),
-                place.metrics.clone(),
-                place.store.as_ref().map_or_else(|| "memory".to_owned(), ToString::to_string),
+                summary.name.clone(),
+                summary.initial_failover_version.to_string(),
+                summary.grpc.clone(),
+                summary.health.clone(),
+                summary.metrics.clone(),
+                summary.store.as_ref().map_or_else(|| "memory".to_owned(), ToString::to_string),
             ]);
         }
         let first = &clusters[0].grpc;
@@ -210,7 +210,7 @@ Ctrl-C stops.
     }
 
     #[test]
-    fn a_folder_that_takes_no_files() {
+    fn an_unwritable_directory_is_reported() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("file");
         fs::write(&file, "").unwrap();

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_manual_says_is_understood() {
+    fn documented_command_lines_parse() {
         for line in [
             "meridian dev",
             "meridian dev --clusters 3 --port 9000 --db-dir data --headless --log-level debug",

@@ -3,14 +3,14 @@
 
 use std::fmt;
 
-use cli::{Answer, Output, Text};
+use cli::{CommandResult, Output, Text};
 use serde::Serialize;
-use store::{cassandra, mysql, postgres, postgres::schema::Found, sqlite};
+use store::{cassandra, mysql, postgres, postgres::schema::SchemaState, sqlite};
 use system::Failed;
 use visibility::search::{self, SearchIndex};
 
 use super::{
-    store_url::{Named, StoreUrl},
+    store_url::{StoreTarget, StoreUrl},
     stores,
 };
 
@@ -103,34 +103,36 @@ impl Tables {
         let (Self::Setup { database, .. } | Self::Update(database) | Self::Version(database)) = self;
         let store = database.store.read()?;
         let (before, latest) = match &store {
-            Named::File(_) => {
+            StoreTarget::File(_) => {
                 return Err(store::Failed(
                     "expected a URL; a SQLite file is set up automatically when it is opened".into(),
                 ));
             }
-            Named::Postgres(options) => {
-                (known(options, postgres::schema::inspect(options).await?)?, postgres::schema::VERSION)
+            StoreTarget::Postgres(options) => {
+                (schema_version(options, postgres::schema::inspect(options).await?)?, postgres::schema::VERSION)
             }
-            Named::Mysql(options) => (known(options, mysql::schema::inspect(options).await?)?, mysql::schema::VERSION),
-            Named::Cassandra(options) => {
-                (known(options, cassandra::schema::inspect(options).await?)?, cassandra::schema::VERSION)
+            StoreTarget::Mysql(options) => {
+                (schema_version(options, mysql::schema::inspect(options).await?)?, mysql::schema::VERSION)
             }
-            Named::Search(index) => (SearchIndex::new(index.clone())?.version().await?, search::VERSION),
+            StoreTarget::Cassandra(options) => {
+                (schema_version(options, cassandra::schema::inspect(options).await?)?, cassandra::schema::VERSION)
+            }
+            StoreTarget::Search(index) => (SearchIndex::new(index.clone())?.version().await?, search::VERSION),
         };
         let version = match (self, &store) {
-            (Self::Version(_), _) | (_, Named::File(_)) => before,
-            (Self::Setup { .. }, Named::Postgres(options)) => Some(postgres::schema::setup(options).await?),
-            (Self::Update(_), Named::Postgres(options)) => Some(postgres::schema::update(options).await?),
-            (Self::Setup { .. }, Named::Mysql(options)) => Some(mysql::schema::setup(options).await?),
-            (Self::Update(_), Named::Mysql(options)) => Some(mysql::schema::update(options).await?),
-            (Self::Setup { replicas, .. }, Named::Cassandra(options)) => {
+            (Self::Version(_), _) | (_, StoreTarget::File(_)) => before,
+            (Self::Setup { .. }, StoreTarget::Postgres(options)) => Some(postgres::schema::setup(options).await?),
+            (Self::Update(_), StoreTarget::Postgres(options)) => Some(postgres::schema::update(options).await?),
+            (Self::Setup { .. }, StoreTarget::Mysql(options)) => Some(mysql::schema::setup(options).await?),
+            (Self::Update(_), StoreTarget::Mysql(options)) => Some(mysql::schema::update(options).await?),
+            (Self::Setup { replicas, .. }, StoreTarget::Cassandra(options)) => {
                 Some(cassandra::schema::setup(options, *replicas).await?)
             }
-            (Self::Update(_), Named::Cassandra(options)) => Some(cassandra::schema::update(options).await?),
-            (Self::Setup { replicas, .. }, Named::Search(index)) => {
+            (Self::Update(_), StoreTarget::Cassandra(options)) => Some(cassandra::schema::update(options).await?),
+            (Self::Setup { replicas, .. }, StoreTarget::Search(index)) => {
                 SearchIndex::new(index.clone())?.setup(*replicas).await.map(|()| Some(latest))?
             }
-            (Self::Update(_), Named::Search(index)) => {
+            (Self::Update(_), StoreTarget::Search(index)) => {
                 SearchIndex::new(index.clone())?.check().await.map(|()| before)?
             }
         };
@@ -139,28 +141,28 @@ impl Tables {
 }
 
 impl Restored {
-    async fn run(&self) -> Result<Lives, store::Failed> {
+    async fn run(&self) -> Result<RestoreOutput, store::Failed> {
         let named = self.database.store.read()?;
-        let mut life = begin_life(&named).await?;
+        let mut store_incarnation = begin_store_incarnation(&named).await?;
         if self.forget_peers || !self.peer.is_empty() {
             let store = stores::open(&named).await?;
             // Opening the store may have revealed that it is a copy, which starts another store incarnation.
-            life = store.life().await?.number().try_into().unwrap_or(life);
+            store_incarnation = store.store_incarnation().await?.number().try_into().unwrap_or(store_incarnation);
             metadata::name_peers(&*store, &self.peer).await?;
             store.close().await;
         }
-        Ok(Lives { store: named.to_string().into(), life })
+        Ok(RestoreOutput { store: named.to_string().into(), life: store_incarnation })
     }
 }
 
 /// Starts a new store incarnation and returns its number.
-async fn begin_life(store: &Named) -> Result<i64, store::Failed> {
+async fn begin_store_incarnation(store: &StoreTarget) -> Result<i64, store::Failed> {
     Ok(match store {
-        Named::File(path) => sqlite::restored(path).await?,
-        Named::Postgres(options) => postgres::schema::restored(options).await?,
-        Named::Mysql(options) => mysql::schema::restored(options).await?,
-        Named::Cassandra(options) => cassandra::schema::restored(options).await?,
-        Named::Search(_) => {
+        StoreTarget::File(path) => sqlite::restored(path).await?,
+        StoreTarget::Postgres(options) => postgres::schema::restored(options).await?,
+        StoreTarget::Mysql(options) => mysql::schema::restored(options).await?,
+        StoreTarget::Cassandra(options) => cassandra::schema::restored(options).await?,
+        StoreTarget::Search(_) => {
             return Err(store::Failed("after restoring an index, run meridian visibility rebuild".into()));
         }
     })
@@ -168,12 +170,12 @@ async fn begin_life(store: &Named) -> Result<i64, store::Failed> {
 
 /// The output of `restored`. The store incarnation is the number of restores plus one.
 #[derive(Debug, Serialize)]
-struct Lives {
+struct RestoreOutput {
     store: Text,
     life: i64,
 }
 
-impl fmt::Display for Lives {
+impl fmt::Display for RestoreOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { store, life } = self;
         write!(
@@ -185,11 +187,11 @@ impl fmt::Display for Lives {
 }
 
 /// The version of the schema that was found; `None` if the database is empty.
-fn known(options: &impl fmt::Display, found: Found) -> Result<Option<i64>, store::Failed> {
+fn schema_version(options: &impl fmt::Display, found: SchemaState) -> Result<Option<i64>, store::Failed> {
     match found {
-        Found::Empty => Ok(None),
-        Found::Ours(version) => Ok(Some(version)),
-        Found::Foreign => Err(store::Failed(format!("{options} holds tables of another program"))),
+        SchemaState::Empty => Ok(None),
+        SchemaState::Ours(version) => Ok(Some(version)),
+        SchemaState::Foreign => Err(store::Failed(format!("{options} holds tables of another program"))),
     }
 }
 

@@ -16,7 +16,7 @@ pub struct Server {
     #[arg(long, env = "TEMPORAL_SERVER_CONFIG_FILE_PATH", value_name = "FILE")]
     config: PathBuf,
     #[command(flatten)]
-    services: Chosen,
+    services: ServiceSelection,
     /// Suppress the warning that authorization is disabled.
     #[arg(long)]
     allow_no_auth: bool,
@@ -24,7 +24,7 @@ pub struct Server {
 
 /// The services that a process runs.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Chosen {
+pub struct ServiceSelection {
     /// Services to run in this process: frontend, history, matching, worker. The processes of a cluster discover each
     /// other through their database. By default, this process runs the whole cluster.
     #[arg(long, alias = "service", value_delimiter = ',', value_parser = service, value_name = "SERVICES")]
@@ -35,7 +35,7 @@ fn service(name: &str) -> Result<Service, String> {
     Service::from_name(name).ok_or_else(|| "expected frontend, history, matching or worker".to_owned())
 }
 
-impl Chosen {
+impl ServiceSelection {
     /// The selected services; `None` if none were specified.
     pub(crate) fn get(&self) -> Option<Services> {
         (!self.services.is_empty()).then(|| self.services.iter().copied().collect())
@@ -49,7 +49,7 @@ impl Server {
     ///
     /// [`Failed`] if startup fails.
     pub async fn run(&self) -> Result<(), Failed> {
-        self.serve().await.map_err(listed)
+        self.serve().await.map_err(print_multiline)
     }
 
     async fn serve(&self) -> Result<(), Failed> {
@@ -59,7 +59,7 @@ impl Server {
             write_note(&format!("{}: {notice}", self.config.display()));
         }
         let listeners = Listeners::bind(&config).await.map_err(|error| Failed(error.to_string()))?;
-        logs::begin(&config.log);
+        logs::init(&config.log);
         if config.authorization.is_none() && !self.allow_no_auth && !config.frontend.grpc.ip().is_loopback() {
             warn!("authorization is disabled; set global.authorization, or pass --allow-no-auth");
         }
@@ -68,7 +68,7 @@ impl Server {
 }
 
 /// Prints a multi-line error, such as several configuration problems, line by line, and returns a one-line error.
-fn listed(failed: Failed) -> Failed {
+fn print_multiline(failed: Failed) -> Failed {
     if !failed.0.contains('\n') {
         return failed;
     }

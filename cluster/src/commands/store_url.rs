@@ -13,7 +13,7 @@ use crate::storage;
 pub(super) struct StoreUrl(String);
 
 /// The store that a URL identifies.
-pub(super) enum Named {
+pub(super) enum StoreTarget {
     File(PathBuf),
     Postgres(postgres::Options),
     Mysql(mysql::Options),
@@ -35,7 +35,7 @@ impl fmt::Debug for StoreUrl {
     }
 }
 
-impl fmt::Display for Named {
+impl fmt::Display for StoreTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => path.display().fmt(f),
@@ -48,19 +48,21 @@ impl fmt::Display for Named {
 }
 
 impl StoreUrl {
-    pub(super) fn read(&self) -> Result<Named, Failed> {
-        let Some((scheme, rest)) = self.0.split_once("://") else { return Ok(Named::File(self.0.as_str().into())) };
+    pub(super) fn read(&self) -> Result<StoreTarget, Failed> {
+        let Some((scheme, rest)) = self.0.split_once("://") else {
+            return Ok(StoreTarget::File(self.0.as_str().into()));
+        };
         match scheme {
-            "postgres" | "postgresql" => postgres::Options::from_url(&self.0).map(Named::Postgres),
-            "mysql" | "mariadb" => mysql::Options::from_url(&self.0).map(Named::Mysql),
+            "postgres" | "postgresql" => postgres::Options::from_url(&self.0).map(StoreTarget::Postgres),
+            "mysql" | "mariadb" => mysql::Options::from_url(&self.0).map(StoreTarget::Mysql),
             "cassandra" | "http" | "https" => read(scheme, rest),
-            _ => Err(wrong("expected postgres://, mysql://, cassandra://, http:// or https://")),
+            _ => Err(invalid_url("expected postgres://, mysql://, cassandra://, http:// or https://")),
         }
     }
 }
 
 /// Parses `USER:PASSWORD@HOSTS/NAME?KEY=VALUE`. The keys are those of the configuration file.
-fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
+fn read(scheme: &str, rest: &str) -> Result<StoreTarget, Failed> {
     let plain = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let pair =
         |text: &str, sign| text.split_once(sign).map_or((plain(text), String::new()), |(a, b)| (plain(a), plain(b)));
@@ -70,21 +72,21 @@ fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
     let (hosts, name) = rest
         .split_once('/')
         .filter(|(_, name)| !name.is_empty())
-        .ok_or_else(|| wrong("expected a name after the host"))?;
+        .ok_or_else(|| invalid_url("expected a name after the host"))?;
     let mut settings: BTreeMap<_, _> = settings.split_terminator('&').map(|setting| pair(setting, '=')).collect();
     let mut file =
         |key: &str| settings.remove(key).map(|path| Pem { path: key.into(), source: PemSource::File(path.into()) });
     let (authority, identity) = match (file("caFile"), file("certFile"), file("keyFile")) {
         (authority, Some(certificate), Some(key)) => (authority, Some(TlsIdentity { certificate, key })),
         (authority, None, None) => (authority, None),
-        _ => return Err(wrong("certFile and keyFile must be set together")),
+        _ => return Err(invalid_url("certFile and keyFile must be set together")),
     };
     let mut switch = |key| {
         settings
             .remove(key)
             .map(|value| value.parse())
             .transpose()
-            .map_err(|_| wrong(&format!("{key} must be true or false")))
+            .map_err(|_| invalid_url(&format!("{key} must be true or false")))
     };
     let is_secured = switch("tls")?.unwrap_or(authority.is_some() || identity.is_some());
     let verify_host = switch("enableHostVerification")?.unwrap_or(scheme != "http");
@@ -92,27 +94,31 @@ fn read(scheme: &str, rest: &str) -> Result<Named, Failed> {
         identity,
         authorities: authority.into_iter().collect(),
         verify_host,
-        ..TlsClient::usual("the URL")
+        ..TlsClient::with_system_roots("the URL")
     };
     let datacenter = settings.remove("datacenter");
     if !settings.is_empty() {
-        return Err(wrong("the valid keys are datacenter, tls, caFile, certFile, keyFile and enableHostVerification"));
+        return Err(invalid_url(
+            "the valid keys are datacenter, tls, caFile, certFile, keyFile and enableHostVerification",
+        ));
     }
     let name = name.to_owned();
     match scheme {
         "cassandra" => {
-            let nodes = Keyspace::nodes(hosts, None).ok_or_else(|| wrong("a host is not HOST or HOST:PORT"))?;
+            let nodes = Keyspace::nodes(hosts, None).ok_or_else(|| invalid_url("a host is not HOST or HOST:PORT"))?;
             let keyspace =
                 Keyspace { nodes, name, datacenter, login, tls: is_secured.then_some(tls), ..Keyspace::default() };
-            storage::keyspace(&keyspace).map(Named::Cassandra)
+            storage::keyspace(&keyspace).map(StoreTarget::Cassandra)
         }
-        "http" if is_secured => Err(wrong("TLS needs https://")),
-        _ if !SearchIndex::is_name(&name) => Err(wrong("an index name may have lowercase letters, digits and - _ .")),
-        _ => Ok(Named::Search(SearchIndex { origin: format!("{scheme}://{hosts}"), name, login, tls })),
+        "http" if is_secured => Err(invalid_url("TLS needs https://")),
+        _ if !SearchIndex::is_valid_name(&name) => {
+            Err(invalid_url("an index name may have lowercase letters, digits and - _ ."))
+        }
+        _ => Ok(StoreTarget::Search(SearchIndex { origin: format!("{scheme}://{hosts}"), name, login, tls })),
     }
 }
 
-fn wrong(why: &str) -> Failed {
+fn invalid_url(why: &str) -> Failed {
     Failed(format!("invalid store URL: {why}"))
 }
 
@@ -131,8 +137,8 @@ mod tests {
             ("https://me:hunter2@es/*", "digits and - _ ."),
         ] {
             let url = StoreUrl(url.into());
-            let said = url.read().map_or_else(|failed| failed.0, |named| named.to_string());
-            assert!(said.ends_with(expected) && !format!("{said}{url:?}").contains("hunter2"), "{said}");
+            let message = url.read().map_or_else(|failed| failed.0, |named| named.to_string());
+            assert!(message.ends_with(expected) && !format!("{message}{url:?}").contains("hunter2"), "{message}");
         }
     }
 }

@@ -8,32 +8,32 @@ use std::{
     time::Duration,
 };
 
-use cli::{Answer, Output, Text};
+use cli::{CommandResult, Output, Text};
 use replicator::{io::StoredRun, workflow::MutableState};
 use serde::Serialize;
 use store::{
     Failed, cassandra,
-    copy::{self, RunOutline, Whole},
+    copy::{self, CopyableStore, RunOutline},
     mysql, postgres, sqlite,
 };
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::store_url::{Named, StoreUrl};
+use super::store_url::{StoreTarget, StoreUrl};
 use crate::Ports;
 
 /// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]
 pub enum Stores {
     /// Copy all data to an empty database of any supported type. No server may be running on either database.
-    Copy(Ends),
+    Copy(SourceAndTarget),
     /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running.
-    Backup(Ends),
+    Backup(SourceAndTarget),
 }
 
 /// Source and target databases.
 #[derive(Debug, clap::Args)]
-pub struct Ends {
+pub struct SourceAndTarget {
     /// Source database: a URL as for `meridian schema`, or the path of a SQLite file.
     #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
     from: StoreUrl,
@@ -64,12 +64,12 @@ impl Stores {
     async fn copied(&self) -> Result<Copied, Failed> {
         let (Self::Copy(ends) | Self::Backup(ends)) = self;
         let (from, to) = (ends.from.read()?, ends.to.read()?);
-        if matches!(&from, Named::File(path) if !path.exists()) {
+        if matches!(&from, StoreTarget::File(path) if !path.exists()) {
             return Err(Failed("--from is neither a URL nor a file".into()));
         }
         let runs = match (self, &to) {
             (Self::Copy(_), _) => Some(copy(open(&from).await?, &to).await?),
-            (Self::Backup(_), Named::File(file)) => back_up(&from, file).await.map(|()| None)?,
+            (Self::Backup(_), StoreTarget::File(file)) => back_up(&from, file).await.map(|()| None)?,
             (Self::Backup(_), _) => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
         };
         Ok(Copied { from: from.to_string().into(), to: to.to_string().into(), runs })
@@ -77,28 +77,28 @@ impl Stores {
 }
 
 /// Open a store that no server is using.
-pub(super) async fn open(store: &Named) -> Result<Arc<dyn Whole>, Failed> {
+pub(super) async fn open(store: &StoreTarget) -> Result<Arc<dyn CopyableStore>, Failed> {
     let spawn = Ports::real(Span::none()).spawn;
     Ok(match store {
-        Named::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), &spawn).await?),
-        Named::Postgres(options) => {
+        StoreTarget::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), &spawn).await?),
+        StoreTarget::Postgres(options) => {
             postgres::schema::check_unused(options).await?;
             Arc::new(postgres::open(options, &spawn).await?)
         }
-        Named::Mysql(options) => {
+        StoreTarget::Mysql(options) => {
             mysql::schema::check_unused(options).await?;
             Arc::new(mysql::open(options, &spawn).await?)
         }
-        Named::Cassandra(options) => Arc::new(cassandra::open(options, &spawn).await?),
-        Named::Search(_) => return Err(Failed("to populate an index, use meridian visibility rebuild".into())),
+        StoreTarget::Cassandra(options) => Arc::new(cassandra::open(options, &spawn).await?),
+        StoreTarget::Search(_) => return Err(Failed("to populate an index, use meridian visibility rebuild".into())),
     })
 }
 
-async fn copy(from: Arc<dyn Whole>, to: &Named) -> Result<u64, Failed> {
-    let (to, mut told) = (open(to).await?, Instant::now());
+async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget) -> Result<u64, Failed> {
+    let (to, mut last_report) = (open(to).await?, Instant::now());
     let progress = |runs| {
-        if told.elapsed() > Duration::from_secs(5) {
-            told = Instant::now();
+        if last_report.elapsed() > Duration::from_secs(5) {
+            last_report = Instant::now();
             let _ = writeln!(io::stderr(), "{runs} runs so far");
         }
     };
@@ -114,7 +114,7 @@ fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
 }
 
 /// Writes a backup under a temporary name, and renames it to `file` once it is complete.
-async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
+async fn back_up(from: &StoreTarget, file: &Path) -> Result<(), Failed> {
     let failed = |error: io::Error| Failed(format!("{} cannot be written: {error}", file.display()));
     if file.exists() {
         return Err(Failed(format!("{} already exists", file.display())));
@@ -123,11 +123,11 @@ async fn back_up(from: &Named, file: &Path) -> Result<(), Failed> {
     fs::create_dir(&folder).map_err(failed)?;
     let written = async {
         let partial = folder.join("backup");
-        let target = Named::File(partial.clone());
+        let target = StoreTarget::File(partial.clone());
         match from {
-            Named::File(path) => sqlite::back_up(path, &partial).await?,
-            Named::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target).await?,
-            Named::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target).await?,
+            StoreTarget::File(path) => sqlite::back_up(path, &partial).await?,
+            StoreTarget::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target).await?,
+            StoreTarget::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target).await?,
             _ => {
                 return Err(Failed(format!("{from} has no point-in-time reads: use its server's own snapshots")));
             }

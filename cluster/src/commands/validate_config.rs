@@ -5,15 +5,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cli::{Answer, Output, Text};
+use cli::{CommandResult, Output, Text};
 use config::{LoadError, Notice, Problem};
 use serde::Serialize;
 use system::Failed;
 
-use super::server::Chosen;
+use super::server::ServiceSelection;
 use crate::{
     dynamic::DynamicConfig,
-    network::{entrance, security::Security},
+    network::{access_control, security::Security},
 };
 
 /// Validate a configuration file without starting a server.
@@ -22,7 +22,7 @@ pub struct ValidateConfig {
     /// Configuration file to validate.
     file: PathBuf,
     #[command(flatten)]
-    services: Chosen,
+    services: ServiceSelection,
 }
 
 /// The result of validating a file.
@@ -65,7 +65,7 @@ impl ValidateConfig {
     fn check(&self) -> Result<Findings, Failed> {
         let file = self.file.display().to_string().into();
         let mut findings = Findings { file, valid: false, problems: Vec::new(), notices: Vec::new() };
-        let checked = match config::is_of_witness(&self.file) {
+        let checked = match config::is_witness_file(&self.file) {
             true => self.check_witness(&mut findings),
             false => self.check_cluster(&mut findings),
         };
@@ -81,8 +81,8 @@ impl ValidateConfig {
     fn check_cluster(&self, findings: &mut Findings) -> Result<(), LoadError> {
         let (config, notices) = config::load(&self.file, self.services.get())?;
         let mut problems = Security::load(&config).err().unwrap_or_default();
-        problems.extend(entrance::guard(&config).err());
-        problems.extend(entrance::cluster_tokens::load(&config.cluster_tokens).err());
+        problems.extend(access_control::guard(&config).err());
+        problems.extend(access_control::cluster_tokens::load(&config.cluster_tokens).err());
         findings.add(&self.file, problems, notices);
         if let Some(dynamic) = &config.dynamic {
             let (problems, notices) = match DynamicConfig::load(&config) {
@@ -97,7 +97,7 @@ impl ValidateConfig {
     fn check_witness(&self, findings: &mut Findings) -> Result<(), LoadError> {
         let (witness, notices) = config::load_witness(&self.file)?;
         let mut problems = Security::of(&witness.tls, None).err().unwrap_or_default();
-        problems.extend(entrance::cluster_tokens::load(&witness.cluster_tokens).err());
+        problems.extend(access_control::cluster_tokens::load(&witness.cluster_tokens).err());
         findings.add(&self.file, problems, notices);
         Ok(())
     }
@@ -182,7 +182,7 @@ mod tests {
     fn files() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("a.yaml");
-        let command = ValidateConfig { file: file.clone(), services: Chosen::default() };
+        let command = ValidateConfig { file: file.clone(), services: ServiceSelection::default() };
         let failed = command.check().unwrap_err().to_string();
         assert!(failed.starts_with(&format!("{}: ", file.display())), "{failed}");
         std::fs::write(&file, "log: {level: loud}").unwrap();

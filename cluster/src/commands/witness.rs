@@ -32,7 +32,7 @@ impl Witness {
         let listener = TcpListener::bind(witness.grpc).await;
         let listener =
             listener.map_err(|error| Failed(format!("cannot listen on {} for the witness: {error}", witness.grpc)))?;
-        logs::begin(&witness.log);
+        logs::init(&witness.log);
         crate::failover::witness::run(witness, listener).await
     }
 }

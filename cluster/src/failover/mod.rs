@@ -1,9 +1,9 @@
 //! `meridian.failover.v1.FailoverService`: operator calls for namespace failovers. This module also contains the quorum
 //! member, which fails namespaces over automatically.
 
-pub(crate) mod keeper;
+pub(crate) mod handovers;
+pub(crate) mod pause_reaper;
 pub(crate) mod quorum_member;
-pub(crate) mod running;
 pub mod witness;
 
 mod outage;
@@ -23,7 +23,7 @@ use proto::meridian::failover::v1::{
 use replicator::{
     ids::NamespaceId,
     namespace::{
-        Namespace, Terms,
+        HandoverParams, Namespace,
         handover::{Stage, change},
     },
     version::ClusterName,
@@ -37,7 +37,7 @@ use tonic::{
     transport::Channel,
 };
 
-use self::{quorum_member::Author, running::Driver};
+use self::{handovers::Driver, quorum_member::Author};
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]
@@ -63,7 +63,7 @@ impl Failovers {
             return Ok((namespace, None));
         }
         let active = &namespace.active;
-        if headers.contains_key(PASSED_ON) {
+        if headers.contains_key(FORWARDED_HEADER) {
             return Err(Status::unavailable(format!(
                 "namespace {name} is failing over to cluster {active}, try again"
             )));
@@ -78,13 +78,13 @@ impl Failovers {
 
 impl Failovers {
     /// Hands a namespace over at the quorum's request, and logs the outcome.
-    pub(crate) async fn hand_over_in_peace(&self, namespace: NamespaceId, to: ClusterName) {
+    pub(crate) async fn hand_over_for_quorum(&self, namespace: NamespaceId, to: ClusterName) {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
         let to_cluster = to.to_string();
         let request = HandOverRequest { namespace: namespace.name.clone(), to_cluster, ..HandOverRequest::default() };
-        match self.hand_over(Author::quorum().signs(Request::new(request))).await {
-            Ok(answer) => {
-                let mut progress = answer.into_inner();
+        match self.hand_over(Author::quorum().attach_to(Request::new(request))).await {
+            Ok(response) => {
+                let mut progress = response.into_inner();
                 while progress.next().await.is_some() {}
             }
             Err(status) => {
@@ -94,10 +94,10 @@ impl Failovers {
     }
 
     /// A client for the host that drives the handovers of a namespace; `None` unless that is another host.
-    fn home(&self, namespace: &Namespace) -> Option<FailoverServiceClient<Channel>> {
-        match self.hosts.as_ref()?.of_duty(&format!("handover {}", namespace.id)) {
-            Owner::There(host) => Some(FailoverServiceClient::new(host.channel())),
-            Owner::Here | Owner::Nobody => None,
+    fn handover_owner(&self, namespace: &Namespace) -> Option<FailoverServiceClient<Channel>> {
+        match self.hosts.as_ref()?.singleton_owner(&format!("handover {}", namespace.id)) {
+            Owner::Remote(host) => Some(FailoverServiceClient::new(host.channel())),
+            Owner::Local | Owner::Unassigned => None,
         }
     }
 }
@@ -114,14 +114,16 @@ impl FailoverService for Failovers {
         if let Some(mut active) = elsewhere {
             self.driver.metadata.check_name(&namespace, &namespace.active).await?;
             let stream = active
-                .hand_over(author.signs(passed_on(request)))
+                .hand_over(author.attach_to(forwarded(request)))
                 .await
-                .map_err(|status| unreached(&namespace, status))?;
+                .map_err(|status| active_cluster_error(&namespace, status))?;
             return Ok(Response::new(Box::pin(stream.into_inner())));
         }
-        if let Some(mut home) = self.home(&namespace) {
-            let stream =
-                home.hand_over(author.signs(passed_on(request))).await.map_err(|status| at_home(&namespace, status))?;
+        if let Some(mut owner) = self.handover_owner(&namespace) {
+            let stream = owner
+                .hand_over(author.attach_to(forwarded(request)))
+                .await
+                .map_err(|status| owner_error(&namespace, status))?;
             return Ok(Response::new(Box::pin(stream.into_inner())));
         }
         let to = ClusterName::from(request.to_cluster.as_str());
@@ -137,18 +139,18 @@ impl FailoverService for Failovers {
         }
         self.driver.metadata.check_name(&namespace, &to).await?;
         readiness::check(&self.driver.metadata, &namespace, &to).await?;
-        let terms = Terms {
+        let terms = HandoverParams {
             to,
             version: namespace.failover_version,
-            shards: self.driver.shards.here.shard_count(),
-            catch_up: bounded("catch_up", request.catch_up.as_ref(), CATCH_UP)?,
-            max_pause: bounded("max_pause", request.max_pause.as_ref(), MAX_PAUSE)?,
+            shards: self.driver.shards.local.shard_count(),
+            catch_up: bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?,
+            max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
         };
         let stages = self.driver.begin(&namespace, terms, without, author).ok_or_else(|| {
             Status::failed_precondition(format!("namespace {} is already being handed over", namespace.name))
         })?;
-        let (told, messages) = mpsc::unbounded_channel();
-        (self.driver.spawn)(Box::pin(tell(stages, wire::Teller::of(&namespace, &view), told)));
+        let (sender, messages) = mpsc::unbounded_channel();
+        (self.driver.spawn)(Box::pin(stream_progress(stages, wire::ProgressEncoder::new(&namespace, &view), sender)));
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(messages).map(Ok))))
     }
 
@@ -158,18 +160,19 @@ impl FailoverService for Failovers {
     ) -> Result<Response<AbortHandoverResponse>, Status> {
         let (headers, _, request) = request.into_parts();
         let (namespace, elsewhere) = self.find(&request.namespace, &headers)?;
-        if let Some(mut home) = self.home(&namespace) {
-            let answer = home.abort_handover(passed_on(request)).await;
-            return answer.map_err(|status| at_home(&namespace, status));
+        if let Some(mut owner) = self.handover_owner(&namespace) {
+            let response = owner.abort_handover(forwarded(request)).await;
+            return response.map_err(|status| owner_error(&namespace, status));
         }
         // The namespace may have just become active elsewhere, with the switch not yet confirmed.
         if let Some(in_time) = self.driver.running.abort(namespace.id).await {
             return Ok(Response::new(AbortHandoverResponse { in_time }));
         }
         match elsewhere {
-            Some(mut active) => {
-                active.abort_handover(passed_on(request)).await.map_err(|status| unreached(&namespace, status))
-            }
+            Some(mut active) => active
+                .abort_handover(forwarded(request))
+                .await
+                .map_err(|status| active_cluster_error(&namespace, status)),
             None => {
                 let text = format!("namespace {} is not being handed over", namespace.name);
                 Err(Status::failed_precondition(text))
@@ -196,16 +199,16 @@ impl FailoverService for Failovers {
         let is_urgent = request.is_urgent;
         let ask = async {
             self.driver.metadata.check_name(&namespace, &namespace.active).await?;
-            active.plan_failover(passed_on(request)).await
+            active.plan_failover(forwarded(request)).await
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = timeout(outage::PATIENCE, ask) => answer.ok(),
-            () = self.until_silent(&namespace.active), if is_urgent => None,
+            response = timeout(outage::PLAN_TIMEOUT, ask) => response.ok(),
+            () = self.until_unresponsive(&namespace.active), if is_urgent => None,
         };
-        match answer {
-            Some(Ok(answer)) => Ok(answer),
-            Some(Err(status)) if !outage::is_unreached(&status) => Err(status),
+        match response {
+            Some(Ok(response)) => Ok(response),
+            Some(Err(status)) if !outage::is_unreachable(&status) => Err(status),
             Some(Err(_)) | None => Ok(Response::new(self.plan_without_active(&namespace, &to, is_urgent).await)),
         }
     }
@@ -219,29 +222,29 @@ impl FailoverService for Failovers {
 impl Failovers {
     /// What this cluster lacks of a namespace that it is asked to take over.
     async fn readiness(&self, namespace: &Namespace) -> Readiness {
-        let kept = self.driver.shards.quarantined().await.into_values().flatten();
-        let kept = kept.filter(|kept| kept.run.workflow.namespace == namespace.id).count();
+        let quarantined = self.driver.shards.quarantined().await.into_values().flatten();
+        let quarantined = quarantined.filter(|quarantined| quarantined.run.workflow.namespace == namespace.id).count();
         let lacking = self.driver.shards.lacking(namespace.id).await;
         Readiness {
-            quarantined_tasks: i64::try_from(kept).unwrap_or(i64::MAX),
+            quarantined_tasks: i64::try_from(quarantined).unwrap_or(i64::MAX),
             failover_version: namespace.failover_version.0,
-            untold_shards: lacking.untold.iter().map(|shard| shard.0).collect(),
-            unheard_clusters: lacking.unheard.iter().map(ToString::to_string).collect(),
-            silent_shards: lacking.silent.iter().map(|shard| shard.0).collect(),
+            untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
+            unheard_clusters: lacking.missing_writes_from.iter().map(ToString::to_string).collect(),
+            silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
         }
     }
 }
 
 /// Streams the progress of a handover until the handover ends or the caller disconnects.
-async fn tell(
+async fn stream_progress(
     mut stages: tokio::sync::watch::Receiver<Stage>,
-    teller: wire::Teller,
-    told: mpsc::UnboundedSender<HandoverProgress>,
+    encoder: wire::ProgressEncoder,
+    sender: mpsc::UnboundedSender<HandoverProgress>,
 ) {
     loop {
         let stage = stages.borrow_and_update().clone();
-        let is_over = matches!(stage, Stage::Over(_));
-        if told.send(teller.message(&stage)).is_err() || is_over || stages.changed().await.is_err() {
+        let is_over = matches!(stage, Stage::Finished(_));
+        if sender.send(encoder.message(&stage)).is_err() || is_over || stages.changed().await.is_err() {
             return;
         }
     }
@@ -249,20 +252,20 @@ async fn tell(
 
 /// Marks a request as forwarded. The receiver serves or rejects it and never forwards it again, because clusters may
 /// disagree about which one is active.
-pub(crate) fn passed_on<T>(message: T) -> Request<T> {
+pub(crate) fn forwarded<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.metadata_mut().insert(PASSED_ON, MetadataValue::from_static("true"));
+    request.metadata_mut().insert(FORWARDED_HEADER, MetadataValue::from_static("true"));
     request
 }
 
-fn at_home(namespace: &Namespace, status: Status) -> Status {
+fn owner_error(namespace: &Namespace, status: Status) -> Status {
     if std::error::Error::source(&status).is_none() {
         return status;
     }
     Status::unavailable(format!("the host that drives handovers of {} is unreachable, try again", namespace.name))
 }
 
-fn unreached(namespace: &Namespace, status: Status) -> Status {
+fn active_cluster_error(namespace: &Namespace, status: Status) -> Status {
     if std::error::Error::source(&status).is_none() {
         return status;
     }
@@ -273,16 +276,19 @@ fn unreached(namespace: &Namespace, status: Status) -> Status {
 fn bounded(field: &str, given: Option<&prost_types::Duration>, default: Duration) -> Result<Duration, Status> {
     let Some(given) = given else { return Ok(default) };
     let duration = replicator::time::duration(Some(given));
-    if duration.is_zero() || LONGEST < duration {
-        return Err(Status::invalid_argument(format!("{field} must be positive and at most {} s", LONGEST.as_secs())));
+    if duration.is_zero() || MAX_DURATION < duration {
+        return Err(Status::invalid_argument(format!(
+            "{field} must be positive and at most {} s",
+            MAX_DURATION.as_secs()
+        )));
     }
     Ok(duration)
 }
 
 /// The metadata key that marks a forwarded request.
-pub(crate) const PASSED_ON: &str = "meridian-passed-on";
+pub(crate) const FORWARDED_HEADER: &str = "meridian-passed-on";
 /// The default limit on the write pause. Clients wait this long for a response.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(10);
 /// The default time that the target cluster has to nearly catch up.
-const CATCH_UP: Duration = Duration::from_secs(60);
-const LONGEST: Duration = Duration::from_secs(3600);
+const DEFAULT_CATCH_UP: Duration = Duration::from_secs(60);
+const MAX_DURATION: Duration = Duration::from_secs(3600);

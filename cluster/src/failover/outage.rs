@@ -10,8 +10,8 @@ use proto::meridian::failover::v1::{
 use proto::temporal::server::api::adminservice::v1::DescribeClusterRequest;
 use replicator::{
     namespace::Namespace,
-    shard::Standing,
-    stream::Heard,
+    shard::PeerReplicationStatus,
+    stream::PeerContact,
     time::{Timestamp, proto_duration},
     version::ClusterName,
 };
@@ -21,9 +21,9 @@ use super::{Failovers, readiness};
 
 impl Failovers {
     /// Returns if the cluster does not respond promptly to a probe; otherwise never returns.
-    pub(super) async fn until_silent(&self, cluster: &ClusterName) {
+    pub(super) async fn until_unresponsive(&self, cluster: &ClusterName) {
         let Some(mut peer) = self.driver.metadata.clusters().view().peers.get(cluster).map(Peer::admin) else { return };
-        if tokio::time::timeout(SIGN_OF_LIFE, peer.describe_cluster(DescribeClusterRequest::default())).await.is_ok() {
+        if tokio::time::timeout(PROBE_TIMEOUT, peer.describe_cluster(DescribeClusterRequest::default())).await.is_ok() {
             std::future::pending::<()>().await;
         }
     }
@@ -37,18 +37,18 @@ impl Failovers {
     ) -> FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         if to == view.current() {
-            let standings = self.driver.shards.standings(0).await;
+            let lags = self.driver.shards.lags(0).await;
             let active = view.federation.topology.id_of(&namespace.active);
-            let of_active = standings.values().flatten().filter(|standing| Some(standing.peer) == active);
+            let active_lags = lags.values().flatten().filter(|lag| Some(lag.peer) == active);
             let readiness = self.readiness(namespace).await;
-            return plan(namespace, to, &readiness, outage(of_active, (self.driver.clock)()));
+            return plan(namespace, to, &readiness, outage(active_lags, (self.driver.clock)()));
         }
         if let Some(peer) = view.peers.get(to) {
             let request =
                 PlanFailoverRequest { namespace: namespace.name.clone(), to_cluster: to.to_string(), is_urgent };
             let mut client = FailoverServiceClient::new(peer.channel.clone());
-            if let Ok(Ok(answer)) = tokio::time::timeout(2 * PATIENCE, client.plan_failover(request)).await {
-                return answer.into_inner();
+            if let Ok(Ok(response)) = tokio::time::timeout(2 * PLAN_TIMEOUT, client.plan_failover(request)).await {
+                return response.into_inner();
             }
         }
         let mut plan = plan(namespace, to, &Readiness::default(), Outage::default());
@@ -58,12 +58,12 @@ impl Failovers {
 }
 
 /// Summarizes what the target cluster's shards have received from the active cluster.
-fn outage<'a>(of_active: impl Iterator<Item = &'a Standing>, now: Timestamp) -> Outage {
-    let heard = of_active.filter_map(|standing| standing.heard).reduce(Heard::merge);
-    let ago = |heard: Heard| if heard.is_open { Duration::ZERO } else { now.since(heard.at) };
+fn outage<'a>(active_lags: impl Iterator<Item = &'a PeerReplicationStatus>, now: Timestamp) -> Outage {
+    let contact = active_lags.filter_map(|lag| lag.received).reduce(PeerContact::merge);
+    let ago = |contact: PeerContact| if contact.is_open { Duration::ZERO } else { now.since(contact.last_contact) };
     Outage {
-        last_heard: heard.map(|heard| proto_duration(ago(heard))),
-        newest_write: heard.and_then(|heard| heard.newest).map(Into::into),
+        last_heard: contact.map(|contact| proto_duration(ago(contact))),
+        newest_write: contact.and_then(|contact| contact.newest_task_time).map(Into::into),
     }
 }
 
@@ -73,7 +73,7 @@ fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: 
     if !namespace.is_on(to) {
         blockers.push(format!("namespace {} is not in cluster {to}", namespace.name));
     }
-    blockers.extend(readiness::all(readiness, to, &BTreeSet::new()));
+    blockers.extend(readiness::all_blockers(readiness, to, &BTreeSet::new()));
     FailoverPlan {
         namespace: namespace.name.clone(),
         from_cluster: namespace.active.to_string(),
@@ -88,16 +88,16 @@ fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: 
 }
 
 /// Whether a call did not reach the other cluster, or the error is not that cluster's response.
-pub(super) fn is_unreached(status: &Status) -> bool {
+pub(super) fn is_unreachable(status: &Status) -> bool {
     let is_lost = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
     is_lost || std::error::Error::source(status).is_some()
 }
 
 /// How long the active cluster may take to produce a plan. It waits up to three seconds for the target cluster.
-pub(super) const PATIENCE: Duration = Duration::from_secs(8);
+pub(super) const PLAN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long the active cluster may take to respond to the probe before a forced failover.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_new_side_has_heard_is_said() {
+    fn the_plan_reports_what_the_target_knows() {
         let clusters = vec!["a".into(), "b".into()];
         let id = NamespaceId::from_bytes([1; 16]);
         let namespace = Namespace::global(id, "orders", clusters, FailoverVersion(1), Duration::from_secs(86_400));

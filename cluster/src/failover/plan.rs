@@ -7,12 +7,12 @@ use proto::meridian::failover::v1 as wire;
 use replicator::{
     ids::ShardId,
     namespace::{Namespace, handover::change},
-    shard::{Exposure, Standing},
+    shard::{PeerReplicationStatus, Unreplicated},
     time::proto_duration,
     version::ClusterName,
 };
 
-use super::{Failovers, readiness, wire::named};
+use super::{Failovers, readiness, wire::format_shards};
 use crate::operations::status::count;
 
 impl Failovers {
@@ -26,50 +26,50 @@ impl Failovers {
         if namespace.replication_state.pause().is_some() {
             blockers.push("a handover is already in progress".to_owned());
         }
-        let standings = self.driver.shards.standings(LONGEST_COUNT).await;
+        let lags = self.driver.shards.lags(MAX_COUNTED_TASKS).await;
         let peer = view.federation.topology.id_of(to);
-        let of_peer = |all: &Vec<Standing>| all.iter().find(|standing| Some(standing.peer) == peer).cloned();
-        let shards: Vec<_> = standings.iter().map(|(shard, all)| (*shard, of_peer(all))).collect();
+        let of_peer = |all: &Vec<PeerReplicationStatus>| all.iter().find(|lag| Some(lag.peer) == peer).cloned();
+        let shards: Vec<_> = lags.iter().map(|(shard, all)| (*shard, of_peer(all))).collect();
         blockers.extend(stream_blockers(&shards, to));
         blockers.extend(self.peer_blockers(namespace, to).await);
 
-        let mut total = Exposure::default();
+        let mut total = Unreplicated::default();
         let mut is_complete = true;
-        let told = shards.iter().map(|(shard, standing)| {
-            let exposure = standing.iter().find_map(|standing| standing.exposures.get(&namespace.id));
-            let exposure = exposure.cloned().unwrap_or_default();
-            let is_whole =
-                standing.as_ref().is_some_and(|one| one.is_counted() && !one.seeding.contains(&namespace.id));
-            is_complete &= is_whole;
-            total.merge(&exposure);
+        let per_shard = shards.iter().map(|(shard, lag)| {
+            let unreplicated = lag.iter().find_map(|lag| lag.unreplicated.get(&namespace.id));
+            let unreplicated = unreplicated.cloned().unwrap_or_default();
+            let is_counted =
+                lag.as_ref().is_some_and(|one| one.is_fully_counted() && !one.resyncing.contains(&namespace.id));
+            is_complete &= is_counted;
+            total.merge(&unreplicated);
             wire::ShardExposure {
                 shard: shard.0,
-                connected: standing.as_ref().is_some_and(|standing| standing.is_open),
-                acknowledged_task_id: standing.as_ref().map_or(0, |standing| standing.acked.0),
-                next_task_id: standing.as_ref().map_or(0, |standing| standing.next.0),
-                exposure: Some(self.exposure(&exposure, is_whole)),
+                connected: lag.as_ref().is_some_and(|lag| lag.is_open),
+                acknowledged_task_id: lag.as_ref().map_or(0, |lag| lag.acked.0),
+                next_task_id: lag.as_ref().map_or(0, |lag| lag.next_task_id.0),
+                exposure: Some(self.unreplicated_message(&unreplicated, is_counted)),
             }
         });
-        let shards = told.collect();
+        let shards = per_shard.collect();
         wire::FailoverPlan {
             keeps_polls: !self.driver.forwards_polls,
             namespace: namespace.name.clone(),
             from_cluster: namespace.active.to_string(),
             to_cluster: to.to_string(),
             failover_version: namespace.failover_version.0,
-            exposure: Some(self.exposure(&total, is_complete)),
+            exposure: Some(self.unreplicated_message(&total, is_complete)),
             shards,
             blockers,
             outage: None,
         }
     }
 
-    fn exposure(&self, exposure: &Exposure, is_complete: bool) -> wire::Exposure {
-        let age = exposure.since.map(|since| (self.driver.clock)().since(since));
+    fn unreplicated_message(&self, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
+        let age = unreplicated.since.map(|since| (self.driver.clock)().since(since));
         wire::Exposure {
-            events: count(exposure.events),
-            workflows: i64::try_from(exposure.workflows.len()).unwrap_or(i64::MAX),
-            bytes: count(exposure.bytes),
+            events: count(unreplicated.events),
+            workflows: i64::try_from(unreplicated.workflows.len()).unwrap_or(i64::MAX),
+            bytes: count(unreplicated.bytes),
             age: Some(proto_duration(age.unwrap_or_default())),
             at_least: !is_complete,
         }
@@ -77,11 +77,11 @@ impl Failovers {
 
     /// The blockers that the target cluster reports.
     async fn peer_blockers(&self, namespace: &Namespace, to: &ClusterName) -> Vec<String> {
-        let readiness = match readiness::ask(&self.driver.metadata, namespace, to).await {
+        let readiness = match readiness::query(&self.driver.metadata, namespace, to).await {
             Ok(readiness) => readiness,
             Err(status) => return vec![format!("cannot query cluster {to}: {}", status.message())],
         };
-        let mut blockers = readiness::all(&readiness, to, &BTreeSet::new());
+        let mut blockers = readiness::all_blockers(&readiness, to, &BTreeSet::new());
         if readiness.failover_version < namespace.failover_version.0 {
             let (known, now) = (readiness.failover_version, namespace.failover_version);
             blockers.push(format!("cluster {to} has the namespace at failover version {known}, not {now}"));
@@ -91,21 +91,23 @@ impl Failovers {
 }
 
 /// Blockers in the shards' streams, regardless of namespace: their backlog is sent before the rest of this namespace.
-fn stream_blockers(shards: &[(ShardId, Option<Standing>)], to: &ClusterName) -> Vec<String> {
+fn stream_blockers(shards: &[(ShardId, Option<PeerReplicationStatus>)], to: &ClusterName) -> Vec<String> {
     let mut blockers = Vec::new();
     let down: Vec<_> =
         shards.iter().filter(|(_, one)| !one.as_ref().is_some_and(|one| one.is_open)).map(|(id, _)| *id).collect();
     if !down.is_empty() {
-        blockers.push(format!("no replication stream to {to} from {}", named(&down.into_iter().collect())));
+        blockers.push(format!("no replication stream to {to} from {}", format_shards(&down.into_iter().collect())));
     }
-    let answers = || shards.iter().filter_map(|(id, one)| Some((*id, one.as_ref()?)));
-    let lost: BTreeSet<_> = answers().filter(|(_, one)| !one.has_range()).map(|(id, _)| id).collect();
+    let responses = || shards.iter().filter_map(|(id, one)| Some((*id, one.as_ref()?)));
+    let lost: BTreeSet<_> = responses().filter(|(_, one)| !one.has_range()).map(|(id, _)| id).collect();
     if !lost.is_empty() {
-        blockers.push(format!("the database has not responded to {}, so {to} may lack more", named(&lost)));
+        blockers.push(format!("the database has not responded to {}, so {to} may lack more", format_shards(&lost)));
     }
-    let behind = |standing: &Standing| standing.exposures.values().map(|exposure| exposure.tasks).sum::<u64>();
-    let far = answers().filter(|(_, one)| one.has_range()).map(|(id, one)| (id, behind(one), !one.is_counted()));
-    for (shard, tasks, is_more) in far.filter(|(_, tasks, is_more)| *is_more || FAR < *tasks) {
+    let behind =
+        |lag: &PeerReplicationStatus| lag.unreplicated.values().map(|unreplicated| unreplicated.tasks).sum::<u64>();
+    let far =
+        responses().filter(|(_, one)| one.has_range()).map(|(id, one)| (id, behind(one), !one.is_fully_counted()));
+    for (shard, tasks, is_more) in far.filter(|(_, tasks, is_more)| *is_more || MAX_LAG_TASKS < *tasks) {
         let more = if is_more { "more than " } else { "" };
         blockers.push(format!("{to} is {more}{tasks} tasks behind in shard {shard}"));
     }
@@ -113,9 +115,9 @@ fn stream_blockers(shards: &[(ShardId, Option<Standing>)], to: &ClusterName) -> 
 }
 
 /// The maximum number of tasks per shard that are read from the store to be counted.
-const LONGEST_COUNT: usize = 200_000;
+const MAX_COUNTED_TASKS: usize = 200_000;
 /// If a shard has more tasks to send than this, the peer is far behind, and a handover would have to wait for it.
-const FAR: u64 = 1024;
+const MAX_LAG_TASKS: u64 = 1024;
 
 #[cfg(test)]
 mod tests {
@@ -123,27 +125,28 @@ mod tests {
 
     use super::*;
 
-    fn shard(is_open: bool, tasks: u64, stored: bool) -> Option<Standing> {
-        let exposures = [(NamespaceId::from_bytes([1; 16]), Exposure { tasks, ..Exposure::default() })].into();
-        let stored = stored.then_some(TaskId(5));
-        Some(Standing {
+    fn shard(is_open: bool, tasks: u64, uncounted_through: bool) -> Option<PeerReplicationStatus> {
+        let unreplicated =
+            [(NamespaceId::from_bytes([1; 16]), Unreplicated { tasks, ..Unreplicated::default() })].into();
+        let uncounted_through = uncounted_through.then_some(TaskId(5));
+        Some(PeerReplicationStatus {
             peer: ClusterId(2),
             is_open,
             acked: TaskId(1),
-            stored,
-            next: TaskId(9),
-            exposures,
+            uncounted_through,
+            next_task_id: TaskId(9),
+            unreplicated,
             has_gap: false,
-            seeding: BTreeSet::new(),
-            held_back: None,
-            heard: None,
-            awaited: BTreeSet::new(),
+            resyncing: BTreeSet::new(),
+            throttled: None,
+            received: None,
+            recovering: BTreeSet::new(),
         })
     }
 
     #[test]
-    fn what_streams_say() {
-        let check = |shards: [Option<Standing>; 2], expected: &[&str]| {
+    fn stream_blockers_are_reported() {
+        let check = |shards: [Option<PeerReplicationStatus>; 2], expected: &[&str]| {
             let shards: Vec<_> = (1..).map(ShardId).zip(shards).collect();
             assert_eq!(stream_blockers(&shards, &"b".into()), expected);
         };
@@ -151,7 +154,7 @@ mod tests {
         check([shard(false, 0, false), None], &["no stream to b from shards 1, 2"]);
         check([shard(true, 1025, false), shard(true, 0, false)], &["b is 1025 tasks behind in shard 1"]);
         check([shard(true, 0, false), shard(true, 7, true)], &["b is more than 7 tasks behind in shard 2"]);
-        let lost = shard(true, 0, false).map(|standing| Standing { next: TaskId(0), ..standing });
+        let lost = shard(true, 0, false).map(|lag| PeerReplicationStatus { next_task_id: TaskId(0), ..lag });
         check([shard(true, 0, false), lost], &["the database has not answered shard 2, so b may lack more"]);
     }
 }

@@ -8,20 +8,20 @@ use proto::meridian::failover::v1::{
 };
 use replicator::{
     ids::ShardId,
-    namespace::{Kept, Namespace, Outcome, handover::Stage},
+    namespace::{AbandonReason, Namespace, Outcome, handover::Stage},
     time::proto_duration,
     version::{FailoverVersion, Topology},
 };
 
 /// Converts handover stages to progress messages.
-pub(super) struct Teller {
+pub(super) struct ProgressEncoder {
     topology: Topology,
     version: FailoverVersion,
 }
 
-impl Teller {
+impl ProgressEncoder {
     /// Creates an encoder from the namespace as it is when the handover begins.
-    pub(super) fn of(namespace: &Namespace, view: &View) -> Self {
+    pub(super) fn new(namespace: &Namespace, view: &View) -> Self {
         Self { topology: view.federation.topology.clone(), version: namespace.failover_version }
     }
 
@@ -30,24 +30,24 @@ impl Teller {
         use handover_progress::Stage as Wire;
         let stage = match stage {
             Stage::CatchingUp(behind) => Wire::CatchingUp(waiting(behind)),
-            Stage::Preparing(lacks) => Wire::CatchingUp(Waiting { shards: Vec::new(), reason: lacks.clone() }),
+            Stage::Preparing(blockers) => Wire::CatchingUp(Waiting { shards: Vec::new(), reason: blockers.clone() }),
             Stage::Draining(left) => Wire::Draining(waiting(left)),
             Stage::Switching => Wire::Switching(Switching {}),
             Stage::Releasing => Wire::Releasing(Releasing {}),
-            Stage::Over(outcome) => Wire::Ended(self.ended(outcome)),
+            Stage::Finished(outcome) => Wire::Ended(self.ended(outcome)),
         };
         HandoverProgress { stage: Some(stage) }
     }
 
     fn ended(&self, outcome: &Outcome) -> HandoverEnded {
         let (result, version, paused, reason) = match outcome {
-            Outcome::Moved { version, paused } => (HandoverResult::Moved, *version, *paused, String::new()),
-            Outcome::Kept { why, paused } => (HandoverResult::Kept, self.version, *paused, sentence(why)),
+            Outcome::Completed { version, paused } => (HandoverResult::Moved, *version, *paused, String::new()),
+            Outcome::Abandoned { reason: why, paused } => (HandoverResult::Kept, self.version, *paused, describe(why)),
             Outcome::TakenBack { version, paused } => {
                 let reason = "the target cluster did not confirm in time, so the previous cluster is active again";
                 (HandoverResult::TakenBack, *version, *paused, reason.to_owned())
             }
-            Outcome::Overtaken { version } => {
+            Outcome::Superseded { version } => {
                 let reason = "another failover happened in the meantime".to_owned();
                 (HandoverResult::Overtaken, *version, Duration::ZERO, reason)
             }
@@ -68,27 +68,33 @@ fn waiting(shards: &BTreeSet<ShardId>) -> Waiting {
     Waiting { shards: shards.iter().map(|shard| shard.0).collect(), reason: String::new() }
 }
 
-fn sentence(why: &Kept) -> String {
+fn describe(why: &AbandonReason) -> String {
     match why {
-        Kept::Aborted => "it was aborted".to_owned(),
-        Kept::Behind(shards) => {
-            format!("the target cluster was too far behind, or not connected, in {}", named(shards))
+        AbandonReason::Aborted => "it was aborted".to_owned(),
+        AbandonReason::Behind(shards) => {
+            format!("the target cluster was too far behind, or not connected, in {}", format_shards(shards))
         }
-        Kept::Unready(lacks) => lacks.clone(),
-        Kept::Undrained(shards) => format!("the target cluster did not catch up fully in time in {}", named(shards)),
-        Kept::Unwritten(reason) => reason.clone(),
+        AbandonReason::NotReady(blockers) => blockers.clone(),
+        AbandonReason::NotDrained(shards) => {
+            format!("the target cluster did not catch up fully in time in {}", format_shards(shards))
+        }
+        AbandonReason::WriteFailed(reason) => reason.clone(),
     }
 }
 
 /// Formats a set of shards for a message.
-pub(super) fn named(shards: &BTreeSet<ShardId>) -> String {
-    let all: Vec<String> = shards.iter().take(NAMED).map(|shard| shard.0.to_string()).collect();
-    let more = if shards.len() > NAMED { format!(" and {} more", shards.len() - NAMED) } else { String::new() };
+pub(super) fn format_shards(shards: &BTreeSet<ShardId>) -> String {
+    let all: Vec<String> = shards.iter().take(MAX_LISTED_SHARDS).map(|shard| shard.0.to_string()).collect();
+    let more = if shards.len() > MAX_LISTED_SHARDS {
+        format!(" and {} more", shards.len() - MAX_LISTED_SHARDS)
+    } else {
+        String::new()
+    };
     format!("{} {}{more}", if shards.len() == 1 { "shard" } else { "shards" }, all.join(", "))
 }
 
 /// The maximum number of shards that a message lists.
-const NAMED: usize = 8;
+const MAX_LISTED_SHARDS: usize = 8;
 
 #[cfg(test)]
 mod tests {
@@ -97,7 +103,7 @@ mod tests {
     #[test]
     fn shards_are_named_up_to_a_number() {
         let check = |shards: std::ops::Range<u32>, expected| {
-            assert_eq!(named(&shards.map(ShardId).collect()), expected);
+            assert_eq!(format_shards(&shards.map(ShardId).collect()), expected);
         };
         check(3..4, "shard 3");
         check(1..4, "shards 1, 2, 3");

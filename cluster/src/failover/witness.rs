@@ -21,9 +21,9 @@ use tonic_health::ServingStatus;
 use tracing::{Instrument, info, info_span};
 
 use crate::{
-    failover::quorum_member::{self, Parts, Service, Ways},
+    failover::quorum_member::{self, Parts, Service, Transport},
     network::{
-        entrance::cluster_tokens,
+        access_control::cluster_tokens,
         security::{self, Security},
     },
     observability::metrics::Metrics,
@@ -45,8 +45,8 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
     })?;
     let mut ports = Ports::real(span.clone());
     ports.connect = security.to_peers();
-    let tokens =
-        cluster_tokens::keep(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
+    let tokens = cluster_tokens::load_and_watch(&witness.cluster_tokens, &ports)
+        .map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
     let store = store.map_err(|failed| Failed(failed.to_string()))?;
     let routes = start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, &ports);
@@ -55,22 +55,22 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
     let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
     span.in_scope(|| security.watch(&ports, &metrics));
     let stop = closing.clone();
-    let answering = async {
+    let serving = async {
         match security.frontend.clone() {
             None => {
                 let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-                process::answer(routes, incoming, None, stop, span.clone()).await;
+                process::serve_grpc(routes, incoming, None, stop, span.clone()).await;
             }
             Some(server) => {
                 let incoming =
                     security::accept(listener, server, "witness", ports.spawn.clone(), &metrics, span.clone());
-                process::answer(routes, incoming, None, stop, span.clone()).await;
+                process::serve_grpc(routes, incoming, None, stop, span.clone()).await;
             }
         }
     };
     span.in_scope(|| info!("started"));
     tokio::select! {
-        () = answering => {}
+        () = serving => {}
         () = signals.stop_requested() => span.in_scope(|| info!("stopping")),
     }
     Ok(())
@@ -90,44 +90,48 @@ pub async fn start_on(
 ) -> Result<Routes, Unavailable> {
     let mut entropy = Entropy::new(ports.seed);
     let id = MemberId(entropy.next_u64() | 1);
-    let ways = Ways::new(None, ports.connect.clone(), starting::sign(name, tokens.clone()), ports.spawn.clone());
+    let transport =
+        Transport::new(None, ports.connect.clone(), starting::sign(name, tokens.clone()), ports.spawn.clone());
     let parts = Parts {
         store,
         me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
         clock: ports.now.clone(),
-        steady: ports.steady.clone(),
+        monotonic: ports.monotonic.clone(),
         spawn: ports.spawn.clone(),
         seed: entropy.next_u64(),
-        ways: ways.clone(),
+        transport: transport.clone(),
         namespaces: None,
         hand_over: Arc::new(|_, _| {}),
     };
     let service =
-        Service { quorum: quorum_member::start(parts).await?, ways, metadata: None, is_one_of_several: false };
-    (ports.spawn)(Box::pin(service.clone().keep_company()));
+        Service { quorum: quorum_member::start(parts).await?, transport, metadata: None, is_multi_host: false };
+    (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_service_status("", ServingStatus::Serving).await;
-    let members = InterceptedService::new(MemberServiceServer::new(service), Known { tokens, name: name.to_owned() });
+    let members = InterceptedService::new(
+        MemberServiceServer::new(service),
+        RequireClusterToken { tokens, name: name.to_owned() },
+    );
     Ok(Routes::new(members).add_service(health_service))
 }
 
 /// Rejects callers that do not present a cluster's secret, if any secrets are configured.
 #[derive(Clone)]
-struct Known {
+struct RequireClusterToken {
     tokens: ClusterTokens,
     /// The witness's name. A rejection includes it, because the caller selects its secret by that name.
     name: String,
 }
 
-impl Interceptor for Known {
+impl Interceptor for RequireClusterToken {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        let shown = request.metadata().get(ClusterTokens::HEADER).and_then(|shown| shown.to_str().ok());
-        if self.tokens.is_empty() || shown.is_some_and(|shown| self.tokens.caller(shown).is_some()) {
+        let presented = request.metadata().get(ClusterTokens::HEADER).and_then(|presented| presented.to_str().ok());
+        if self.tokens.is_empty() || presented.is_some_and(|presented| self.tokens.caller(presented).is_some()) {
             return Ok(request);
         }
         let text = format!("the caller did not present a secret that it shares with witness {}", self.name);
         let mut refusal = Status::permission_denied(text);
-        refusal.metadata_mut().insert_bin(Ways::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
+        refusal.metadata_mut().insert_bin(Transport::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
         Err(refusal)
     }
 }

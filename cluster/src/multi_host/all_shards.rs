@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::join_all;
 use history::History;
-use hosts::{Host, Hosts, Owner, Service, Trouble};
+use hosts::{Host, HostCallError, Hosts, Owner, Service};
 use proto::meridian::internal::v1::{
     GetHandoverRequest, GetStandingsRequest, GetToldRequest, ListKeptRequest, RetryKeptRequest, SkipKeptRequest,
     TellHandoverRequest, WatchHandoverRequest, shard_service_client::ShardServiceClient,
@@ -18,7 +18,7 @@ use proto::meridian::internal::v1::{
 use replicator::{
     ids::{NamespaceId, ShardId, TaskId},
     io::{Failure, HandoverProgress, QuarantinedTask},
-    shard::Standing,
+    shard::PeerReplicationStatus,
     version::ClusterName,
 };
 use tokio::time::sleep;
@@ -30,93 +30,99 @@ use crate::ports::Spawner;
 /// All shards of the cluster. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct AllShards {
-    pub(crate) here: History,
+    pub(crate) local: History,
     /// The other hosts; `None` if all shards are local.
     pub(crate) hosts: Option<Hosts>,
     pub(crate) spawn: Spawner,
 }
 
 impl AllShards {
-    /// See [`History::standings`]. A shard that does not respond has an empty list.
-    pub(crate) async fn standings(&self, limit: usize) -> BTreeMap<ShardId, Vec<Standing>> {
-        let mut standings = self.here.standings(limit).await;
+    /// See [`History::replication_lag`]. A shard that does not respond has an empty list.
+    pub(crate) async fn lags(&self, limit: usize) -> BTreeMap<ShardId, Vec<PeerReplicationStatus>> {
+        let mut lags = self.local.replication_lag(limit).await;
         let request = GetStandingsRequest { limit: u32::try_from(limit).unwrap_or(u32::MAX) };
         let call = async |mut client: Client, request| client.get_standings(request).await;
-        for answer in self.ask_others(&request, call).await {
-            for of_shard in answer.shards {
-                let peers = of_shard.peers.into_iter().filter_map(report_wire::read_standing).collect();
-                standings.entry(ShardId(of_shard.shard_id)).or_insert(peers);
+        for response in self.call_others(&request, call).await {
+            for shard_lags in response.shards {
+                let peers = shard_lags.peers.into_iter().filter_map(report_wire::decode_lag).collect();
+                lags.entry(ShardId(shard_lags.shard_id)).or_insert(peers);
             }
         }
-        for shard in (1..=self.here.shard_count()).map(ShardId) {
-            standings.entry(shard).or_default();
+        for shard in (1..=self.local.shard_count()).map(ShardId) {
+            lags.entry(shard).or_default();
         }
-        standings
+        lags
     }
 
     /// What this cluster lacks of a namespace.
     pub(crate) async fn lacking(&self, namespace: NamespaceId) -> Lacking {
-        let (mut told, mut unheard) = (self.here.told(namespace).await, self.here.unheard(namespace).await);
+        let (mut resynced, mut missing_writes_from) =
+            (self.local.resynced(namespace).await, self.local.missing_writers(namespace).await);
         let request = GetToldRequest { namespace_id: namespace.to_string() };
         let call = async |mut client: Client, request| client.get_told(request).await;
-        for answer in self.ask_others(&request, call).await {
+        for response in self.call_others(&request, call).await {
             // A shard that is moving may be reported by two hosts.
-            let mut note = |shard: u32, is_told| _ = told.entry(ShardId(shard)).or_insert(is_told);
-            answer.seeded_shard_ids.into_iter().for_each(|shard| note(shard, true));
-            answer.unseeded_shard_ids.into_iter().for_each(|shard| note(shard, false));
-            unheard.extend(answer.unheard_clusters.iter().map(|name| ClusterName::from(name.as_str())));
+            let mut note = |shard: u32, is_resynced| _ = resynced.entry(ShardId(shard)).or_insert(is_resynced);
+            response.seeded_shard_ids.into_iter().for_each(|shard| note(shard, true));
+            response.unseeded_shard_ids.into_iter().for_each(|shard| note(shard, false));
+            missing_writes_from.extend(response.unheard_clusters.iter().map(|name| ClusterName::from(name.as_str())));
         }
         Lacking {
-            untold: told.iter().filter(|(_, is_told)| !**is_told).map(|(shard, _)| *shard).collect(),
-            silent: (1..=self.here.shard_count()).map(ShardId).filter(|shard| !told.contains_key(shard)).collect(),
-            unheard,
+            needs_resync: resynced.iter().filter(|(_, is_resynced)| !**is_resynced).map(|(shard, _)| *shard).collect(),
+            unresponsive: (1..=self.local.shard_count())
+                .map(ShardId)
+                .filter(|shard| !resynced.contains_key(shard))
+                .collect(),
+            missing_writes_from,
         }
     }
 
     /// See [`History::quarantined`].
     pub(crate) async fn quarantined(&self) -> BTreeMap<ShardId, Vec<QuarantinedTask>> {
-        let mut kept = self.here.quarantined().await;
+        let mut quarantined = self.local.quarantined().await;
         let call = async |mut client: Client, request| client.list_kept(request).await;
-        for answer in self.ask_others(&ListKeptRequest {}, call).await {
-            for (shard, task) in answer.kept.into_iter().filter_map(report_wire::read_kept) {
-                kept.entry(shard).or_default().push(task);
+        for response in self.call_others(&ListKeptRequest {}, call).await {
+            for (shard, task) in response.kept.into_iter().filter_map(report_wire::decode_quarantined) {
+                quarantined.entry(shard).or_default().push(task);
             }
         }
-        kept
+        quarantined
     }
 
     /// See [`History::retry_quarantined`].
     pub(crate) async fn retry_quarantined(&self, shard: ShardId, task: TaskId) -> Result<bool, Failure> {
-        let Some(host) = self.there(shard)? else { return self.here.retry_quarantined(shard, task).await };
+        let Some(host) = self.remote_owner(shard)? else { return self.local.retry_quarantined(shard, task).await };
         let request = RetryKeptRequest { shard_id: shard.0, task_id: task.0 };
-        let answer = ask(&host, request, async |mut client: Client, request| client.retry_kept(request).await).await;
-        Ok(answer.map_err(failure)?.is_first)
+        let response =
+            call_host(&host, request, async |mut client: Client, request| client.retry_kept(request).await).await;
+        Ok(response.map_err(failure)?.is_first)
     }
 
     /// See [`History::skip_quarantined`].
     pub(crate) async fn skip_quarantined(&self, shard: ShardId, tasks: Vec<TaskId>) -> Result<Vec<TaskId>, Failure> {
-        let Some(host) = self.there(shard)? else { return self.here.skip_quarantined(shard, tasks).await };
+        let Some(host) = self.remote_owner(shard)? else { return self.local.skip_quarantined(shard, tasks).await };
         let request = SkipKeptRequest { shard_id: shard.0, task_ids: tasks.iter().map(|task| task.0).collect() };
-        let answer = ask(&host, request, async |mut client: Client, request| client.skip_kept(request).await).await;
-        Ok(answer.map_err(failure)?.task_ids.into_iter().map(TaskId).collect())
+        let response =
+            call_host(&host, request, async |mut client: Client, request| client.skip_kept(request).await).await;
+        Ok(response.map_err(failure)?.task_ids.into_iter().map(TaskId).collect())
     }
 
     /// See [`History::watch_handover`].
     pub(crate) fn watch_handover(&self, namespace: NamespaceId, to: &ClusterName) {
-        self.here.watch_handover(namespace, to);
+        self.local.watch_handover(namespace, to);
         let request = WatchHandoverRequest { namespace_id: namespace.to_string(), to_cluster: to.to_string() };
         for host in self.others() {
             let call = |mut client: Client, request| async move { client.watch_handover(request).await.map(drop) };
-            tell(&self.spawn, host, request.clone(), call);
+            send_with_retries(&self.spawn, host, request.clone(), call);
         }
     }
 
     /// The host that owns a shard; `None` if it is this host.
-    fn there(&self, shard: ShardId) -> Result<Option<Host>, Failure> {
-        match self.hosts.as_ref().map(|hosts| hosts.of_shard(shard)) {
-            None | Some(Owner::Here) => Ok(None),
-            Some(Owner::There(host)) => Ok(Some(host)),
-            Some(Owner::Nobody) => Err(Failure::Moved),
+    fn remote_owner(&self, shard: ShardId) -> Result<Option<Host>, Failure> {
+        match self.hosts.as_ref().map(|hosts| hosts.shard_owner(shard)) {
+            None | Some(Owner::Local) => Ok(None),
+            Some(Owner::Remote(host)) => Ok(Some(host)),
+            Some(Owner::Unassigned) => Err(Failure::ShardMoved),
         }
     }
 
@@ -125,37 +131,37 @@ impl AllShards {
     }
 
     /// Calls all other hosts, and returns the responses of those that respond.
-    async fn ask_others<Q: Clone, A>(
+    async fn call_others<Q: Clone, A>(
         &self,
-        question: &Q,
+        message: &Q,
         call: impl AsyncFn(Client, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Vec<A> {
-        let asked = self.others().into_iter().map(|host| {
-            let (question, call) = (question.clone(), &call);
+        let calls = self.others().into_iter().map(|host| {
+            let (message, call) = (message.clone(), &call);
             async move {
-                let answer = ask(&host, question, async |client, request| call(client, request).await).await;
-                let lost = |trouble| {
-                    tracing::warn!(host = host.member().address, ?trouble, "cannot query a host's shards");
+                let response = call_host(&host, message, async |client, request| call(client, request).await).await;
+                let lost = |error| {
+                    tracing::warn!(host = host.member().address, trouble = ?error, "cannot query a host's shards");
                 };
-                answer.map_err(lost).ok()
+                response.map_err(lost).ok()
             }
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 }
 
 /// What a cluster lacks of a namespace.
 pub(crate) struct Lacking {
     /// Shards that still need a resync of the namespace.
-    pub(crate) untold: BTreeSet<ShardId>,
+    pub(crate) needs_resync: BTreeSet<ShardId>,
     /// Shards that do not respond.
-    pub(crate) silent: BTreeSet<ShardId>,
+    pub(crate) unresponsive: BTreeSet<ShardId>,
     /// Clusters whose writes to the namespace may be missing in some shard.
-    pub(crate) unheard: BTreeSet<ClusterName>,
+    pub(crate) missing_writes_from: BTreeSet<ClusterName>,
 }
 
 /// Sends a local shard's handover progress to all other hosts. One of them drives the handover.
-pub(crate) fn tell_progress(
+pub(crate) fn broadcast_progress(
     hosts: &Hosts,
     spawn: &Spawner,
     shard: ShardId,
@@ -169,35 +175,42 @@ pub(crate) fn tell_progress(
     };
     for host in hosts.all_others() {
         let call = |mut client: Client, request| async move { client.tell_handover(request).await.map(drop) };
-        tell(spawn, host, request.clone(), call);
+        send_with_retries(spawn, host, request.clone(), call);
     }
 }
 
 /// Whether another host drives the handover of a namespace. A host that does not respond is assumed to.
 pub(crate) async fn is_driven_elsewhere(hosts: &Hosts, namespace: NamespaceId) -> bool {
-    let asked = hosts.all_others().into_iter().map(|host| async move {
+    let calls = hosts.all_others().into_iter().map(|host| async move {
         let request = GetHandoverRequest { namespace_id: namespace.to_string() };
-        let answer = ask(&host, request, async |mut client: Client, request| client.get_handover(request).await).await;
-        answer.is_ok_and(|answer| !answer.is_driven)
+        let response =
+            call_host(&host, request, async |mut client: Client, request| client.get_handover(request).await).await;
+        response.is_ok_and(|response| !response.is_driven)
     });
-    !join_all(asked).await.into_iter().all(|is_idle| is_idle)
+    !join_all(calls).await.into_iter().all(|is_idle| is_idle)
 }
 
 /// Sends a message to another host, with a bounded number of retries, until the host acknowledges it or is gone.
-fn tell<Q, F>(spawn: &Spawner, host: Host, message: Q, call: impl Fn(Client, Request<Q>) -> F + Send + Sync + 'static)
-where
+fn send_with_retries<Q, F>(
+    spawn: &Spawner,
+    host: Host,
+    message: Q,
+    call: impl Fn(Client, Request<Q>) -> F + Send + Sync + 'static,
+) where
     Q: Clone + Send + Sync + 'static,
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
     spawn(Box::pin(async move {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let mut request = Request::new(message.clone());
-            request.set_timeout(PATIENCE);
-            match host.ask(call(client(&host), request)).await {
+            request.set_timeout(CALL_TIMEOUT);
+            match host.await_response(call(client(&host), request)).await {
                 Ok(()) => return,
-                Err(trouble) => tracing::debug!(host = host.member().address, ?trouble, "retrying a call to a host"),
+                Err(error) => {
+                    tracing::debug!(host = host.member().address, trouble = ?error, "retrying a call to a host")
+                }
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }));
 }
@@ -208,30 +221,30 @@ fn client(host: &Host) -> Client {
     ShardServiceClient::new(host.channel()).max_decoding_message_size(usize::MAX)
 }
 
-async fn ask<Q, A>(
+async fn call_host<Q, A>(
     host: &Host,
-    question: Q,
+    message: Q,
     call: impl AsyncFnOnce(Client, Request<Q>) -> Result<Response<A>, Status>,
-) -> Result<A, Trouble> {
-    let mut request = Request::new(question);
-    request.set_timeout(PATIENCE);
-    let answer = host.ask(call(client(host), request)).await;
-    answer.map(Response::into_inner)
+) -> Result<A, HostCallError> {
+    let mut request = Request::new(message);
+    request.set_timeout(CALL_TIMEOUT);
+    let response = host.await_response(call(client(host), request)).await;
+    response.map(Response::into_inner)
 }
 
-fn failure(trouble: Trouble) -> Failure {
-    match trouble {
-        Trouble::Refused(status) => Failure::Unavailable(status.message().to_owned()),
-        Trouble::Moved | Trouble::NotReached => Failure::Moved,
-        Trouble::Lost => Failure::Unavailable("lost contact with the shard's host; check the outcome".into()),
+fn failure(error: HostCallError) -> Failure {
+    match error {
+        HostCallError::Refused(status) => Failure::Unavailable(status.message().to_owned()),
+        HostCallError::Moved | HostCallError::NotReached => Failure::ShardMoved,
+        HostCallError::Lost => Failure::Unavailable("lost contact with the shard's host; check the outcome".into()),
     }
 }
 
 /// How long a host may take to respond for its shards.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of attempts to send a message.
-const TRIES: usize = 20;
+const MAX_ATTEMPTS: usize = 20;
 
 /// The delay between attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);

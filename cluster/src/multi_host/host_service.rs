@@ -6,7 +6,7 @@ use frontend::Frontend;
 use history::History;
 use hosts::{
     Hosts,
-    wire::{self, Change, Malformed, Want},
+    wire::{self, Change, Malformed, PollerDemand},
 };
 use matching::{HostId, MAX_NAME_BYTES, Matching, QueueKey, QueueKind};
 use metadata::Metadata;
@@ -19,12 +19,12 @@ use replicator::{ids::ShardId, io::Dispatch};
 use tonic::{Request, Response, Status, async_trait};
 use uuid::Uuid;
 
-use super::offers::{MOST, normal_queue};
-use crate::outbound::errands;
+use super::offers::{MAX_BATCH_SIZE, normal_queue};
+use crate::outbound::external_requests;
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]
-pub(crate) struct Inside {
+pub(crate) struct HostHandler {
     pub(crate) frontend: Frontend,
     pub(crate) history: History,
     pub(crate) matching: Matching,
@@ -33,7 +33,7 @@ pub(crate) struct Inside {
     pub(crate) hosts: Option<Hosts>,
 }
 
-impl Inside {
+impl HostHandler {
     fn is_mine(&self, dispatch: &Dispatch, partition: u32) -> bool {
         let (namespace, queue) = (dispatch.run.workflow.namespace, normal_queue(dispatch));
         self.hosts.as_ref().is_none_or(|hosts| hosts.is_my_partition(namespace, queue, partition))
@@ -41,11 +41,14 @@ impl Inside {
 }
 
 #[async_trait]
-impl HostService for Inside {
+impl HostService for HostHandler {
     async fn offer(&self, request: Request<OfferRequest>) -> Result<Response<OfferResponse>, Status> {
         let changes = request.into_inner().changes;
-        if MOST < changes.len() {
-            return Err(Status::invalid_argument(format!("changes has {} entries, more than {MOST}", changes.len())));
+        if MAX_BATCH_SIZE < changes.len() {
+            return Err(Status::invalid_argument(format!(
+                "changes has {} entries, more than {MAX_BATCH_SIZE}",
+                changes.len()
+            )));
         }
         let mut elsewhere = Vec::new();
         for (number, change) in (0..).zip(changes) {
@@ -65,25 +68,28 @@ impl HostService for Inside {
 
     async fn want(&self, request: Request<WantRequest>) -> Result<Response<WantResponse>, Status> {
         let WantRequest { host_id, wants } = request.into_inner();
-        if MOST < wants.len() {
-            return Err(Status::invalid_argument(format!("wants has {} entries, more than {MOST}", wants.len())));
+        if MAX_BATCH_SIZE < wants.len() {
+            return Err(Status::invalid_argument(format!(
+                "wants has {} entries, more than {MAX_BATCH_SIZE}",
+                wants.len()
+            )));
         }
         let id = Uuid::parse_str(&host_id).map_err(|_| Status::invalid_argument("host_id is not a UUID"))?;
         // The demand of an unknown host would never be removed when that host is gone.
-        if self.hosts.as_ref().is_none_or(|hosts| hosts.of_life(id).is_none()) {
+        if self.hosts.as_ref().is_none_or(|hosts| hosts.host_by_id(id).is_none()) {
             return Err(Status::unavailable("host_id is not known yet; try again"));
         }
         for want in wants {
-            match wire::read_want(want) {
+            match wire::read_demand(want) {
                 // No worker could poll a queue with such a name.
-                Ok(Want { queue, .. }) if MAX_NAME_BYTES < queue.len() => {}
-                Ok(Want { namespace, kind, queue, version, pollers }) => {
+                Ok(PollerDemand { queue, .. }) if MAX_NAME_BYTES < queue.len() => {}
+                Ok(PollerDemand { namespace, kind, queue, version, pollers }) => {
                     let kind = match kind {
                         Kind::Activity => QueueKind::Activity,
                         Kind::Nexus => QueueKind::Nexus,
                         _ => QueueKind::Workflow,
                     };
-                    self.matching.want(
+                    self.matching.set_remote_demand(
                         QueueKey::new(namespace, kind, queue).for_version(version),
                         HostId(id.as_u128()),
                         pollers as usize,
@@ -102,11 +108,11 @@ impl HostService for Inside {
     }
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<QueryResponse>, Status> {
-        self.frontend.put_question(request.into_inner()).await.map(Response::new)
+        self.frontend.dispatch_query(request.into_inner()).await.map(Response::new)
     }
 
     async fn deliver(&self, request: Request<DeliverRequest>) -> Result<Response<DeliverResponse>, Status> {
-        errands::deliver(&self.history, request.into_inner()).await.map(Response::new)
+        external_requests::deliver(&self.history, request.into_inner()).await.map(Response::new)
     }
 
     /// Waits until the shards are released. The caller sets its own timeout.
@@ -121,7 +127,7 @@ impl HostService for Inside {
     }
 
     async fn refresh(&self, _: Request<RefreshRequest>) -> Result<Response<RefreshResponse>, Status> {
-        self.metadata.read_again().await?;
+        self.metadata.refresh_from_store().await?;
         Ok(Response::new(RefreshResponse {}))
     }
 }

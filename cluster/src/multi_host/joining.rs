@@ -25,7 +25,7 @@ pub(crate) async fn join(
             gossip: config.frontend.grpc,
             services: Services::ALL,
             started: (ports.now)(),
-            presence: Presence::Whole,
+            presence: Presence::Active,
         };
         return Ok(Membership::alone(me));
     };
@@ -37,9 +37,9 @@ pub(crate) async fn join(
         gossip: host.gossip_address(),
         services: host.services,
         started: (ports.now)(),
-        presence: Presence::Whole,
+        presence: Presence::Active,
     };
-    let mut options = Options::of(cluster);
+    let mut options = Options::for_cluster(cluster);
     options.max_join = host.max_join.unwrap_or(options.max_join);
     options.detection = host.failure_detection.unwrap_or(options.detection);
     let ports = membership::Ports {

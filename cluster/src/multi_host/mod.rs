@@ -7,24 +7,24 @@ mod all_shards;
 mod claims;
 mod follow;
 mod host_service;
-mod idle_pollers;
 pub(crate) mod joining;
-mod news;
+mod metadata_changes;
 mod offers;
 mod peer_streams;
+mod poller_demand;
 mod report_wire;
 mod run_calls;
 mod shard_service;
 
 pub(crate) use self::{
-    all_shards::{AllShards, is_driven_elsewhere, tell_progress},
+    all_shards::{AllShards, broadcast_progress, is_driven_elsewhere},
     claims::Claims,
-    follow::{Follower, HEAR_PEERS},
-    host_service::Inside,
-    idle_pollers::Wants,
-    news::tell,
+    follow::{Follower, NAMESPACE_REPLICATION_SINGLETON},
+    host_service::HostHandler,
+    metadata_changes::change_notifier,
     offers::Offers,
-    peer_streams::PassedOn,
-    run_calls::Everywhere,
-    shard_service::ShardsHere,
+    peer_streams::StreamProxy,
+    poller_demand::DemandAnnouncer,
+    run_calls::RoutingEndpoint,
+    shard_service::LocalShards,
 };

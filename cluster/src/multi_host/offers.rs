@@ -35,44 +35,44 @@ use crate::ports::Spawner;
 #[derive(Clone)]
 pub(crate) struct Offers {
     hosts: Hosts,
-    here: Matching,
+    local: Matching,
     spawn: Spawner,
     /// The send queue of each other host, by process incarnation.
-    ways: Arc<Mutex<BTreeMap<Uuid, Way>>>,
+    send_queues: Arc<Mutex<BTreeMap<Uuid, SendQueue>>>,
     /// Notified after a send queue overflowed: all tasks must be offered again.
-    again: Arc<Notify>,
+    overflowed: Arc<Notify>,
 }
 
 /// The send queue of one host.
-struct Way {
+struct SendQueue {
     changes: mpsc::Sender<Change>,
     /// Whether the queue has overflowed.
     is_full: Arc<AtomicBool>,
 }
 
 impl Offers {
-    pub(crate) fn new(hosts: Hosts, here: Matching, spawn: Spawner) -> Self {
-        Self { hosts, here, spawn, ways: Arc::default(), again: Arc::default() }
+    pub(crate) fn new(hosts: Hosts, local: Matching, spawn: Spawner) -> Self {
+        Self { hosts, local, spawn, send_queues: Arc::default(), overflowed: Arc::default() }
     }
 
     /// Waits until all tasks must be offered again.
-    pub(crate) async fn is_incomplete(&self) {
-        self.again.notified().await;
+    pub(crate) async fn wait_for_overflow(&self) {
+        self.overflowed.notified().await;
     }
 
     fn send(&self, host: &Host, change: Change) {
-        let mut ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
-        if ways.get(&host.member().id).is_none_or(|way| way.changes.is_closed()) {
-            ways.retain(|_, way| !way.changes.is_closed());
-            let (changes, waiting) = mpsc::channel(LONGEST_QUEUE);
+        let mut send_queues = self.send_queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if send_queues.get(&host.member().id).is_none_or(|send_queue| send_queue.changes.is_closed()) {
+            send_queues.retain(|_, send_queue| !send_queue.changes.is_closed());
+            let (changes, waiting) = mpsc::channel(MAX_QUEUED_OFFERS);
             let is_full = Arc::new(AtomicBool::new(false));
-            let carrier = Carrier { host: host.clone(), waiting, is_full: is_full.clone(), offers: self.clone() };
-            (self.spawn)(Box::pin(carrier.run()));
-            ways.insert(host.member().id, Way { changes, is_full });
+            let sender = OfferSender { host: host.clone(), waiting, is_full: is_full.clone(), offers: self.clone() };
+            (self.spawn)(Box::pin(sender.run()));
+            send_queues.insert(host.member().id, SendQueue { changes, is_full });
         }
-        let Some(way) = ways.get(&host.member().id) else { return };
-        if way.changes.try_send(change).is_err() {
-            way.is_full.store(true, Ordering::Relaxed);
+        let Some(send_queue) = send_queues.get(&host.member().id) else { return };
+        if send_queue.changes.try_send(change).is_err() {
+            send_queue.is_full.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -84,11 +84,11 @@ impl TaskSink for Offers {
             DispatchQueue::Sticky(..) => ROOT,
             _ => self.hosts.write_partition(queue, &dispatch.run, dispatch.scheduled),
         };
-        match self.hosts.of_partition(namespace, queue, partition) {
-            Owner::Here => self.here.offer(dispatch, partition),
-            Owner::There(host) => self.send(&host, wire::offered(&dispatch, partition)),
+        match self.hosts.partition_owner(namespace, queue, partition) {
+            Owner::Local => self.local.offer(dispatch, partition),
+            Owner::Remote(host) => self.send(&host, wire::offered(&dispatch, partition)),
             // The task is offered again as soon as a host runs matching.
-            Owner::Nobody => {}
+            Owner::Unassigned => {}
         }
     }
 
@@ -96,7 +96,7 @@ impl TaskSink for Offers {
         for host in self.hosts.others(Service::Matching) {
             self.send(&host, wire::withdrawn(&run, scheduled));
         }
-        self.here.withdraw(run, scheduled);
+        self.local.withdraw(run, scheduled);
     }
 }
 
@@ -108,7 +108,7 @@ pub(super) fn normal_queue(dispatch: &Dispatch) -> &str {
 }
 
 /// Sends queued offers to one host until that host is gone.
-struct Carrier {
+struct OfferSender {
     host: Host,
     waiting: mpsc::Receiver<Change>,
     is_full: Arc<AtomicBool>,
@@ -116,33 +116,33 @@ struct Carrier {
     offers: Offers,
 }
 
-impl Carrier {
+impl OfferSender {
     async fn run(mut self) {
         let host = self.host.clone();
         tokio::select! {
             biased;
-            () = host.gone() => {}
-            () = self.carry() => {}
+            () = host.wait_until_gone() => {}
+            () = self.send_batches() => {}
         }
     }
 
-    async fn carry(&mut self) {
+    async fn send_batches(&mut self) {
         let mut changes = Vec::new();
-        while self.waiting.recv_many(&mut changes, MOST).await > 0 {
+        while self.waiting.recv_many(&mut changes, MAX_BATCH_SIZE).await > 0 {
             let request = OfferRequest { changes: std::mem::take(&mut changes) };
             let call = async |mut client: HostServiceClient<Channel>, request| client.offer(request).await;
-            let answer = loop {
-                match self.host.call(PATIENCE, request.clone(), call).await {
-                    Ok(answer) => break answer,
-                    Err(trouble) => {
-                        tracing::debug!(host = self.host.member().address, ?trouble, "cannot offer tasks; retrying");
-                        sleep(PAUSE).await;
+            let response = loop {
+                match self.host.call(CALL_TIMEOUT, request.clone(), call).await {
+                    Ok(response) => break response,
+                    Err(error) => {
+                        tracing::debug!(host = self.host.member().address, trouble = ?error, "cannot offer tasks; retrying");
+                        sleep(RETRY_INTERVAL).await;
                     }
                 }
             };
-            self.redirect(request, &answer.elsewhere);
+            self.redirect(request, &response.elsewhere);
             if self.waiting.is_empty() && self.is_full.swap(false, Ordering::Relaxed) {
-                self.offers.again.notify_one();
+                self.offers.overflowed.notify_one();
             }
         }
     }
@@ -162,20 +162,20 @@ impl Carrier {
         }
         let offers = self.offers.clone();
         (self.offers.spawn)(Box::pin(async move {
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
             dispatches.into_iter().for_each(|dispatch| offers.offer(dispatch));
         }));
     }
 }
 
 /// The maximum number of entries in one call.
-pub(crate) const MOST: usize = 256;
+pub(crate) const MAX_BATCH_SIZE: usize = 256;
 
 /// How many tasks may be queued for a slow host. The overflow is offered again once the queue has drained.
-const LONGEST_QUEUE: usize = 1 << 16;
+const MAX_QUEUED_OFFERS: usize = 1 << 16;
 
 /// How long a host may take to accept a batch.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay before tasks are offered again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -21,16 +21,16 @@ use tower::ServiceExt as _;
 
 /// Wraps a service so that its streams are served by the host that owns the shard.
 #[derive(Clone)]
-pub(crate) struct PassedOn<S> {
-    pub(crate) here: S,
+pub(crate) struct StreamProxy<S> {
+    pub(crate) local: S,
     pub(crate) hosts: Option<Hosts>,
 }
 
-impl<S: NamedService> NamedService for PassedOn<S> {
+impl<S: NamedService> NamedService for StreamProxy<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S> Service<Request<Body>> for PassedOn<S>
+impl<S> Service<Request<Body>> for StreamProxy<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send + 'static,
@@ -40,38 +40,38 @@ where
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.here.poll_ready(context)
+        self.local.poll_ready(context)
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let shard = self.hosts.as_ref().and_then(|_| shard(&request));
-        let (Some(hosts), Some(shard)) = (self.hosts.clone(), shard) else { return Box::pin(self.here.call(request)) };
-        let mut here = self.here.clone();
+        let (Some(hosts), Some(shard)) = (self.hosts.clone(), shard) else { return Box::pin(self.local.call(request)) };
+        let mut local = self.local.clone();
         Box::pin(async move {
-            let give_up = sleep(PATIENCE);
+            let give_up = sleep(OWNER_TIMEOUT);
             tokio::pin!(give_up);
             loop {
-                match hosts.of_shard(shard) {
-                    Owner::Here => return here.call(request).await,
-                    Owner::There(host) => {
+                match hosts.shard_owner(shard) {
+                    Owner::Local => return local.call(request).await,
+                    Owner::Remote(host) => {
                         let gone = {
                             let host = host.clone();
-                            async move { host.gone().await }
+                            async move { host.wait_until_gone().await }
                         };
                         return Ok(match host.channel().oneshot(request).await {
-                            Ok(response) => response.map(|body| Body::new(Joined { body, gone: Box::pin(gone) })),
+                            Ok(response) => response.map(|body| Body::new(ProxiedBody { body, gone: Box::pin(gone) })),
                             Err(error) => {
                                 tracing::debug!(host = host.member().address, %error, "cannot proxy a stream");
                                 unavailable(shard)
                             }
                         });
                     }
-                    Owner::Nobody => {}
+                    Owner::Unassigned => {}
                 }
                 tokio::select! {
                     biased;
                     () = &mut give_up => return Ok(unavailable(shard)),
-                    () = sleep(PAUSE) => {}
+                    () = sleep(RETRY_INTERVAL) => {}
                 }
             }
         })
@@ -91,12 +91,12 @@ fn shard(request: &Request<Body>) -> Option<ShardId> {
 }
 
 /// The other host's response body, which fails when that host is gone.
-struct Joined {
+struct ProxiedBody {
     body: Body,
     gone: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl hyper::body::Body for Joined {
+impl hyper::body::Body for ProxiedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -123,7 +123,7 @@ const METHOD: &str = "/StreamWorkflowReplicationMessages";
 const SHARD: &str = "temporal-server-shard-id";
 
 /// The delay before a shard's owner is looked up again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a stream waits for its shard to have an owner. The peer then reconnects.
-const PATIENCE: Duration = Duration::from_secs(5);
+const OWNER_TIMEOUT: Duration = Duration::from_secs(5);

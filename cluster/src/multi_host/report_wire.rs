@@ -4,113 +4,117 @@ use proto::meridian::internal::v1 as wire;
 use replicator::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
     io::{Limit, QuarantinedTask, StreamKey, StreamRole},
-    shard::{Exposure, Standing},
-    stream::Heard,
+    shard::{PeerReplicationStatus, Unreplicated},
+    stream::PeerContact,
     time::Timestamp,
 };
 
 /// Encodes how far a peer lags behind a shard.
-pub(super) fn standing(standing: &Standing) -> wire::Standing {
-    let exposures = standing.exposures.iter().map(|(namespace, exposure)| wire::Exposure {
+pub(super) fn encode_lag(lag: &PeerReplicationStatus) -> wire::Standing {
+    let unreplicated = lag.unreplicated.iter().map(|(namespace, entry)| wire::Exposure {
         namespace_id: namespace.to_string(),
-        tasks: exposure.tasks,
-        events: exposure.events,
-        bytes: exposure.bytes,
-        workflow_ids: exposure.workflows.iter().map(|workflow| workflow.workflow.to_string()).collect(),
-        since: exposure.since.map(Into::into),
+        tasks: entry.tasks,
+        events: entry.events,
+        bytes: entry.bytes,
+        workflow_ids: entry.workflows.iter().map(|workflow| workflow.workflow.to_string()).collect(),
+        since: entry.since.map(Into::into),
     });
     wire::Standing {
-        cluster_id: standing.peer.0,
-        is_open: standing.is_open,
-        acked_task_id: standing.acked.0,
-        stored_task_id: standing.stored.map_or(0, |task| task.0),
-        next_task_id: standing.next.0,
-        exposures: exposures.collect(),
-        has_gap: standing.has_gap,
-        seeding_namespace_ids: standing.seeding.iter().map(ToString::to_string).collect(),
-        held_back_by: standing.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
-        held_back_since: standing.held_back.map(|(_, since)| since.into()),
-        heard: standing.heard.map(|heard| wire::Heard {
-            is_open: heard.is_open,
-            at: Some(heard.at.into()),
-            newest: heard.newest.map(Into::into),
+        cluster_id: lag.peer.0,
+        is_open: lag.is_open,
+        acked_task_id: lag.acked.0,
+        stored_task_id: lag.uncounted_through.map_or(0, |task| task.0),
+        next_task_id: lag.next_task_id.0,
+        exposures: unreplicated.collect(),
+        has_gap: lag.has_gap,
+        seeding_namespace_ids: lag.resyncing.iter().map(ToString::to_string).collect(),
+        held_back_by: lag.throttled.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
+        held_back_since: lag.throttled.map(|(_, since)| since.into()),
+        heard: lag.received.map(|contact| wire::Heard {
+            is_open: contact.is_open,
+            at: Some(contact.last_contact.into()),
+            newest: contact.newest_task_time.map(Into::into),
         }),
-        awaited_namespace_ids: standing.awaited.iter().map(ToString::to_string).collect(),
+        awaited_namespace_ids: lag.recovering.iter().map(ToString::to_string).collect(),
     }
 }
 
 /// `None` if the message is malformed.
-pub(super) fn read_standing(said: wire::Standing) -> Option<Standing> {
-    let exposures = said.exposures.into_iter().map(|exposure| {
-        let namespace = NamespaceId::parse(&exposure.namespace_id).ok()?;
+pub(super) fn decode_lag(message: wire::Standing) -> Option<PeerReplicationStatus> {
+    let unreplicated = message.exposures.into_iter().map(|entry| {
+        let namespace = NamespaceId::parse(&entry.namespace_id).ok()?;
         let workflow = |id: &String| WorkflowKey { namespace, workflow: id.as_str().into() };
-        let read = Exposure {
-            tasks: exposure.tasks,
-            events: exposure.events,
-            bytes: exposure.bytes,
-            workflows: exposure.workflow_ids.iter().map(workflow).collect(),
-            since: exposure.since.map(Timestamp::from),
+        let read = Unreplicated {
+            tasks: entry.tasks,
+            events: entry.events,
+            bytes: entry.bytes,
+            workflows: entry.workflow_ids.iter().map(workflow).collect(),
+            since: entry.since.map(Timestamp::from),
         };
         Some((namespace, read))
     });
-    let heard = said.heard.and_then(|heard| {
-        let (at, newest) = (heard.at?.into(), heard.newest.map(Timestamp::from));
-        Some(Heard { is_open: heard.is_open, at, newest })
+    let contact = message.heard.and_then(|contact| {
+        let (last_contact, newest_task_time) = (contact.at?.into(), contact.newest.map(Timestamp::from));
+        Some(PeerContact { is_open: contact.is_open, last_contact, newest_task_time })
     });
-    let limit = Limit::ALL.into_iter().find(|limit| limit.as_str() == said.held_back_by);
-    Some(Standing {
-        peer: ClusterId(said.cluster_id),
-        is_open: said.is_open,
-        acked: TaskId(said.acked_task_id),
-        stored: Some(TaskId(said.stored_task_id)).filter(|task| task.0 != 0),
-        next: TaskId(said.next_task_id),
-        exposures: exposures.collect::<Option<_>>()?,
-        has_gap: said.has_gap,
-        seeding: said.seeding_namespace_ids.iter().map(|id| NamespaceId::parse(id).ok()).collect::<Option<_>>()?,
-        held_back: limit.zip(said.held_back_since.map(Timestamp::from)),
-        heard,
-        awaited: said.awaited_namespace_ids.iter().map(|id| NamespaceId::parse(id).ok()).collect::<Option<_>>()?,
+    let limit = Limit::ALL.into_iter().find(|limit| limit.as_str() == message.held_back_by);
+    Some(PeerReplicationStatus {
+        peer: ClusterId(message.cluster_id),
+        is_open: message.is_open,
+        acked: TaskId(message.acked_task_id),
+        uncounted_through: Some(TaskId(message.stored_task_id)).filter(|task| task.0 != 0),
+        next_task_id: TaskId(message.next_task_id),
+        unreplicated: unreplicated.collect::<Option<_>>()?,
+        has_gap: message.has_gap,
+        resyncing: message.seeding_namespace_ids.iter().map(|id| NamespaceId::parse(id).ok()).collect::<Option<_>>()?,
+        throttled: limit.zip(message.held_back_since.map(Timestamp::from)),
+        received: contact,
+        recovering: message
+            .awaited_namespace_ids
+            .iter()
+            .map(|id| NamespaceId::parse(id).ok())
+            .collect::<Option<_>>()?,
     })
 }
 
 /// Encodes a quarantined task.
-pub(super) fn kept(shard: ShardId, kept: &QuarantinedTask) -> wire::Kept {
+pub(super) fn encode_quarantined(shard: ShardId, task: &QuarantinedTask) -> wire::Kept {
     wire::Kept {
         shard_id: shard.0,
-        namespace_id: kept.run.workflow.namespace.to_string(),
-        workflow_id: kept.run.workflow.workflow.to_string(),
-        run_id: kept.run.run.to_string(),
-        task_id: kept.task.0,
-        from_cluster_id: kept.from.cluster.0,
-        from_shard_id: kept.from.shard.0,
-        source_task_id: kept.source.0,
-        told: kept.message.clone(),
-        reason: kept.reason.clone(),
-        since: Some(kept.since.into()),
-        tries: kept.tries,
+        namespace_id: task.run.workflow.namespace.to_string(),
+        workflow_id: task.run.workflow.workflow.to_string(),
+        run_id: task.run.run.to_string(),
+        task_id: task.task.0,
+        from_cluster_id: task.from.cluster.0,
+        from_shard_id: task.from.shard.0,
+        source_task_id: task.source.0,
+        told: task.message.clone(),
+        reason: task.reason.clone(),
+        since: Some(task.since.into()),
+        tries: task.tries,
     }
 }
 
 /// `None` if the message is malformed.
-pub(super) fn read_kept(said: wire::Kept) -> Option<(ShardId, QuarantinedTask)> {
-    let namespace = NamespaceId::parse(&said.namespace_id).ok()?;
-    let workflow = WorkflowKey { namespace, workflow: said.workflow_id.as_str().into() };
+pub(super) fn decode_quarantined(message: wire::Kept) -> Option<(ShardId, QuarantinedTask)> {
+    let namespace = NamespaceId::parse(&message.namespace_id).ok()?;
+    let workflow = WorkflowKey { namespace, workflow: message.workflow_id.as_str().into() };
     let from = StreamKey {
-        cluster: ClusterId(said.from_cluster_id),
-        shard: ShardId(said.from_shard_id),
+        cluster: ClusterId(message.from_cluster_id),
+        shard: ShardId(message.from_shard_id),
         role: StreamRole::Target,
     };
-    let kept = QuarantinedTask {
-        run: RunKey { workflow, run: RunId::parse(&said.run_id).ok()? },
-        task: TaskId(said.task_id),
+    let task = QuarantinedTask {
+        run: RunKey { workflow, run: RunId::parse(&message.run_id).ok()? },
+        task: TaskId(message.task_id),
         from,
-        source: TaskId(said.source_task_id),
-        message: said.told,
-        reason: said.reason,
-        since: said.since?.into(),
-        tries: said.tries,
+        source: TaskId(message.source_task_id),
+        message: message.told,
+        reason: message.reason,
+        since: message.since?.into(),
+        tries: message.tries,
     };
-    Some((ShardId(said.shard_id), kept))
+    Some((ShardId(message.shard_id), task))
 }
 
 #[cfg(test)]
@@ -118,28 +122,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_is_understood() {
+    fn reports_round_trip() {
         let namespace = NamespaceId::from_bytes([1; 16]);
         let workflow = WorkflowKey { namespace, workflow: "w".into() };
         let since = Timestamp::from_millis(5);
-        let exposure =
-            Exposure { tasks: 1, events: 2, bytes: 3, workflows: [workflow.clone()].into(), since: Some(since) };
-        let behind = Standing {
+        let entry =
+            Unreplicated { tasks: 1, events: 2, bytes: 3, workflows: [workflow.clone()].into(), since: Some(since) };
+        let behind = PeerReplicationStatus {
             peer: ClusterId(2),
             is_open: true,
             acked: TaskId(4),
-            stored: None,
-            next: TaskId(9),
-            exposures: [(namespace, exposure)].into(),
+            uncounted_through: None,
+            next_task_id: TaskId(9),
+            unreplicated: [(namespace, entry)].into(),
             has_gap: true,
-            seeding: [namespace].into(),
-            held_back: Some((Limit::Bytes, since)),
-            heard: Some(Heard { is_open: false, at: since, newest: Some(since) }),
-            awaited: [namespace].into(),
+            resyncing: [namespace].into(),
+            throttled: Some((Limit::Bytes, since)),
+            received: Some(PeerContact { is_open: false, last_contact: since, newest_task_time: Some(since) }),
+            recovering: [namespace].into(),
         };
-        let far = Standing { stored: Some(TaskId(7)), held_back: None, heard: None, ..behind.clone() };
+        let far = PeerReplicationStatus {
+            uncounted_through: Some(TaskId(7)),
+            throttled: None,
+            received: None,
+            ..behind.clone()
+        };
         for one in [behind, far] {
-            assert_eq!(read_standing(standing(&one)), Some(one));
+            assert_eq!(decode_lag(encode_lag(&one)), Some(one));
         }
         let task = QuarantinedTask {
             run: RunKey { workflow, run: RunId::parse("00000000-0000-0000-0000-000000000007").unwrap() },
@@ -151,7 +160,7 @@ mod tests {
             since,
             tries: 2,
         };
-        assert_eq!(read_kept(kept(ShardId(1), &task)), Some((ShardId(1), task)));
-        assert_eq!(read_kept(wire::Kept::default()), None);
+        assert_eq!(decode_quarantined(encode_quarantined(ShardId(1), &task)), Some((ShardId(1), task)));
+        assert_eq!(decode_quarantined(wire::Kept::default()), None);
     }
 }

@@ -16,58 +16,61 @@ use replicator::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::report_wire;
-use crate::failover::running::Running;
+use crate::failover::handovers::RunningHandovers;
 
 /// Implements the service for the shards of this host. Clones share all state.
 #[derive(Clone)]
-pub(crate) struct ShardsHere {
+pub(crate) struct LocalShards {
     pub(crate) history: History,
     /// The handovers that this host drives.
-    pub(crate) running: Running,
+    pub(crate) running: RunningHandovers,
 }
 
-impl ShardsHere {
+impl LocalShards {
     fn shard(&self, number: u32) -> Result<ShardId, Status> {
         let count = self.history.shard_count();
-        let is_one = (1..=count).contains(&number);
-        is_one
+        let is_valid = (1..=count).contains(&number);
+        is_valid
             .then_some(ShardId(number))
             .ok_or_else(|| Status::invalid_argument(format!("shard_id {number} is not between 1 and {count}")))
     }
 }
 
 #[async_trait]
-impl ShardService for ShardsHere {
+impl ShardService for LocalShards {
     async fn get_standings(
         &self,
         request: Request<GetStandingsRequest>,
     ) -> Result<Response<GetStandingsResponse>, Status> {
         let limit = usize::try_from(request.into_inner().limit).unwrap_or(usize::MAX);
-        let standings = self.history.standings(limit).await;
-        let shards = standings.iter().map(|(shard, peers)| ShardStandings {
+        let lags = self.history.replication_lag(limit).await;
+        let shards = lags.iter().map(|(shard, peers)| ShardStandings {
             shard_id: shard.0,
-            peers: peers.iter().map(report_wire::standing).collect(),
+            peers: peers.iter().map(report_wire::encode_lag).collect(),
         });
         Ok(Response::new(GetStandingsResponse { shards: shards.collect() }))
     }
 
     async fn get_told(&self, request: Request<GetToldRequest>) -> Result<Response<GetToldResponse>, Status> {
         let namespace = namespace(&request.into_inner().namespace_id)?;
-        let told = self.history.told(namespace).await;
-        let those =
-            |is_told| told.iter().filter(move |(_, told)| **told == is_told).map(|(shard, _)| shard.0).collect();
-        let unheard = self.history.unheard(namespace).await;
+        let resynced = self.history.resynced(namespace).await;
+        let shard_ids = |is_resynced| {
+            resynced.iter().filter(move |(_, resynced)| **resynced == is_resynced).map(|(shard, _)| shard.0).collect()
+        };
+        let missing_writes_from = self.history.missing_writers(namespace).await;
         Ok(Response::new(GetToldResponse {
-            seeded_shard_ids: those(true),
-            unseeded_shard_ids: those(false),
-            unheard_clusters: unheard.iter().map(ToString::to_string).collect(),
+            seeded_shard_ids: shard_ids(true),
+            unseeded_shard_ids: shard_ids(false),
+            unheard_clusters: missing_writes_from.iter().map(ToString::to_string).collect(),
         }))
     }
 
     async fn list_kept(&self, _: Request<ListKeptRequest>) -> Result<Response<ListKeptResponse>, Status> {
-        let kept = self.history.quarantined().await;
-        let kept = kept.iter().flat_map(|(shard, tasks)| tasks.iter().map(|task| report_wire::kept(*shard, task)));
-        Ok(Response::new(ListKeptResponse { kept: kept.collect() }))
+        let quarantined = self.history.quarantined().await;
+        let quarantined = quarantined
+            .iter()
+            .flat_map(|(shard, tasks)| tasks.iter().map(|task| report_wire::encode_quarantined(*shard, task)));
+        Ok(Response::new(ListKeptResponse { kept: quarantined.collect() }))
     }
 
     async fn retry_kept(&self, request: Request<RetryKeptRequest>) -> Result<Response<RetryKeptResponse>, Status> {
@@ -99,7 +102,7 @@ impl ShardService for ShardsHere {
         request: Request<TellHandoverRequest>,
     ) -> Result<Response<TellHandoverResponse>, Status> {
         let request = request.into_inner();
-        let progress = if request.is_drained { HandoverProgress::Drained } else { HandoverProgress::Near };
+        let progress = if request.is_drained { HandoverProgress::Drained } else { HandoverProgress::NearlyCaughtUp };
         self.running.progress(self.shard(request.shard_id)?, namespace(&request.namespace_id)?, progress);
         Ok(Response::new(TellHandoverResponse {}))
     }
@@ -119,7 +122,7 @@ fn namespace(id: &str) -> Result<NamespaceId, Status> {
 
 fn refused(failure: Failure) -> Status {
     match failure {
-        Failure::Moved => Status::unavailable("the shard is moving to another host"),
+        Failure::ShardMoved => Status::unavailable("the shard is moving to another host"),
         failure => Status::unavailable(format!("{failure:?}")),
     }
 }

@@ -2,15 +2,15 @@
 
 use std::{convert::Infallible, future::Future, sync::Arc};
 
-use console::{Answer, Console};
+use console::{Console, HttpResponse};
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header::CONTENT_TYPE};
-use http_api::{HttpApi, refusal};
+use http_api::{HttpApi, responses};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use nexus::serving::Route;
-use tls::{Refused, Secured, Server};
+use tls::{OnRefused, Server, TlsConnection};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -36,7 +36,7 @@ pub(crate) type Pages = Arc<dyn Fn(&str) -> Option<BoxFuture<'static, Page>> + S
 pub(crate) struct Api {
     pub(crate) methods: HttpApi<Routes>,
     /// If gRPC uses TLS, so does the HTTP API; the monitoring pages do not need it.
-    pub(crate) tls: Option<(Server, Refused)>,
+    pub(crate) tls: Option<(Server, OnRefused)>,
     /// The in-flight calls. Once the tracker is closed, new calls are rejected.
     pub(crate) calls: TaskTracker,
     /// Serves Nexus requests and callbacks.
@@ -63,7 +63,7 @@ pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, sto
         };
         let Ok((stream, from)) = accepted else {
             // The caller may be gone, or there are too many connections. Neither is a reason to stop listening.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         let site = site.clone();
@@ -71,12 +71,12 @@ pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, sto
             let tls = site.api.as_ref().and_then(|api| api.tls.clone());
             match tls {
                 Some((server, refused)) if asks_for_tls(&stream).await => {
-                    match Secured::by_http1(stream, from, &server).await {
-                        Ok(stream) => site.converse(stream, true).await,
+                    match TlsConnection::accept_http1(stream, from, &server).await {
+                        Ok(stream) => site.serve_connection(stream, true).await,
                         Err(reason) => refused(from, reason),
                     }
                 }
-                tls => site.converse(stream, tls.is_none()).await,
+                tls => site.serve_connection(stream, tls.is_none()).await,
             }
         }));
     }
@@ -84,29 +84,29 @@ pub(crate) async fn serve(listener: TcpListener, site: Site, spawn: Spawner, sto
 
 impl Site {
     /// Serves the requests of a connection. `has_api`: API requests are served too.
-    async fn converse<S>(self, stream: S, has_api: bool)
+    async fn serve_connection<S>(self, stream: S, has_api: bool)
     where
         S: AsyncRead + AsyncWrite + Connected + Unpin + Send,
     {
         let (site, caller) = (&self, stream.connect_info());
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(caller.clone());
-            async move { Ok::<_, Infallible>(site.answer(request, has_api).await) }
+            async move { Ok::<_, Infallible>(site.handle(request, has_api).await) }
         });
         // A connection that the caller aborts is not a server error.
         let _broken = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
     }
 
-    async fn answer(&self, request: Request<Incoming>, has_api: bool) -> Answer {
+    async fn handle(&self, request: Request<Incoming>, has_api: bool) -> HttpResponse {
         let (status, kind, text) = match ((self.pages)(request.uri().path()), &self.api) {
             (Some(page), _) if [Method::GET, Method::HEAD].contains(request.method()) => page.await,
             (Some(_), _) => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned()),
-            (None, Some(api)) if has_api && Console::has(&request) => {
-                return api.console.answer(request).await;
+            (None, Some(api)) if has_api && Console::handles(&request) => {
+                return api.console.serve(request).await;
             }
-            (None, Some(api)) if has_api => return api.answer(request).await.map(|body| body.boxed_unsync()),
+            (None, Some(api)) if has_api => return api.handle(request).await.map(|body| body.boxed_unsync()),
             (None, Some(_)) => {
-                let refused = refusal(Code::PermissionDenied, "the API is only served over TLS: use https");
+                let refused = error_response(Code::PermissionDenied, "the API is only served over TLS: use https");
                 return refused.map(|body| body.boxed_unsync());
             }
             (None, None) => (StatusCode::NOT_FOUND, TEXT, "not found\n".to_owned()),
@@ -117,26 +117,26 @@ impl Site {
 }
 
 impl Api {
-    async fn answer(&self, request: Request<Incoming>) -> http_api::Answer {
+    async fn handle(&self, request: Request<Incoming>) -> http_api::HttpResponse {
         if self.calls.is_closed() {
-            return refusal(Code::Unavailable, "the server is stopping");
+            return error_response(Code::Unavailable, "the server is stopping");
         }
-        let Some(route) = Route::of(request.uri().path()) else {
-            return self.calls.track_future(self.methods.answer(request)).await;
+        let Some(route) = Route::from_path(request.uri().path()) else {
+            return self.calls.track_future(self.methods.handle(request)).await;
         };
         let (head, body) = request.into_parts();
-        let answer = match self.methods.admit(&head, false) {
-            Ok(()) => self.calls.track_future(self.nexus.answer(route, head, body)).await,
+        let response = match self.methods.admit(&head, false) {
+            Ok(()) => self.calls.track_future(self.nexus.handle_http(route, head, body)).await,
             Err(status) => Err(nexus_calls::error_of(&status).into()),
         };
-        answer.unwrap_or_else(|error| nexus::serving::refusal(&error)).map(Full::new)
+        response.unwrap_or_else(|error| nexus::serving::error_response(&error)).map(Full::new)
     }
 }
 
 /// Whether a connection starts with a TLS handshake rather than a request.
 async fn asks_for_tls(stream: &TcpStream) -> bool {
     let mut first = [0];
-    matches!(timeout(PATIENCE, stream.peek(&mut first)).await, Ok(Ok(1))) && first == [HANDSHAKE]
+    matches!(timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await, Ok(Ok(1))) && first == [HANDSHAKE]
 }
 
 /// Plain text.
@@ -146,7 +146,7 @@ pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 const HANDSHAKE: u8 = 22;
 
 /// How long a caller may take to send its first byte.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const FIRST_BYTE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The delay after a failed accept.
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(50);

@@ -46,14 +46,14 @@ impl Listeners {
     pub async fn bind(config: &Config) -> Result<Self, ListenError> {
         let failed =
             |purpose, address, error| ListenError { cluster: config.cluster.name.clone(), purpose, address, error };
-        let passed = passed_on().map_err(|error| failed("gRPC", config.frontend.grpc, error))?;
+        let inherited = inherited_sockets().map_err(|error| failed("gRPC", config.frontend.grpc, error))?;
         let named = [Some(config.frontend.grpc), config.frontend.http, config.metrics];
-        if let Some(address) = passed.keys().find(|address| !named.contains(&Some(**address))) {
+        if let Some(address) = inherited.keys().find(|address| !named.contains(&Some(**address))) {
             let error = io::Error::other("this address is not in the configuration; change ListenStream");
             return Err(failed("the socket unit", *address, error));
         }
         let bind = async |purpose, address: SocketAddr| {
-            let opened = match passed.get(&address) {
+            let opened = match inherited.get(&address) {
                 Some(socket) => socket.try_clone().and_then(TcpListener::from_std),
                 None => TcpListener::bind(address).await,
             };
@@ -80,10 +80,10 @@ impl Listeners {
 }
 
 /// The sockets inherited from systemd, which keeps them open across restarts.
-fn passed_on() -> io::Result<BTreeMap<SocketAddr, std::net::TcpListener>> {
-    let (mut passed, mut sockets) = (ListenFd::from_env(), BTreeMap::new());
-    for number in 0..passed.len() {
-        if let Some(socket) = passed.take_tcp_listener(number)? {
+fn inherited_sockets() -> io::Result<BTreeMap<SocketAddr, std::net::TcpListener>> {
+    let (mut inherited, mut sockets) = (ListenFd::from_env(), BTreeMap::new());
+    for number in 0..inherited.len() {
+        if let Some(socket) = inherited.take_tcp_listener(number)? {
             socket.set_nonblocking(true)?;
             sockets.insert(socket.local_addr()?, socket);
         }

@@ -5,10 +5,13 @@ use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc,
 use authorization::ClusterTokens;
 use config::{Config, Problem, Tls, TlsChecks};
 use futures_util::{Stream, StreamExt};
-use membership::{GossipKeys, Sealed, Seals, Socket};
+use membership::{AuthenticatedSocket, GossipAuthenticator, GossipKeys, Socket};
 use replicator::entropy::Entropy;
 use system::Failed;
-use tls::{Client, Clients, Handshakes, Live, Names, Quiet, Reason, Refreshed, Refused, Secured, Server};
+use tls::{
+    Client, Clients, Handshakes, LogLimiter, Names, OnRefused, Reason, RefreshOutcome, Reloadable, Server,
+    TlsConnection,
+};
 use tokio::{
     net::{TcpListener, UdpSocket},
     time::sleep,
@@ -27,8 +30,8 @@ pub(crate) struct Security {
     /// The TLS server for the public port; `None` without TLS.
     pub(crate) frontend: Option<Server>,
     /// The TLS server for other processes of the cluster.
-    pub(crate) inside: Option<Server>,
-    caller_inside: Option<Client>,
+    pub(crate) internode: Option<Server>,
+    internode_client: Option<Client>,
     peers: Clients,
     checks: TlsChecks,
     gossip: Option<GossipKeys>,
@@ -51,19 +54,21 @@ impl Security {
     /// Every problem, with its configuration key.
     pub(crate) fn of(tls: &Tls, gossip: Option<&Path>) -> Result<Self, Vec<Problem>> {
         let mut problems = Vec::new();
-        let frontend = noted(tls.frontend.as_ref().map(Server::load), &mut problems);
-        let inside = noted(tls.internode.as_ref().map(|inside| Server::load(&inside.server)), &mut problems);
-        let caller_inside = noted(tls.internode.as_ref().map(|inside| Client::load(&inside.client)), &mut problems);
-        let peers = noted(Some(Clients::load(&tls.remote_clusters)), &mut problems).unwrap_or_default();
-        let gossip = noted(gossip.map(gossip_keys), &mut problems);
+        let frontend = collect_problems(tls.frontend.as_ref().map(Server::load), &mut problems);
+        let internode =
+            collect_problems(tls.internode.as_ref().map(|internode| Server::load(&internode.server)), &mut problems);
+        let internode_client =
+            collect_problems(tls.internode.as_ref().map(|internode| Client::load(&internode.client)), &mut problems);
+        let peers = collect_problems(Some(Clients::load(&tls.remote_clusters)), &mut problems).unwrap_or_default();
+        let gossip = collect_problems(gossip.map(gossip_keys), &mut problems);
         match problems.is_empty() {
-            true => Ok(Self { frontend, inside, caller_inside, peers, checks: tls.checks, gossip }),
+            true => Ok(Self { frontend, internode, internode_client, peers, checks: tls.checks, gossip }),
             false => Err(problems),
         }
     }
 
     /// Like `load`, for process startup: combines the problems into one error.
-    pub(crate) fn begin(config: &Config) -> Result<Self, Failed> {
+    pub(crate) fn load_at_startup(config: &Config) -> Result<Self, Failed> {
         Self::load(config).map_err(|problems| {
             let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
             Failed(format!("the certificates of cluster {} are invalid{}", config.cluster.name, lines.concat()))
@@ -72,16 +77,16 @@ impl Security {
 
     /// The connector to other clusters.
     pub(crate) fn to_peers(&self) -> Connector {
-        ports::secured({
+        ports::tls_connector({
             let peers = self.peers.clone();
-            move |address| peers.to(address).cloned()
+            move |address| peers.for_address(address).cloned()
         })
     }
 
     /// The connector to the other processes of the cluster.
     pub(crate) fn to_hosts(&self) -> Connector {
-        let caller = self.caller_inside.clone();
-        ports::secured(move |_| caller.clone())
+        let caller = self.internode_client.clone();
+        ports::tls_connector(move |_| caller.clone())
     }
 
     /// The gossip socket of the process at `me`, authenticated if gossip keys are configured.
@@ -90,34 +95,35 @@ impl Security {
         match &self.gossip {
             None => socket,
             Some(keys) => {
-                let life = Entropy::new(seed ^ SEED).next_u64();
-                Arc::new(Sealed::new(socket, Seals::new(keys.clone(), me, life)))
+                let incarnation = Entropy::new(seed ^ SEED).next_u64();
+                Arc::new(AuthenticatedSocket::new(socket, GossipAuthenticator::new(keys.clone(), me, incarnation)))
             }
         }
     }
 
     /// Starts reloading the files periodically, and warns about expiring certificates.
     pub(crate) fn watch(&self, ports: &Ports, metrics: &Metrics) {
-        let (mut all, Self { frontend, inside, caller_inside, .. }) = (Vec::<Box<dyn Live>>::new(), self.clone());
-        all.extend(frontend.into_iter().chain(inside).map(|server| Box::new(server) as Box<dyn Live>));
-        all.extend(caller_inside.into_iter().map(|client| Box::new(client) as Box<dyn Live>));
-        all.extend(self.peers.all().map(|client| Box::new(client.clone()) as Box<dyn Live>));
+        let (mut all, Self { frontend, internode, internode_client, .. }) =
+            (Vec::<Box<dyn Reloadable>>::new(), self.clone());
+        all.extend(frontend.into_iter().chain(internode).map(|server| Box::new(server) as Box<dyn Reloadable>));
+        all.extend(internode_client.into_iter().map(|client| Box::new(client) as Box<dyn Reloadable>));
+        all.extend(self.peers.all().map(|client| Box::new(client.clone()) as Box<dyn Reloadable>));
         if all.is_empty() {
             return;
         }
         let (clock, metrics, checks) = (ports.now.clone(), metrics.clone(), self.checks);
-        (ports.spawn)(Box::pin(async move { Watch { all, clock, metrics, checks }.run().await }));
+        (ports.spawn)(Box::pin(async move { CertificateWatcher { all, clock, metrics, checks }.run().await }));
     }
 }
 
 fn gossip_keys(path: &Path) -> Result<GossipKeys, Vec<Problem>> {
     let problem = |text: String| vec![Problem::new("global.membership.gossipKeyFile", text)];
     let bytes = fs::read(path).map_err(|error| problem(format!("{}: {error}", path.display())))?;
-    let text = config::text(bytes).map_err(|error| problem(format!("{} {error}", path.display())))?;
+    let text = config::decode_text(bytes).map_err(|error| problem(format!("{} {error}", path.display())))?;
     GossipKeys::parse(&text).map_err(|error| problem(format!("{} {error}", path.display())))
 }
 
-fn noted<T>(loaded: Option<Result<T, Vec<Problem>>>, problems: &mut Vec<Problem>) -> Option<T> {
+fn collect_problems<T>(loaded: Option<Result<T, Vec<Problem>>>, problems: &mut Vec<Problem>) -> Option<T> {
     match loaded? {
         Ok(loaded) => Some(loaded),
         Err(more) => {
@@ -130,33 +136,33 @@ fn noted<T>(loaded: Option<Result<T, Vec<Problem>>>, problems: &mut Vec<Problem>
 }
 
 /// Reloads the certificate files periodically.
-struct Watch {
-    all: Vec<Box<dyn Live>>,
+struct CertificateWatcher {
+    all: Vec<Box<dyn Reloadable>>,
     clock: Clock,
     metrics: Metrics,
     checks: TlsChecks,
 }
 
-impl Watch {
+impl CertificateWatcher {
     async fn run(self) {
         let mut failing = BTreeMap::<usize, Vec<Problem>>::new();
-        let mut unsaid = Duration::ZERO;
+        let mut since_warning = Duration::ZERO;
         loop {
-            self.look_at_ends(unsaid.is_zero());
+            self.check_expiry(since_warning.is_zero());
             sleep(self.checks.refresh).await;
-            unsaid += self.checks.refresh;
-            if self.checks.interval <= unsaid {
-                unsaid = Duration::ZERO;
+            since_warning += self.checks.refresh;
+            if self.checks.interval <= since_warning {
+                since_warning = Duration::ZERO;
             }
             for (at, live) in self.all.iter().enumerate() {
                 match live.refresh() {
-                    Refreshed::Same => _ = failing.remove(&at),
-                    Refreshed::New => {
+                    RefreshOutcome::Unchanged => _ = failing.remove(&at),
+                    RefreshOutcome::Reloaded => {
                         failing.remove(&at);
-                        unsaid = Duration::ZERO;
+                        since_warning = Duration::ZERO;
                         info!(certificates = paths(live.as_ref()), "new certificates are used for new connections");
                     }
-                    Refreshed::Kept(problems) => {
+                    RefreshOutcome::Failed(problems) => {
                         self.metrics.families().certificate_refresh_failures.inc();
                         // Log the same problems only once.
                         if failing.get(&at) != Some(&problems) {
@@ -171,34 +177,34 @@ impl Watch {
         }
     }
 
-    /// Updates the expiry metrics and, if `is_said`, logs the certificates that are close to expiry.
-    fn look_at_ends(&self, is_said: bool) {
+    /// Updates the expiry metrics and, if `should_log`, logs the certificates that are close to expiry.
+    fn check_expiry(&self, should_log: bool) {
         let families = self.metrics.families();
         let now = (self.clock)().seconds();
-        let ends: BTreeMap<_, _> =
-            self.all.iter().flat_map(|live| live.expiries()).map(|expiry| (expiry.path, expiry.end)).collect();
-        let (mut ending, mut ended) = (0, 0);
-        for (path, end) in &ends {
+        let expiries: BTreeMap<_, _> =
+            self.all.iter().flat_map(|live| live.expiries()).map(|expiry| (expiry.path, expiry.not_after)).collect();
+        let (mut expiring, mut expired) = (0, 0);
+        for (path, end) in &expiries {
             let left = end - now;
             families.certificate_expires_seconds.with_label_values(&[path]).set(left);
             if left <= seconds(self.checks.error_window) {
-                ended += 1;
-                if is_said {
+                expired += 1;
+                if should_log {
                     error!(certificate = path, seconds_left = left, "a certificate has expired, or is about to");
                 }
             } else if left <= seconds(self.checks.warning_window) {
-                ending += 1;
-                if is_said {
+                expiring += 1;
+                if should_log {
                     warn!(certificate = path, seconds_left = left, "a certificate expires soon");
                 }
             }
         }
-        families.certificates_expiring.set(ending);
-        families.certificates_expired.set(ended);
+        families.certificates_expiring.set(expiring);
+        families.certificates_expired.set(expired);
     }
 }
 
-fn paths(live: &dyn Live) -> String {
+fn paths(live: &dyn Reloadable) -> String {
     live.expiries().into_iter().map(|expiry| expiry.path).collect::<Vec<_>>().join(", ")
 }
 
@@ -214,18 +220,18 @@ pub(crate) fn accept(
     spawn: Spawner,
     metrics: &Metrics,
     span: Span,
-) -> impl Stream<Item = io::Result<Secured>> + use<> {
+) -> impl Stream<Item = io::Result<TlsConnection>> + use<> {
     let connections = metrics.families().tls_connections.with_label_values(&[port]);
     let refused = refusals(port, metrics, span);
     Handshakes::accept(listener, server, spawn, refused).inspect(move |_| connections.inc())
 }
 
 /// Returns a callback that logs and counts the callers that are rejected at a port.
-pub(crate) fn refusals(port: &'static str, metrics: &Metrics, span: Span) -> Refused {
-    let (quiet, metrics) = (Quiet::default(), metrics.clone());
+pub(crate) fn refusals(port: &'static str, metrics: &Metrics, span: Span) -> OnRefused {
+    let (log_limiter, metrics) = (LogLimiter::default(), metrics.clone());
     Arc::new(move |from: SocketAddr, reason: Reason| {
         metrics.families().tls_handshakes_refused.with_label_values(&[port, reason.as_str()]).inc();
-        if let Some(withheld) = quiet.may_say(reason.as_str()) {
+        if let Some(withheld) = log_limiter.admit(reason.as_str()) {
             span.in_scope(|| warn!(port, %from, %reason, withheld, "TLS handshake failed"));
         }
     })
@@ -233,18 +239,19 @@ pub(crate) fn refusals(port: &'static str, metrics: &Metrics, span: Span) -> Ref
 
 /// Passes the certificate or secret that a caller presented on to [`metadata::Guard`].
 #[derive(Clone)]
-pub(crate) struct Introduced<I> {
+pub(crate) struct PeerCredentials<I> {
     pub(crate) check: I,
     pub(crate) clusters: ClusterTokens,
 }
 
-impl<I: Interceptor> Interceptor for Introduced<I> {
+impl<I: Interceptor> Interceptor for PeerCredentials<I> {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let shown = request.extensions().get::<tls::Caller>().and_then(|caller| caller.names.clone());
-        if let Some(names) = shown {
+        let presented = request.extensions().get::<tls::Caller>().and_then(|caller| caller.names.clone());
+        if let Some(names) = presented {
             request.extensions_mut().insert(certificate(names));
-        } else if let Some(shown) = request.metadata().get(ClusterTokens::HEADER).and_then(|shown| shown.to_str().ok())
-            && let Some(cluster) = self.clusters.caller(shown)
+        } else if let Some(presented) =
+            request.metadata().get(ClusterTokens::HEADER).and_then(|presented| presented.to_str().ok())
+            && let Some(cluster) = self.clusters.caller(presented)
         {
             let certificate = metadata::Certificate::secret_of(cluster);
             request.extensions_mut().insert(certificate);
@@ -254,7 +261,7 @@ impl<I: Interceptor> Interceptor for Introduced<I> {
 }
 
 fn certificate(names: Names) -> metadata::Certificate {
-    metadata::Certificate::new(names.list(), move |cluster| names.is_of_cluster(cluster))
+    metadata::Certificate::new(names.list(), move |cluster| names.matches_cluster(cluster))
 }
 
 /// Mixed into the seed, so that this random sequence differs from all others.

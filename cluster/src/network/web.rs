@@ -20,13 +20,13 @@ use tokio::{
 };
 
 /// A POST request: a JSON body, and additional headers.
-pub(crate) struct Question {
+pub(crate) struct Post {
     pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) body: Vec<u8>,
 }
 
 /// An address in a form that is safe to log. A URL is reduced to its origin: its user, path and query may be secrets.
-pub(crate) fn shown(address: &str) -> String {
+pub(crate) fn redacted(address: &str) -> String {
     if !is_url(address) {
         return address.to_owned();
     }
@@ -45,34 +45,34 @@ fn host(uri: &Uri) -> (Option<&str>, &str) {
 }
 
 /// The contents of a file or of a URL.
-pub(crate) async fn fetch(address: &str, patience: Duration) -> Result<Vec<u8>, String> {
+pub(crate) async fn fetch(address: &str, time_limit: Duration) -> Result<Vec<u8>, String> {
     if is_url(address) {
-        return ask(address, None, patience).await;
+        return call(address, None, time_limit).await;
     }
     let path = address.strip_prefix("file://").unwrap_or(address);
     fs::read(path).map_err(|error| error.to_string())
 }
 
 /// Sends a POST, or a GET if there is nothing to post, and returns the response body.
-pub(crate) async fn ask(url: &str, question: Option<Question>, patience: Duration) -> Result<Vec<u8>, String> {
-    let answer = timeout(patience, answer(url, question)).await;
-    answer.unwrap_or_else(|_| Err(format!("did not respond within {} ms", patience.as_millis())))
+pub(crate) async fn call(url: &str, post: Option<Post>, time_limit: Duration) -> Result<Vec<u8>, String> {
+    let response = timeout(time_limit, call_with_redirects(url, post)).await;
+    response.unwrap_or_else(|_| Err(format!("did not respond within {} ms", time_limit.as_millis())))
 }
 
-async fn answer(url: &str, question: Option<Question>) -> Result<Vec<u8>, String> {
+async fn call_with_redirects(url: &str, post: Option<Post>) -> Result<Vec<u8>, String> {
     let mut uri: Uri = url.parse().map_err(|error| format!("is not a URL: {error}"))?;
-    for _ in 0..=REDIRECTS {
-        let response = send(uri.clone(), question.as_ref()).await?;
+    for _ in 0..=MAX_REDIRECTS {
+        let response = send(uri.clone(), post.as_ref()).await?;
         if response.status().is_success() {
             return Ok(response.into_body().into());
         }
         // A POST goes only to the URL that the operator configured.
         let location =
-            response.headers().get(LOCATION).filter(|_| question.is_none() && response.status().is_redirection());
+            response.headers().get(LOCATION).filter(|_| post.is_none() && response.status().is_redirection());
         let next = location.and_then(|location| redirected(&uri, location.to_str().ok()?));
         uri = next.ok_or_else(|| format!("responded with {}", response.status()))?;
     }
-    Err(format!("redirects more than {REDIRECTS} times"))
+    Err(format!("redirects more than {MAX_REDIRECTS} times"))
 }
 
 /// The target of a redirect, unless it downgrades from TLS.
@@ -83,19 +83,19 @@ fn redirected(from: &Uri, location: &str) -> Option<Uri> {
     [Some(scheme), Some("https")].contains(&to.scheme_str()).then_some(to)
 }
 
-async fn send(uri: Uri, question: Option<&Question>) -> Result<Response<Bytes>, String> {
+async fn send(uri: Uri, post: Option<&Post>) -> Result<Response<Bytes>, String> {
     let request = Request::builder().uri(uri).header("accept", "application/json").header(USER_AGENT, AGENT);
-    let request = match question {
+    let request = match post {
         None => request.method(Method::GET).body(Bytes::new()),
-        Some(question) => {
+        Some(post) => {
             let request = request.method(Method::POST).header("content-type", "application/json");
             let with = |request: http::request::Builder, (name, value): &(&str, String)| request.header(*name, value);
-            question.headers.iter().fold(request, with).body(question.body.clone().into())
+            post.headers.iter().fold(request, with).body(post.body.clone().into())
         }
     };
     let request = request.map_err(|error| error.to_string())?;
     let addresses = resolve(request.uri()).await?;
-    Client::default().exchange(request, &addresses, LARGEST).await.map_err(|broken| broken.to_string())
+    Client::default().exchange(request, &addresses, MAX_BODY_BYTES).await.map_err(|broken| broken.to_string())
 }
 
 /// The addresses of the host of a URL.
@@ -107,15 +107,15 @@ pub(crate) async fn resolve(uri: &Uri) -> Result<Vec<SocketAddr>, String> {
 
 /// Why there is no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Broken {
+pub(crate) enum HttpError {
     #[error("answers with more than {0} bytes")]
     TooLarge(usize),
     #[error("{0}")]
     Other(String),
 }
 
-fn broken(why: impl ToString) -> Broken {
-    Broken::Other(why.to_string())
+fn other_error(why: impl ToString) -> HttpError {
+    HttpError::Other(why.to_string())
 }
 
 /// Sends requests, each on its own connection. The system's root certificates are loaded on first use.
@@ -123,22 +123,22 @@ fn broken(why: impl ToString) -> Broken {
 pub(crate) struct Client(OnceLock<tls::Client>);
 
 impl Client {
-    /// Sends a request to one of these addresses and no other. The response body is limited to `largest` bytes.
+    /// Sends a request to one of these addresses and no other. The response body is limited to `max_bytes` bytes.
     pub(crate) async fn exchange(
         &self,
         request: Request<Bytes>,
         addresses: &[SocketAddr],
-        largest: usize,
-    ) -> Result<Response<Bytes>, Broken> {
-        let stream = TcpStream::connect(addresses).await.map_err(broken)?;
+        max_bytes: usize,
+    ) -> Result<Response<Bytes>, HttpError> {
+        let stream = TcpStream::connect(addresses).await.map_err(other_error)?;
         if request.uri().scheme_str() != Some("https") {
-            return converse(request, TokioIo::new(stream), largest).await;
+            return round_trip(request, TokioIo::new(stream), max_bytes).await;
         }
         let stream = self.tls()?.connect(request.uri().host().unwrap_or_default(), stream).await;
-        converse(request, TokioIo::new(stream.map_err(|error| broken(tls::reason(&error)))?), largest).await
+        round_trip(request, TokioIo::new(stream.map_err(|error| other_error(tls::reason(&error)))?), max_bytes).await
     }
 
-    fn tls(&self) -> Result<&tls::Client, Broken> {
+    fn tls(&self) -> Result<&tls::Client, HttpError> {
         if let Some(client) = self.0.get() {
             return Ok(client);
         }
@@ -149,56 +149,56 @@ impl Client {
             server_name: None,
             verify_host: true,
         };
-        let client = tls::Client::for_web(&config).map_err(|problems| broken(&problems[0]))?;
+        let client = tls::Client::for_web(&config).map_err(|problems| other_error(&problems[0]))?;
         Ok(self.0.get_or_init(|| client))
     }
 }
 
-async fn converse(
+async fn round_trip(
     mut request: Request<Bytes>,
     stream: impl rt::Read + rt::Write + Send + Unpin + 'static,
-    largest: usize,
-) -> Result<Response<Bytes>, Broken> {
+    max_bytes: usize,
+) -> Result<Response<Bytes>, HttpError> {
     let (mut sender, connection) =
-        http1::Builder::new().max_buf_size(LARGEST_HEAD).handshake(stream).await.map_err(broken)?;
+        http1::Builder::new().max_buf_size(MAX_HEADER_BYTES).handshake(stream).await.map_err(other_error)?;
     let uri = request.uri().clone();
     let (login, host) = host(&uri);
     if let Some(login) = login {
         let login = if login.contains(':') { login.to_owned() } else { format!("{login}:") };
         let basic = format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>()));
-        request.headers_mut().entry(AUTHORIZATION).or_insert(basic.parse().map_err(broken)?);
+        request.headers_mut().entry(AUTHORIZATION).or_insert(basic.parse().map_err(other_error)?);
     }
-    request.headers_mut().insert(HOST, host.parse().map_err(broken)?);
+    request.headers_mut().insert(HOST, host.parse().map_err(other_error)?);
     *request.uri_mut() = uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
-    let answer = async {
-        let (head, body) = sender.send_request(request.map(Full::new)).await.map_err(broken)?.into_parts();
-        match Limited::new(body, largest).collect().await {
+    let response = async {
+        let (head, body) = sender.send_request(request.map(Full::new)).await.map_err(other_error)?.into_parts();
+        match Limited::new(body, max_bytes).collect().await {
             Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
-            Err(error) if error.is::<LengthLimitError>() => Err(Broken::TooLarge(largest)),
-            Err(error) => Err(broken(error)),
+            Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLarge(max_bytes)),
+            Err(error) => Err(other_error(error)),
         }
     };
     // The connection is used for this response only.
-    let mut answer = std::pin::pin!(answer);
+    let mut response = std::pin::pin!(response);
     tokio::select! {
-        answer = &mut answer => answer,
+        response = &mut response => response,
         ended = connection => match ended {
-            Err(error) => Err(broken(error)),
-            Ok(()) => answer.await,
+            Err(error) => Err(other_error(error)),
+            Ok(()) => response.await,
         },
     }
 }
 
 /// The maximum size of the response headers, in bytes.
-const LARGEST_HEAD: usize = 128 << 10;
+const MAX_HEADER_BYTES: usize = 128 << 10;
 
 /// The maximum size of a response body, in bytes.
-const LARGEST: usize = 1 << 20;
+const MAX_BODY_BYTES: usize = 1 << 20;
 
 const AGENT: &str = concat!("meridian/", env!("CARGO_PKG_VERSION"));
 
 /// The maximum number of redirects that a GET follows.
-const REDIRECTS: usize = 3;
+const MAX_REDIRECTS: usize = 3;
 
 #[cfg(test)]
 mod tests {
@@ -211,8 +211,8 @@ mod tests {
 
     #[test]
     fn the_log_gets_no_more_than_the_origin() {
-        assert_eq!(shown("https://me:secret@hooks.example:8443/T0/secret?key=secret"), "https://hooks.example:8443");
-        assert_eq!([shown("http://se cret"), shown("keys.json")], ["a bad URL", "keys.json"]);
+        assert_eq!(redacted("https://me:secret@hooks.example:8443/T0/secret?key=secret"), "https://hooks.example:8443");
+        assert_eq!([redacted("http://se cret"), redacted("keys.json")], ["a bad URL", "keys.json"]);
     }
 
     #[test]

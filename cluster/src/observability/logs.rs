@@ -8,9 +8,9 @@ use tracing_subscriber::{
 };
 
 /// Sets up logging as configured. Only the first call in a process has an effect.
-pub fn begin(log: &Log) {
+pub fn init(log: &Log) {
     if let Some(endpoint) = crate::observability::telemetry::endpoint() {
-        return begin_followed(log, &endpoint);
+        return init_with_tracing(log, &endpoint);
     }
     let (writer, is_terminal) = output(log);
     let subscriber =
@@ -22,22 +22,23 @@ pub fn begin(log: &Log) {
     };
 }
 
-/// Like `begin`, and also exports traces of calls.
-fn begin_followed(log: &Log, endpoint: &str) {
+/// Like `init`, and also exports traces of calls.
+fn init_with_tracing(log: &Log, endpoint: &str) {
     let (writer, is_terminal) = output(log);
     let layer = tracing_subscriber::fmt::layer().with_ansi(is_terminal).with_writer(writer);
     let layer = match log.format {
         Format::Json => layer.json().flatten_event(true).with_current_span(false).boxed(),
         Format::Text => layer.with_target(false).boxed(),
     };
-    let (followed, trouble) = match crate::observability::telemetry::layer(endpoint) {
+    let (trace_layer, error) = match crate::observability::telemetry::layer(endpoint) {
         Ok(layer) => (Some(layer), None),
-        Err(trouble) => (None, Some(trouble)),
+        Err(error) => (None, Some(error)),
     };
     // Fails only if a subscriber is already installed.
-    let _second = tracing_subscriber::registry().with(layer.with_filter(filter(log.level))).with(followed).try_init();
-    if let Some(trouble) = trouble {
-        tracing::error!(endpoint, trouble, "cannot export traces; tracing is disabled");
+    let _second =
+        tracing_subscriber::registry().with(layer.with_filter(filter(log.level))).with(trace_layer).try_init();
+    if let Some(error) = error {
+        tracing::error!(endpoint, trouble = error, "cannot export traces; tracing is disabled");
     }
 }
 

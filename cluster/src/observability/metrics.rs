@@ -16,7 +16,7 @@ use replicator::{
     ids::{ClusterId, NamespaceId, ShardId},
     io::Report,
     namespace::Outcome,
-    shard::Exposure,
+    shard::Unreplicated,
     version::ClusterName,
 };
 use tonic::Code;
@@ -218,7 +218,7 @@ impl Metrics {
                     families.replication_digest_mismatches.with_label_values(&[&from]).inc();
                     error!(%shard, ?run, cluster = from, "digest mismatch: a peer's state differs after the same events");
                 }
-                Report::Refused { from, task, run, reason } => {
+                Report::Quarantined { from, task, run, reason } => {
                     let from = name(from);
                     families.replication_tasks_failed.with_label_values(&[&from]).inc();
                     error!(%shard, cluster = from, %task, ?run, reason, "cannot apply a peer's task; quarantined");
@@ -226,35 +226,35 @@ impl Metrics {
                 Report::Released { from, task, run } => {
                     info!(%shard, cluster = name(from), %task, ?run, "a peer's task left quarantine");
                 }
-                Report::Gap { from: peer, is_new: true } | Report::GapTold { to: peer, is_new: true } => {
+                Report::Gap { from: peer, is_new: true } | Report::GapAnnounced { to: peer, is_new: true } => {
                     info!(%shard, cluster = name(peer), "new peer; starting with a resync");
                 }
                 Report::Gap { from, .. } => {
                     warn!(%shard, cluster = name(from), "a peer deleted tasks that it had not sent; requesting a resync");
                 }
-                Report::GapTold { to, .. } => {
+                Report::GapAnnounced { to, .. } => {
                     warn!(%shard, cluster = name(to), "a peer was disconnected for too long and will be resynced");
                 }
-                Report::Forsaken { namespace, from } => {
+                Report::UnknownNamespace { namespace, from } => {
                     warn!(%shard, %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
                 }
-                Report::Untold { run, to, reason } => {
+                Report::UnreadableRun { run, to, reason } => {
                     error!(%shard, ?run, cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
                 }
                 Report::Conflict { run, won, lost } => {
                     families.replication_conflicts.with_label_values(&[namespace(run.workflow.namespace)]).inc();
                     info!(%shard, ?run, %won, %lost, "a run's history diverged; the current branch changed");
                 }
-                Report::Lost { run, events, bytes } => {
+                Report::EventsLost { run, events, bytes } => {
                     let namespace = [namespace(run.workflow.namespace)];
                     families.replication_lost_events.with_label_values(&namespace).inc_by(unsigned(events));
                     families.replication_lost_bytes.with_label_values(&namespace).inc_by(unsigned(bytes));
                 }
-                Report::Grown { run, measure, now } => {
+                Report::HistoryLimitWarning { run, measure, now } => {
                     let namespace = namespace(run.workflow.namespace);
                     warn!(%shard, namespace, ?run, ?measure, now, "the history of a run is large");
                 }
-                Report::Outgrown { run, measure, now } => {
+                Report::HistoryLimitExceeded { run, measure, now } => {
                     let namespace = namespace(run.workflow.namespace);
                     warn!(%shard, namespace, ?run, ?measure, now, "a run was terminated: its history is too large");
                 }
@@ -274,10 +274,10 @@ impl Metrics {
     /// Records a finished handover.
     pub fn handover(&self, namespace: &str, to: &ClusterName, outcome: &Outcome) {
         let (name, paused) = match outcome {
-            Outcome::Moved { paused, .. } => ("moved", Some(*paused)),
-            Outcome::Kept { paused, .. } => ("kept", Some(*paused).filter(|paused| !paused.is_zero())),
+            Outcome::Completed { paused, .. } => ("moved", Some(*paused)),
+            Outcome::Abandoned { paused, .. } => ("kept", Some(*paused).filter(|paused| !paused.is_zero())),
             Outcome::TakenBack { paused, .. } => ("taken_back", Some(*paused)),
-            Outcome::Overtaken { .. } => ("overtaken", None),
+            Outcome::Superseded { .. } => ("overtaken", None),
         };
         self.families.handovers.with_label_values(&[namespace, to.as_str(), name]).inc();
         if let Some(paused) = paused {
@@ -349,11 +349,11 @@ fn is_our_fault(code: Code) -> bool {
 
 impl Families {
     /// Records the unreplicated data of a namespace for a peer.
-    pub fn lag(&self, namespace: &str, peer: &str, exposure: &Exposure, age: Duration) {
+    pub fn lag(&self, namespace: &str, peer: &str, unreplicated: &Unreplicated, age: Duration) {
         let labels = [namespace, peer];
         let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
-        self.replication_lag_events.with_label_values(&labels).set(gauge(exposure.events));
-        self.replication_lag_bytes.with_label_values(&labels).set(gauge(exposure.bytes));
+        self.replication_lag_events.with_label_values(&labels).set(gauge(unreplicated.events));
+        self.replication_lag_bytes.with_label_values(&labels).set(gauge(unreplicated.bytes));
         self.replication_namespace_lag_seconds.with_label_values(&labels).set(age.as_secs_f64());
     }
 
@@ -375,13 +375,13 @@ impl Families {
         let error = ["operation", "namespace", "service_name", "error_type"];
         let cache = ["cache_type"];
         Self {
-            dynamic_config_update_failure: plain(
+            dynamic_config_update_failure: unlabelled_gauge(
                 registry,
                 "dynamic_config_update_failure",
                 "Whether the dynamic configuration is invalid and the previous one is in use",
             ),
-            certificates_expiring: plain(registry, "certificates_expiring", "Certificates that expire soon"),
-            certificates_expired: plain(registry, "certificates_expired", "Certificates that have expired"),
+            certificates_expiring: unlabelled_gauge(registry, "certificates_expiring", "Certificates that expire soon"),
+            certificates_expired: unlabelled_gauge(registry, "certificates_expired", "Certificates that have expired"),
             certificate_expires_seconds: gauge(
                 registry,
                 "certificate_expires_seconds",
@@ -414,7 +414,7 @@ impl Families {
                 "Requests rejected because authorization could not be decided",
                 &["operation"],
             ),
-            service_latency: times(registry, "service_latency", "How long requests took, in seconds", &request),
+            service_latency: histogram(registry, "service_latency", "How long requests took, in seconds", &request),
             service_pending_requests: gauge(registry, "service_pending_requests", "Requests in flight", &request),
             replication_tasks_lag: gauge(
                 registry,
@@ -440,9 +440,9 @@ impl Families {
                 &["to_cluster"],
             ),
             shard_panics: counter(registry, "shard_panics", "Shard panics", &[]).with_label_values::<&str>(&[]),
-            shards_failing: plain(registry, "shards_failing", "Shards that panic repeatedly"),
-            quorum_leader: plain(registry, "quorum_leader", "Whether the quorum has a leader"),
-            quorum_spare_members: plain(
+            shards_failing: unlabelled_gauge(registry, "shards_failing", "Shards that panic repeatedly"),
+            quorum_leader: unlabelled_gauge(registry, "quorum_leader", "Whether the quorum has a leader"),
+            quorum_spare_members: unlabelled_gauge(
                 registry,
                 "quorum_spare_members",
                 "Quorum members that can fail without losing the majority",
@@ -473,24 +473,32 @@ impl Families {
                 let opts = Opts::new("replication_namespace_lag_seconds", help);
                 registered(registry, prometheus::GaugeVec::new(opts, &["namespace", "to_cluster"]).expect(CONSTANT))
             },
-            numshards_gauge: plain(registry, "numshards_gauge", "Shards that this host owns or is acquiring"),
+            numshards_gauge: unlabelled_gauge(
+                registry,
+                "numshards_gauge",
+                "Shards that this host owns or is acquiring",
+            ),
             cache_size: gauge(registry, "cache_size", "Capacity of a cache, in bytes", &cache),
             cache_usage: gauge(registry, "cache_usage", "Bytes in a cache", &cache),
             cache_entries: gauge(registry, "cache_entries", "Entries in a cache", &cache),
             cache_evictions: gauge(registry, "cache_evictions", "Entries evicted from a cache", &cache),
-            history_requests_waiting_bytes: plain(
+            history_requests_waiting_bytes: unlabelled_gauge(
                 registry,
                 "history_requests_waiting_bytes",
                 "Bytes of requests waiting for a shard's reply",
             ),
-            history_requests_refused: plain(
+            history_requests_refused: unlabelled_gauge(
                 registry,
                 "history_requests_refused",
                 "Requests rejected because too many bytes were waiting",
             ),
-            pending_polls: plain(registry, "pending_polls", "Waiting polls"),
-            loaded_task_queue_count: plain(registry, "loaded_task_queue_count", "Task queues in memory"),
-            approximate_backlog_count: plain(registry, "approximate_backlog_count", "Tasks that wait for a worker"),
+            pending_polls: unlabelled_gauge(registry, "pending_polls", "Waiting polls"),
+            loaded_task_queue_count: unlabelled_gauge(registry, "loaded_task_queue_count", "Task queues in memory"),
+            approximate_backlog_count: unlabelled_gauge(
+                registry,
+                "approximate_backlog_count",
+                "Tasks that wait for a worker",
+            ),
             replication_tasks_applied: counter(
                 registry,
                 "replication_tasks_applied",
@@ -503,7 +511,7 @@ impl Families {
                 "Tasks of peers that cannot be applied",
                 &["from_cluster"],
             ),
-            replication_latency: times(
+            replication_latency: histogram(
                 registry,
                 "replication_latency",
                 "From a peer's write of a task until it is durable here, in seconds",
@@ -565,7 +573,7 @@ impl Families {
                 "Requests to Nexus handlers, and callbacks",
                 &["namespace", "method", "outcome"],
             ),
-            handover_pause_seconds: times(
+            handover_pause_seconds: histogram(
                 registry,
                 "handover_pause_seconds",
                 "How long handovers paused writes",
@@ -578,7 +586,7 @@ impl Families {
 }
 
 /// Registers a histogram of durations, in seconds.
-pub(crate) fn times(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> HistogramVec {
+pub(crate) fn histogram(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> HistogramVec {
     let opts = HistogramOpts::new(name, help).buckets(LATENCIES.to_vec());
     registered(registry, HistogramVec::new(opts, labels).expect(CONSTANT))
 }
@@ -588,7 +596,7 @@ pub(crate) fn counter(registry: &Registry, name: &str, help: &str, labels: &[&st
     registered(registry, IntCounterVec::new(Opts::new(name, help), labels).expect(CONSTANT))
 }
 
-pub(crate) fn seconds(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> prometheus::GaugeVec {
+pub(crate) fn float_gauge(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> prometheus::GaugeVec {
     registered(registry, prometheus::GaugeVec::new(Opts::new(name, help), labels).expect("a valid name"))
 }
 
@@ -596,7 +604,7 @@ pub(crate) fn gauge(registry: &Registry, name: &str, help: &str, labels: &[&str]
     registered(registry, IntGaugeVec::new(Opts::new(name, help), labels).expect(CONSTANT))
 }
 
-fn plain(registry: &Registry, name: &str, help: &str) -> IntGauge {
+fn unlabelled_gauge(registry: &Registry, name: &str, help: &str) -> IntGauge {
     registered(registry, IntGauge::new(name, help).expect(CONSTANT))
 }
 

@@ -44,10 +44,12 @@ static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
 /// The endpoint in the environment; `None` if there is none, or traces are switched off.
 #[must_use]
 pub fn endpoint() -> Option<String> {
-    let said = |name| env::var(name).ok().filter(|value| !value.is_empty());
-    let is_off = said("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
-        || said("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
-    said("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").or_else(|| said("OTEL_EXPORTER_OTLP_ENDPOINT")).filter(|_| !is_off)
+    let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
+    let is_off = variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        || variable("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
+    variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")
+        .or_else(|| variable("OTEL_EXPORTER_OTLP_ENDPOINT"))
+        .filter(|_| !is_off)
 }
 
 /// Returns a layer that exports the spans of calls over gRPC to an endpoint such as `http://127.0.0.1:4317`. Must be
@@ -71,15 +73,15 @@ where
     if PROVIDER.set(provider).is_err() {
         return Err("spans are already being exported".into());
     }
-    calls::propagate_by(|headers| {
-        TraceContextPropagator::new().inject_context(&Span::current().context(), &mut Given(headers))
+    calls::set_propagator(|headers| {
+        TraceContextPropagator::new().inject_context(&Span::current().context(), &mut HeaderInjector(headers))
     });
     let layer: OpenTelemetryLayer<S, SdkTracer> = tracing_opentelemetry::layer().with_tracer(tracer);
     Ok(layer.with_filter(Targets::new().with_target(TARGET, Level::INFO)))
 }
 
 /// Flushes the remaining spans. Takes a few seconds at most.
-pub async fn end() {
+pub async fn shutdown() {
     let Some(provider) = PROVIDER.get() else { return };
     match tokio::task::spawn_blocking(|| provider.shutdown()).await {
         Ok(Ok(())) => {}
@@ -89,20 +91,20 @@ pub async fn end() {
 }
 
 /// Wraps routes so that each call is traced, if spans are exported.
-pub(crate) fn followed(routes: Routes) -> Routes {
+pub(crate) fn traced(routes: Routes) -> Routes {
     if PROVIDER.get().is_none() {
         return routes;
     }
-    Routes::from(routes.into_axum_router().layer(layer_fn(|inner| Followed { inner })))
+    Routes::from(routes.into_axum_router().layer(layer_fn(|inner| Traced { inner })))
 }
 
 /// A service whose calls are traced.
 #[derive(Clone)]
-struct Followed<S> {
+struct Traced<S> {
     inner: S,
 }
 
-impl<S, B, A> Service<Request<B>> for Followed<S>
+impl<S, B, A> Service<Request<B>> for Traced<S>
 where
     S: Service<Request<B>, Response = Response<A>, Future: Send + 'static>,
 {
@@ -116,16 +118,16 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let span = span(&request);
-        let answer = span.in_scope(|| self.inner.call(request));
-        let of_answer = span.clone();
-        let told = answer.inspect(move |outcome| {
+        let future = span.in_scope(|| self.inner.call(request));
+        let response_span = span.clone();
+        let recorded = future.inspect(move |outcome| {
             if let Ok(response) = outcome {
                 // A successful call has its status in the trailers, which are not inspected here.
                 let code = response.headers().get("grpc-status").and_then(|code| code.to_str().ok()).unwrap_or("0");
-                of_answer.record("rpc.grpc.status_code", code);
+                response_span.record("rpc.grpc.status_code", code);
             }
         });
-        told.instrument(span).boxed()
+        recorded.instrument(span).boxed()
     }
 }
 
@@ -145,9 +147,9 @@ fn span<B>(request: &Request<B>) -> Span {
         temporalNamespace = Empty,
         temporalWorkflowID = Empty,
     );
-    let of_caller = TraceContextPropagator::new().extract(&Taken(request.headers()));
+    let parent = TraceContextPropagator::new().extract(&HeaderExtractor(request.headers()));
     // A span that is not recorded cannot have a parent.
-    let _nobody = span.set_parent(of_caller);
+    let _unrecorded = span.set_parent(parent);
     span
 }
 
@@ -159,9 +161,9 @@ fn peer<B>(request: &Request<B>) -> Option<String> {
 }
 
 /// Reads the trace context from headers.
-struct Taken<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Taken<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key)?.to_str().ok()
     }
@@ -172,9 +174,9 @@ impl Extractor for Taken<'_> {
 }
 
 /// Writes the trace context to headers.
-struct Given<'a>(&'a mut MetadataMap);
+struct HeaderInjector<'a>(&'a mut MetadataMap);
 
-impl Injector for Given<'_> {
+impl Injector for HeaderInjector<'_> {
     fn set(&mut self, key: &str, value: String) {
         if let (Ok(key), Ok(value)) = (MetadataKey::from_bytes(key.as_bytes()), value.parse()) {
             self.0.insert(key, value);

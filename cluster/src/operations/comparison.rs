@@ -5,9 +5,9 @@ use proto::meridian::verification::v1::{Aspect, Kind, RunDigest};
 /// All differences between the two; empty when they are equal. This does not find the first event that differs.
 pub(super) fn compare(here: Option<&RunDigest>, there: Option<&RunDigest>) -> Vec<Aspect> {
     let (Some(here), Some(there)) = (here, there) else {
-        let tell = |side: Option<&RunDigest>| side.map(status).unwrap_or_default();
+        let describe = |side: Option<&RunDigest>| side.map(status).unwrap_or_default();
         let is_same = here.is_none() && there.is_none();
-        return if is_same { Vec::new() } else { vec![aspect(Kind::Missing, tell(here), tell(there))] };
+        return if is_same { Vec::new() } else { vec![aspect(Kind::Missing, describe(here), describe(there))] };
     };
     let mut aspects = Vec::new();
     let mut add = |kind, here: String, there: String| {
@@ -89,8 +89,8 @@ mod tests {
     #[track_caller]
     fn check(here: Option<RunDigest>, there: Option<RunDigest>, expected: &str) {
         let aspects = compare(here.as_ref(), there.as_ref());
-        let told = |aspect: &Aspect| format!("{:?}: {:?} {:?}", aspect.kind(), aspect.here, aspect.there);
-        assert_eq!(aspects.iter().map(told).collect::<Vec<_>>().join(", "), expected);
+        let describe = |aspect: &Aspect| format!("{:?}: {:?} {:?}", aspect.kind(), aspect.here, aspect.there);
+        assert_eq!(aspects.iter().map(describe).collect::<Vec<_>>().join(", "), expected);
     }
 
     #[test]

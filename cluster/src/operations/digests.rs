@@ -13,16 +13,16 @@ use proto::{
     temporal::api::history::v1::History as HistoryMessage,
 };
 use replicator::{
-    history::content::content,
+    history::content::content_hash,
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey, shard_of},
-    io::{Call, Load, Loaded, Request as Ask, Response as Answer, RunView},
+    io::{Call, Load, Loaded, Request as ShardRequest, Response as ShardResponse, RunView},
     version::VersionHistories,
     workflow::comparison::summary::Summary,
 };
 use store::ScannedRun;
 use tonic::Status;
 
-use super::{Operations, refused, routing::told, run_id};
+use super::{Operations, failure_status, routing::host_response, run_id};
 
 /// Returns one digest per shard, using the shard count in the request.
 pub(super) async fn sum(
@@ -34,14 +34,14 @@ pub(super) async fn sum(
     let mut shards = vec![ShardDigest::default(); count as usize];
     let mut after = None;
     loop {
-        let page = scan(operations, namespace, after, SCANNED).await?;
+        let page = scan(operations, namespace, after, SCAN_PAGE_SIZE).await?;
         for run in &page {
             let shard = &mut shards[shard_of(namespace, &run.workflow, count).0 as usize - 1];
             shard.runs += 1;
-            shard.digest = shard.digest.wrapping_add(of_run(run)?.1);
+            shard.digest = shard.digest.wrapping_add(run_digest(run)?.1);
         }
         match page.last() {
-            Some(last) if page.len() == SCANNED => after = Some((last.workflow.clone(), last.run)),
+            Some(last) if page.len() == SCAN_PAGE_SIZE => after = Some((last.workflow.clone(), last.run)),
             _ => return Ok(SumRunDigestsResponse { shards }),
         }
     }
@@ -56,20 +56,22 @@ pub(super) async fn list(
     if !request.runs.is_empty() {
         let mut runs = Vec::new();
         for name in &request.runs {
-            runs.extend(named(operations, namespace, name).await?);
+            runs.extend(digest_by_name(operations, namespace, name).await?);
         }
         return Ok(ListRunDigestsResponse { runs, ..Default::default() });
     }
     let count = shard_count(request.shard_count.max(1))?;
     let shards: BTreeSet<ShardId> = request.shard_ids.iter().copied().map(ShardId).collect();
-    let is_wanted = |run: &ScannedRun| shards.is_empty() || shards.contains(&shard_of(namespace, &run.workflow, count));
-    let size = usize::try_from(request.page_size).ok().filter(|size| *size > 0).unwrap_or(SCANNED).min(SCANNED);
-    let mut after = place(&request.next_page_token)?;
+    let is_requested =
+        |run: &ScannedRun| shards.is_empty() || shards.contains(&shard_of(namespace, &run.workflow, count));
+    let size =
+        usize::try_from(request.page_size).ok().filter(|size| *size > 0).unwrap_or(SCAN_PAGE_SIZE).min(SCAN_PAGE_SIZE);
+    let mut after = decode_token(&request.next_page_token)?;
     let mut runs = Vec::new();
     loop {
         let page = scan(operations, namespace, after, size).await?;
-        for run in page.iter().filter(|run| is_wanted(run)) {
-            runs.push(of_run(run)?.0);
+        for run in page.iter().filter(|run| is_requested(run)) {
+            runs.push(run_digest(run)?.0);
         }
         let Some(last) = page.last().filter(|_| page.len() == size) else {
             return Ok(ListRunDigestsResponse { runs, ..Default::default() });
@@ -88,19 +90,19 @@ pub(super) async fn batches(
 ) -> Result<ListBatchDigestsResponse, Status> {
     let namespace = operations.namespace(&request.namespace)?.id;
     let workflow = WorkflowKey { namespace, workflow: request.workflow_id.as_str().into() };
-    let mut way = operations.way_to(&workflow);
+    let mut route = operations.route_to(&workflow);
     loop {
-        let answer = match way.next().await? {
+        let response = match route.next().await? {
             None => batches_here(operations, workflow.clone(), &request).await,
             Some(host) => {
                 let client = VerificationServiceClient::new(host.channel());
                 let mut client = client.max_decoding_message_size(usize::MAX);
-                told(host.ask(client.list_batch_digests(request.clone())).await)
+                host_response(host.await_response(client.list_batch_digests(request.clone())).await)
             }
         };
-        match answer {
+        match response {
             Err(status) if is_moved(&status) => {}
-            answer => return answer,
+            response => return response,
         }
     }
 }
@@ -110,8 +112,8 @@ async fn batches_here(
     workflow: WorkflowKey,
     request: &ListBatchDigestsRequest,
 ) -> Result<ListBatchDigestsResponse, Status> {
-    let ask = Ask { workflow, run: run_id(&request.run_id)?, call: Call::View };
-    let Answer::View(view) = operations.history.call(ask).await.map_err(refused)? else {
+    let ask = ShardRequest { workflow, run: run_id(&request.run_id)?, call: Call::View };
+    let ShardResponse::View(view) = operations.history.call(ask).await.map_err(failure_status)? else {
         return Err(Status::internal("unexpected response type"));
     };
     let branch = view.histories.all().iter().find(|branch| branch.versions.to_string() == request.versions);
@@ -119,16 +121,24 @@ async fn batches_here(
     let end = branch.versions.last().event_id.next();
     let histories = VersionHistories::new(branch.branch.clone(), branch.versions.clone());
     let first = EventId(request.first_event_id.max(1));
-    let page = operations.history.events(&RunView { histories, ..*view }, first, end, EVENTS).await.map_err(refused)?;
+    let page = operations
+        .history
+        .events(&RunView { histories, ..*view }, first, end, EVENT_PAGE_SIZE)
+        .await
+        .map_err(failure_status)?;
     let batches = page.batches.iter().map(|batch| {
         let events = HistoryMessage::decode(batch.clone()).map(|history| history.events).unwrap_or_default();
-        BatchDigest { first_event_id: events.first().map_or(0, |event| event.event_id), content: content(batch) }
+        BatchDigest { first_event_id: events.first().map_or(0, |event| event.event_id), content: content_hash(batch) }
     });
     Ok(ListBatchDigestsResponse { batches: batches.collect(), next_event_id: page.next.map_or(0, |next| next.0) })
 }
 
 /// The digest of one run, if this cluster has the run.
-async fn named(operations: &Operations, namespace: NamespaceId, name: &RunName) -> Result<Option<RunDigest>, Status> {
+async fn digest_by_name(
+    operations: &Operations,
+    namespace: NamespaceId,
+    name: &RunName,
+) -> Result<Option<RunDigest>, Status> {
     let run = run_id(&name.run_id)?.ok_or_else(|| Status::invalid_argument("run_id is missing"))?;
     let workflow = WorkflowKey { namespace, workflow: name.workflow_id.as_str().into() };
     let shard = shard_of(namespace, &workflow.workflow, operations.history.shard_count());
@@ -140,7 +150,7 @@ async fn named(operations: &Operations, namespace: NamespaceId, name: &RunName) 
     let is_current = current.is_some_and(|current| current.run.run == run);
     let scanned =
         ScannedRun { workflow: workflow.workflow, run, record: stored.record, state: stored.state, is_current };
-    Ok(Some(of_run(&scanned)?.0))
+    Ok(Some(run_digest(&scanned)?.0))
 }
 
 fn found(loaded: Loaded) -> Result<Option<replicator::io::StoredRun>, Status> {
@@ -164,13 +174,13 @@ async fn scan(
 }
 
 /// The digest of a run, and a hash of the parts of it that must be equal across clusters.
-fn of_run(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
-    let summary = Summary::of(run.state.clone());
+fn run_digest(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
+    let summary = Summary::from_record(run.state.clone());
     let summary = summary.map_err(|why| Status::data_loss(format!("run {} of {}: {why}", run.run, run.workflow)))?;
     let mut digest = RunDigest {
         workflow_id: run.workflow.as_str().to_owned(),
         run_id: run.run.as_bytes().to_vec().into(),
-        state: summary.state,
+        state: summary.state_digest,
         phase: summary.phase,
         status: summary.status,
         is_current: run.is_current,
@@ -178,20 +188,20 @@ fn of_run(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
         branches: summary.branches.into_iter().map(|(versions, content)| BranchDigest { versions, content }).collect(),
         record_version: 0,
     };
-    let number = content(&digest.encode_to_vec());
+    let number = content_hash(&digest.encode_to_vec());
     digest.record_version = run.record.0;
     Ok((digest, number))
 }
 
 fn shard_count(count: u32) -> Result<u32, Status> {
     match count {
-        1..=MOST_SHARDS => Ok(count),
-        _ => Err(Status::invalid_argument(format!("shard_count must be between 1 and {MOST_SHARDS}"))),
+        1..=MAX_SHARDS => Ok(count),
+        _ => Err(Status::invalid_argument(format!("shard_count must be between 1 and {MAX_SHARDS}"))),
     }
 }
 
 /// Decodes a page token: the run after which the page starts.
-fn place(token: &[u8]) -> Result<Option<(WorkflowId, RunId)>, Status> {
+fn decode_token(token: &[u8]) -> Result<Option<(WorkflowId, RunId)>, Status> {
     if token.is_empty() {
         return Ok(None);
     }
@@ -206,11 +216,11 @@ fn token(last: &ScannedRun) -> Vec<u8> {
 }
 
 /// The number of runs read at a time.
-const SCANNED: usize = 1000;
+const SCAN_PAGE_SIZE: usize = 1000;
 /// The number of events read at a time.
-const EVENTS: usize = 1000;
+const EVENT_PAGE_SIZE: usize = 1000;
 /// Temporal's limit.
-const MOST_SHARDS: u32 = 1 << 20;
+const MAX_SHARDS: u32 = 1 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -218,7 +228,7 @@ mod tests {
     use replicator::ids::RecordVersion;
 
     #[test]
-    fn a_token_is_a_place() {
+    fn page_tokens_round_trip() {
         let run = ScannedRun {
             workflow: "größer".into(),
             run: RunId::from_bytes([7; 16]),
@@ -226,9 +236,9 @@ mod tests {
             state: Default::default(),
             is_current: true,
         };
-        assert_eq!(place(&token(&run)).unwrap(), Some((run.workflow.clone(), run.run)));
-        assert_eq!(place(b"").unwrap(), None);
-        assert!(place(b"short").is_err());
-        assert!(place(&[255; 17]).is_err());
+        assert_eq!(decode_token(&token(&run)).unwrap(), Some((run.workflow.clone(), run.run)));
+        assert_eq!(decode_token(b"").unwrap(), None);
+        assert!(decode_token(b"short").is_err());
+        assert!(decode_token(&[255; 17]).is_err());
     }
 }

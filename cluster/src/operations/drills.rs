@@ -17,8 +17,8 @@ use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    failover::{PASSED_ON, passed_on},
-    outbound::notifications::{News, Notifications},
+    failover::{FORWARDED_HEADER, forwarded},
+    outbound::notifications::{NotificationEvent, Notifications},
 };
 
 /// Implements the service. Clones share all state.
@@ -36,10 +36,12 @@ impl Drills {
         Self { store, clusters, notifications, writing: Arc::default() }
     }
 
-    async fn kept(&self) -> Result<(Option<i64>, Kept), Unavailable> {
-        let Some((version, bytes)) = self.store.document(KEPT).await? else { return Ok((None, Kept::default())) };
-        let kept = Kept::decode(bytes).map_err(|error| Unavailable(format!("the list of drills: {error}")))?;
-        Ok((Some(version), kept))
+    async fn load_index(&self) -> Result<(Option<i64>, Kept), Unavailable> {
+        let Some((version, bytes)) = self.store.document(INDEX_DOCUMENT).await? else {
+            return Ok((None, Kept::default()));
+        };
+        let index = Kept::decode(bytes).map_err(|error| Unavailable(format!("the list of drills: {error}")))?;
+        Ok((Some(version), index))
     }
 
     /// The drill at a storage position, unless another drill has just taken that position.
@@ -50,8 +52,8 @@ impl Drills {
     }
 
     async fn find(&self, id: &str) -> Result<Drill, Status> {
-        let (_, kept) = self.kept().await.map_err(unavailable)?;
-        let place = kept.places.iter().find(|place| place.id == id);
+        let (_, index) = self.load_index().await.map_err(unavailable)?;
+        let place = index.places.iter().find(|place| place.id == id);
         let found = match place {
             Some(place) => self.read(place).await.map_err(unavailable)?,
             None => None,
@@ -65,14 +67,17 @@ impl Drills {
         id: &str,
         change: impl Fn(Option<Drill>) -> Option<Drill> + Send,
     ) -> Result<Option<Drill>, Unavailable> {
-        let _alone = self.writing.lock().await;
+        let _guard = self.writing.lock().await;
         loop {
-            let (listed, mut kept) = self.kept().await?;
-            let known = kept.places.iter().find(|place| place.id == id).cloned();
+            let (listed, mut index) = self.load_index().await?;
+            let known = index.places.iter().find(|place| place.id == id).cloned();
             let is_known = known.is_some();
             let place = known.unwrap_or_else(|| {
-                let number =
-                    if kept.places.len() < MOST { kept.places.len() } else { kept.places.remove(0).number as usize };
+                let number = if index.places.len() < MAX_DRILLS {
+                    index.places.len()
+                } else {
+                    index.places.remove(0).number as usize
+                };
                 Place { id: id.to_owned(), number: u32::try_from(number).unwrap_or_default() }
             });
             let written = self.store.document(&name(place.number)).await?;
@@ -86,21 +91,23 @@ impl Drills {
             if is_known {
                 return Ok(Some(drill));
             }
-            kept.places.push(place);
-            if self.store.put_document(KEPT, listed, kept.encode_to_vec().into()).await?.is_some() {
+            index.places.push(place);
+            if self.store.put_document(INDEX_DOCUMENT, listed, index.encode_to_vec().into()).await?.is_some() {
                 return Ok(Some(drill));
             }
         }
     }
 
     /// Forwards a call to every connected cluster. A cluster that does not respond only learns of later drills.
-    async fn pass_on<F>(&self, call: impl Fn(DrillServiceClient<PeerChannel>) -> F)
+    async fn forward_to_peers<F>(&self, call: impl Fn(DrillServiceClient<PeerChannel>) -> F)
     where
         F: Future<Output = ()>,
     {
         let view = self.clusters.view();
-        let calls =
-            view.peers.values().map(|peer| timeout(PATIENCE, call(DrillServiceClient::new(peer.channel.clone()))));
+        let calls = view
+            .peers
+            .values()
+            .map(|peer| timeout(FORWARD_TIMEOUT, call(DrillServiceClient::new(peer.channel.clone()))));
         join_all(calls).await;
     }
 }
@@ -108,26 +115,26 @@ impl Drills {
 #[async_trait]
 impl DrillService for Drills {
     async fn tell_drill(&self, request: Request<TellDrillRequest>) -> Result<Response<TellDrillResponse>, Status> {
-        let is_passed_on = request.metadata().contains_key(PASSED_ON);
+        let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
         let drill = request.into_inner().drill.ok_or_else(|| Status::invalid_argument("drill is missing"))?;
-        if drill.id.is_empty() || LONGEST_ID < drill.id.len() {
-            return Err(Status::invalid_argument(format!("drill.id must have 1 to {LONGEST_ID} bytes")));
+        if drill.id.is_empty() || MAX_ID_BYTES < drill.id.len() {
+            return Err(Status::invalid_argument(format!("drill.id must have 1 to {MAX_ID_BYTES} bytes")));
         }
-        if LARGEST < drill.evidence.len() {
-            return Err(Status::invalid_argument(format!("drill.evidence is larger than {LARGEST} bytes")));
+        if MAX_EVIDENCE_BYTES < drill.evidence.len() {
+            return Err(Status::invalid_argument(format!("drill.evidence is larger than {MAX_EVIDENCE_BYTES} bytes")));
         }
-        let told = drill.clone();
+        let received = drill.clone();
         let written = self.write(&drill.id, move |before| {
-            let is_to_abort = told.is_to_abort || before.is_some_and(|before| before.is_to_abort);
-            Some(Drill { is_to_abort, ..told.clone() })
+            let is_to_abort = received.is_to_abort || before.is_some_and(|before| before.is_to_abort);
+            Some(Drill { is_to_abort, ..received.clone() })
         });
         let written = written.await.map_err(unavailable)?;
-        if !is_passed_on {
+        if !is_forwarded {
             if drill.state() == State::Failed {
-                self.notifications.tell(News::Drill(Box::new(drill.clone())));
+                self.notifications.notify(NotificationEvent::Drill(Box::new(drill.clone())));
             }
-            self.pass_on(|mut peer| {
-                let request = passed_on(TellDrillRequest { drill: Some(drill.clone()) });
+            self.forward_to_peers(|mut peer| {
+                let request = forwarded(TellDrillRequest { drill: Some(drill.clone()) });
                 async move { drop(peer.tell_drill(request).await) }
             })
             .await;
@@ -136,9 +143,9 @@ impl DrillService for Drills {
     }
 
     async fn list_drills(&self, _: Request<ListDrillsRequest>) -> Result<Response<ListDrillsResponse>, Status> {
-        let (_, kept) = self.kept().await.map_err(unavailable)?;
+        let (_, index) = self.load_index().await.map_err(unavailable)?;
         let mut drills = Vec::new();
-        for place in kept.places.iter().rev().take(LISTED) {
+        for place in index.places.iter().rev().take(MAX_LISTED) {
             if let Some((_, drill)) = self.read(place).await.map_err(unavailable)? {
                 drills.push(Drill { evidence: Bytes::new(), ..drill });
             }
@@ -152,16 +159,16 @@ impl DrillService for Drills {
     }
 
     async fn abort_drill(&self, request: Request<AbortDrillRequest>) -> Result<Response<AbortDrillResponse>, Status> {
-        let is_passed_on = request.metadata().contains_key(PASSED_ON);
+        let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
         let id = request.into_inner().id;
         if self.find(&id).await?.state() != State::Running {
             return Err(Status::failed_precondition(format!("drill {id} has already ended")));
         }
         let abort = |before: Option<Drill>| before.map(|drill| Drill { is_to_abort: true, ..drill });
         self.write(&id, abort).await.map_err(unavailable)?;
-        if !is_passed_on {
-            self.pass_on(|mut peer| {
-                let request = passed_on(AbortDrillRequest { id: id.clone() });
+        if !is_forwarded {
+            self.forward_to_peers(|mut peer| {
+                let request = forwarded(AbortDrillRequest { id: id.clone() });
                 async move { drop(peer.abort_drill(request).await) }
             })
             .await;
@@ -180,18 +187,18 @@ fn name(number: u32) -> String {
 }
 
 /// The document that lists drills.
-const KEPT: &str = "drills";
+const INDEX_DOCUMENT: &str = "drills";
 
 /// The maximum number of drills that are retained.
-const MOST: usize = 500;
+const MAX_DRILLS: usize = 500;
 
 /// The maximum number of drills that are listed.
-const LISTED: usize = 100;
+const MAX_LISTED: usize = 100;
 
-const LONGEST_ID: usize = 100;
+const MAX_ID_BYTES: usize = 100;
 
 /// The maximum size of a drill's evidence, in bytes.
-const LARGEST: usize = 1 << 20;
+const MAX_EVIDENCE_BYTES: usize = 1 << 20;
 
 /// How long another cluster may take to store a drill.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(1);

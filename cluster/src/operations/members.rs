@@ -1,7 +1,7 @@
 //! `meridian.membership.v1.MembershipService`: the processes of a cluster, and the shards that each owns.
 
 use config::Service;
-use hosts::Trouble;
+use hosts::HostCallError;
 use membership::{Member, Presence, View};
 use proto::meridian::membership::v1::{
     ListMembersRequest, ListMembersResponse, ListShardsRequest, ListShardsResponse, MemberInfo, SetDrainingRequest,
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::Operations;
-use crate::cluster::LETTING_GO;
+use crate::cluster::SHARD_RELEASE_TIMEOUT;
 
 #[async_trait]
 impl MembershipService for Operations {
@@ -52,9 +52,9 @@ impl MembershipService for Operations {
         // Name the process by id: if it is restarting, it counts as a different process.
         let request = SetDrainingRequest { process: member.id.to_string(), is_draining };
         let mut client = MembershipServiceClient::new(host.channel());
-        host.ask(client.set_draining(request)).await.map_err(|trouble| match trouble {
-            Trouble::Refused(status) => status,
-            trouble => Status::unavailable(format!("the process does not respond ({trouble:?})")),
+        host.await_response(client.set_draining(request)).await.map_err(|error| match error {
+            HostCallError::Refused(status) => status,
+            error => Status::unavailable(format!("the process does not respond ({error:?})")),
         })
     }
 }
@@ -70,11 +70,11 @@ impl Operations {
         if !is_draining && self.membership.view().me().presence == Presence::Leaving {
             return Err(Status::failed_precondition("the process is stopping and cannot return to service"));
         }
-        let presence = if is_draining { Presence::Draining } else { Presence::Whole };
+        let presence = if is_draining { Presence::Draining } else { Presence::Active };
         self.membership.set_presence(presence).await;
         if is_draining {
             let all: Vec<_> = (1..=self.history.shard_count()).map(ShardId).collect();
-            if timeout(LETTING_GO, self.history.released(&all)).await.is_err() {
+            if timeout(SHARD_RELEASE_TIMEOUT, self.history.released(&all)).await.is_err() {
                 tracing::warn!("timed out waiting for shards to be released");
             }
         }

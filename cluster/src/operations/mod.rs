@@ -67,11 +67,11 @@ impl Operations {
 }
 
 /// Converts a shard's failure to the status that an operator receives.
-fn refused(failure: Failure) -> Status {
+fn failure_status(failure: Failure) -> Status {
     match failure {
         Failure::NotFound(text) => Status::not_found(text),
         Failure::InvalidArgument(text) => Status::invalid_argument(text),
-        Failure::Moved => routing::moved(),
+        Failure::ShardMoved => routing::moved(),
         Failure::Unavailable(text) => Status::unavailable(text),
         failure => Status::unavailable(format!("{failure:?}")),
     }
@@ -84,12 +84,12 @@ fn run_id(text: &str) -> Result<Option<RunId>, Status> {
 }
 
 /// The default page size.
-const PAGE: usize = 100;
+const DEFAULT_PAGE_SIZE: usize = 100;
 
 /// The maximum page size.
-const LONGEST_PAGE: usize = 1000;
+const MAX_PAGE_SIZE: usize = 1000;
 
 /// The effective page size for a requested one.
-fn page_size(wanted: i32) -> usize {
-    usize::try_from(wanted).ok().filter(|size| *size > 0).unwrap_or(PAGE).min(LONGEST_PAGE)
+fn page_size(requested: i32) -> usize {
+    usize::try_from(requested).ok().filter(|size| *size > 0).unwrap_or(DEFAULT_PAGE_SIZE).min(MAX_PAGE_SIZE)
 }

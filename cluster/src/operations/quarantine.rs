@@ -18,25 +18,25 @@ use proto::{
 };
 use replicator::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId},
-    io::QuarantinedTask as Kept,
+    io::QuarantinedTask as StoredTask,
 };
 use tonic::{Request, Response, Status, async_trait};
 
-use super::{Operations, page_size, refused, run_id};
+use super::{Operations, failure_status, page_size, run_id};
 use crate::multi_host::AllShards;
 
 /// All quarantined tasks, by name.
-struct All {
-    tasks: BTreeMap<(ShardId, TaskId), Kept>,
+struct QuarantineSnapshot {
+    tasks: BTreeMap<(ShardId, TaskId), StoredTask>,
     /// The first task of each run.
     firsts: BTreeMap<(ShardId, RunKey), TaskId>,
 }
 
-impl All {
-    async fn of(shards: &AllShards) -> Self {
+impl QuarantineSnapshot {
+    async fn load(shards: &AllShards) -> Self {
         let mut all = Self { tasks: BTreeMap::new(), firsts: BTreeMap::new() };
-        for (shard, kept) in shards.quarantined().await {
-            for task in kept {
+        for (shard, quarantined) in shards.quarantined().await {
+            for task in quarantined {
                 all.firsts.entry((shard, task.run.clone())).or_insert(task.task);
                 all.tasks.insert((shard, task.task), task);
             }
@@ -45,18 +45,20 @@ impl All {
     }
 
     /// The task that this one is queued behind.
-    fn before(&self, shard: ShardId, task: &Kept) -> Option<TaskName> {
+    fn blocked_by(&self, shard: ShardId, task: &StoredTask) -> Option<TaskName> {
         let first = self.firsts.get(&(shard, task.run.clone())).copied();
         first.filter(|first| *first != task.task).map(|first| name(shard, first))
     }
 
     /// The expected outcome of retrying each of these tasks.
-    fn retried(&self, names: &[TaskName]) -> Vec<Outcome> {
-        let outcome = |wanted: &TaskName| {
-            let Some(kept) = self.tasks.get(&key(wanted)) else { return outcome(*wanted, Action::NotThere) };
-            let behind = self.before(ShardId(wanted.shard_id), kept);
+    fn retry_outcomes(&self, names: &[TaskName]) -> Vec<Outcome> {
+        let outcome = |requested: &TaskName| {
+            let Some(quarantined) = self.tasks.get(&key(requested)) else {
+                return outcome(*requested, Action::NotThere);
+            };
+            let behind = self.blocked_by(ShardId(requested.shard_id), quarantined);
             let action = if behind.is_some() { Action::Waits } else { Action::Tried };
-            Outcome { behind, ..outcome(*wanted, action) }
+            Outcome { behind, ..outcome(*requested, action) }
         };
         names.iter().map(outcome).collect()
     }
@@ -77,12 +79,12 @@ impl QuarantineService for Operations {
     ) -> Result<Response<RetryQuarantinedResponse>, Status> {
         let request = request.into_inner();
         self.check(&request.tasks)?;
-        let mut outcomes = All::of(&self.shards).await.retried(&request.tasks);
+        let mut outcomes = QuarantineSnapshot::load(&self.shards).await.retry_outcomes(&request.tasks);
         if !request.dry_run {
             for outcome in outcomes.iter_mut().filter(|outcome| outcome.action() == Action::Tried) {
                 let (shard, task) = key(&outcome.name.unwrap_or_default());
                 // The task may have been applied in the meantime.
-                if !self.shards.retry_quarantined(shard, task).await.map_err(refused)? {
+                if !self.shards.retry_quarantined(shard, task).await.map_err(failure_status)? {
                     outcome.set_action(Action::NotThere);
                 }
             }
@@ -98,14 +100,14 @@ impl QuarantineService for Operations {
         self.check(&request.tasks)?;
         let mut gone: BTreeSet<(ShardId, TaskId)> = BTreeSet::new();
         if request.dry_run {
-            gone.extend(All::of(&self.shards).await.tasks.into_keys());
+            gone.extend(QuarantineSnapshot::load(&self.shards).await.tasks.into_keys());
         } else {
             let mut by_shard: BTreeMap<ShardId, Vec<TaskId>> = BTreeMap::new();
             for (shard, task) in request.tasks.iter().map(key) {
                 by_shard.entry(shard).or_default().push(task);
             }
             for (shard, tasks) in by_shard {
-                let skipped = self.shards.skip_quarantined(shard, tasks).await.map_err(refused)?;
+                let skipped = self.shards.skip_quarantined(shard, tasks).await.map_err(failure_status)?;
                 gone.extend(skipped.into_iter().map(|task| (shard, task)));
             }
         }
@@ -123,10 +125,11 @@ impl Operations {
             [] => (ShardId(0), TaskId(0)),
             token => key(&TaskName::decode(token).map_err(|_| Status::invalid_argument("next_page_token is invalid"))?),
         };
-        let all = All::of(&self.shards).await;
+        let all = QuarantineSnapshot::load(&self.shards).await;
         let size = page_size(request.page_size);
-        let rest = all.tasks.iter().filter(|(key, kept)| **key > after && filter.matches(**key, kept));
-        let mut tasks: Vec<_> = rest.take(size + 1).map(|((shard, _), kept)| self.show(&all, *shard, kept)).collect();
+        let rest = all.tasks.iter().filter(|(key, quarantined)| **key > after && filter.matches(**key, quarantined));
+        let mut tasks: Vec<_> =
+            rest.take(size + 1).map(|((shard, _), quarantined)| self.show(&all, *shard, quarantined)).collect();
         let more = tasks.len() > size;
         tasks.truncate(size);
         let last = tasks.last().and_then(|task| task.name).filter(|_| more);
@@ -146,25 +149,25 @@ impl Operations {
         }
     }
 
-    fn show(&self, all: &All, shard: ShardId, kept: &Kept) -> QuarantinedTask {
-        let workflow = &kept.run.workflow;
+    fn show(&self, all: &QuarantineSnapshot, shard: ShardId, quarantined: &StoredTask) -> QuarantinedTask {
+        let workflow = &quarantined.run.workflow;
         let named = |text: String| if workflow.workflow.as_str().is_empty() { String::new() } else { text };
-        let told = ReplicationTask::decode(kept.message.clone()).unwrap_or_default();
+        let decoded = ReplicationTask::decode(quarantined.message.clone()).unwrap_or_default();
         QuarantinedTask {
-            name: Some(name(shard, kept.task)),
+            name: Some(name(shard, quarantined.task)),
             namespace: named(self.namespace_name(workflow.namespace)),
             workflow_id: workflow.workflow.as_str().to_owned(),
-            run_id: named(kept.run.run.to_string()),
-            cluster_name: self.cluster_name(kept.from.cluster),
-            source_shard_id: kept.from.shard.0,
-            source_task_id: kept.source.0,
-            cause: kept.reason.clone(),
-            behind: all.before(shard, kept),
-            since: Some(kept.since.into()),
-            tries: kept.tries,
-            kind: told.task_type().as_str_name().to_owned(),
-            events: events(&told),
-            bytes: i64::try_from(kept.message.len()).unwrap_or(i64::MAX),
+            run_id: named(quarantined.run.run.to_string()),
+            cluster_name: self.cluster_name(quarantined.from.cluster),
+            source_shard_id: quarantined.from.shard.0,
+            source_task_id: quarantined.source.0,
+            cause: quarantined.reason.clone(),
+            behind: all.blocked_by(shard, quarantined),
+            since: Some(quarantined.since.into()),
+            tries: quarantined.tries,
+            kind: decoded.task_type().as_str_name().to_owned(),
+            events: events(&decoded),
+            bytes: i64::try_from(quarantined.message.len()).unwrap_or(i64::MAX),
         }
     }
 }
@@ -197,12 +200,12 @@ impl Filter {
         })
     }
 
-    fn matches(&self, key: (ShardId, TaskId), kept: &Kept) -> bool {
-        let workflow = &kept.run.workflow;
+    fn matches(&self, key: (ShardId, TaskId), quarantined: &StoredTask) -> bool {
+        let workflow = &quarantined.run.workflow;
         self.namespace.is_none_or(|namespace| namespace == workflow.namespace)
             && (self.workflow.is_empty() || self.workflow == workflow.workflow.as_str())
-            && self.run.is_none_or(|run| run == kept.run.run)
-            && self.cluster.is_none_or(|cluster| cluster == kept.from.cluster)
+            && self.run.is_none_or(|run| run == quarantined.run.run)
+            && self.cluster.is_none_or(|cluster| cluster == quarantined.from.cluster)
             && (self.tasks.is_empty() || self.tasks.contains(&key))
     }
 }

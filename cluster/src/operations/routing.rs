@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hosts::{Host, Hosts, MOVED, Owner, Trouble};
+use hosts::{Host, HostCallError, Hosts, MOVED, Owner};
 use replicator::ids::WorkflowKey;
 use tokio::time::sleep;
 use tonic::{Response, Status, metadata::MetadataValue};
@@ -11,7 +11,7 @@ use super::Operations;
 
 /// Finds the host of a workflow whose shard may be moving. The requests routed this way are read-only, so they are safe
 /// to retry.
-pub(super) struct Way<'a> {
+pub(super) struct WorkflowRoute<'a> {
     hosts: Option<&'a Hosts>,
     workflow: &'a WorkflowKey,
     tries: u32,
@@ -19,12 +19,12 @@ pub(super) struct Way<'a> {
 
 impl Operations {
     /// The route to a workflow.
-    pub(super) fn way_to<'a>(&'a self, workflow: &'a WorkflowKey) -> Way<'a> {
-        Way { hosts: self.shards.hosts.as_ref(), workflow, tries: 0 }
+    pub(super) fn route_to<'a>(&'a self, workflow: &'a WorkflowKey) -> WorkflowRoute<'a> {
+        WorkflowRoute { hosts: self.shards.hosts.as_ref(), workflow, tries: 0 }
     }
 }
 
-impl Way<'_> {
+impl WorkflowRoute<'_> {
     /// The host to try next; `None` if it is this host. The previous host, if any, did not have the workflow.
     ///
     /// # Errors
@@ -32,15 +32,15 @@ impl Way<'_> {
     /// [`moved`], after too many attempts.
     pub(super) async fn next(&mut self) -> Result<Option<Host>, Status> {
         let Some(hosts) = self.hosts else { return Ok(None) };
-        while self.tries < TRIES {
+        while self.tries < MAX_ATTEMPTS {
             if self.tries > 0 {
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
             self.tries += 1;
-            match hosts.of_workflow(self.workflow) {
-                Owner::Here => return Ok(None),
-                Owner::There(host) => return Ok(Some(host)),
-                Owner::Nobody => {}
+            match hosts.workflow_owner(self.workflow) {
+                Owner::Local => return Ok(None),
+                Owner::Remote(host) => return Ok(Some(host)),
+                Owner::Unassigned => {}
             }
         }
         Err(moved())
@@ -48,11 +48,11 @@ impl Way<'_> {
 }
 
 /// Unwraps another host's response. An unreachable host counts as not having the workflow.
-pub(super) fn told<A>(answer: Result<Response<A>, Trouble>) -> Result<A, Status> {
-    match answer {
-        Ok(answer) => Ok(answer.into_inner()),
-        Err(Trouble::Refused(status)) => Err(status),
-        Err(Trouble::Moved | Trouble::NotReached | Trouble::Lost) => Err(moved()),
+pub(super) fn host_response<A>(response: Result<Response<A>, HostCallError>) -> Result<A, Status> {
+    match response {
+        Ok(response) => Ok(response.into_inner()),
+        Err(HostCallError::Refused(status)) => Err(status),
+        Err(HostCallError::Moved | HostCallError::NotReached | HostCallError::Lost) => Err(moved()),
     }
 }
 
@@ -64,7 +64,7 @@ pub(super) fn moved() -> Status {
 }
 
 /// The maximum number of attempts to find a workflow's host.
-const TRIES: u32 = 100;
+const MAX_ATTEMPTS: u32 = 100;
 
 /// The delay between attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);

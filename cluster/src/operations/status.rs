@@ -16,8 +16,8 @@ use replicator::{
     ids::{NamespaceId, ShardId},
     io::Limit,
     namespace::Collision,
-    shard::{Exposure, Standing},
-    stream::Heard,
+    shard::{PeerReplicationStatus, Unreplicated},
+    stream::PeerContact,
     time::{Timestamp, proto_duration},
     version::ClusterName,
 };
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    multi_host::{AllShards, HEAR_PEERS},
+    multi_host::{AllShards, NAMESPACE_REPLICATION_SINGLETON},
     ports::Clock,
     storage::removals::Removals,
 };
@@ -47,29 +47,29 @@ pub(crate) struct PeerLag {
     /// Whether all unreplicated data was counted.
     pub(crate) is_complete: bool,
     /// The data not yet replicated to the peer, by namespace.
-    pub(crate) exposures: BTreeMap<NamespaceId, Exposure>,
+    pub(crate) unreplicated: BTreeMap<NamespaceId, Unreplicated>,
     /// Whether the peer was disconnected for longer than tasks are retained for it.
     pub(crate) has_gap: bool,
     /// Namespaces that are being resynced to the peer.
-    pub(crate) seeding: BTreeSet<NamespaceId>,
+    pub(crate) resyncing: BTreeSet<NamespaceId>,
     /// The limit that throttles sending to the peer, and since when.
     pub(crate) held_back: Option<(Limit, Timestamp)>,
     /// The last contact with the peer; `None` if there was none since the cluster started.
-    pub(crate) heard: Option<Heard>,
+    pub(crate) contact: Option<PeerContact>,
 }
 
-type OfShards = BTreeMap<ShardId, Vec<Standing>>;
+type LagsByShard = BTreeMap<ShardId, Vec<PeerReplicationStatus>>;
 
 impl Lags {
     /// The lag of every peer, by name. Counts all tasks in memory, and a few of those that are only in the store.
     pub(crate) async fn by_peer(&self) -> BTreeMap<Arc<str>, PeerLag> {
-        self.peers(&self.shards.standings(STORED).await)
+        self.peers(&self.shards.lags(MAX_STORED_TASKS).await)
     }
 
-    fn peers(&self, of_shards: &OfShards) -> BTreeMap<Arc<str>, PeerLag> {
+    fn peers(&self, by_shard: &LagsByShard) -> BTreeMap<Arc<str>, PeerLag> {
         let view = self.metadata.clusters().view();
         let peers = view.peers.values().map(|peer| {
-            let of_peer = of_shards.iter().map(|(shard, all)| (*shard, all.iter().find(|one| one.peer == peer.id)));
+            let of_peer = by_shard.iter().map(|(shard, all)| (*shard, all.iter().find(|one| one.peer == peer.id)));
             (Arc::from(peer.name.as_str()), self.sum(&peer.name, of_peer))
         });
         peers.collect()
@@ -80,23 +80,23 @@ impl Lags {
         if !self.metadata.is_restored() {
             return BTreeMap::new();
         }
-        self.resting(&self.shards.standings(0).await)
+        self.recovering_namespaces(&self.shards.lags(0).await)
     }
 
-    fn resting(&self, of_shards: &OfShards) -> BTreeMap<String, BTreeSet<ClusterName>> {
-        let (mut resting, view) = (self.metadata.resting(), self.metadata.clusters().view());
-        for standing in of_shards.values().flatten() {
-            let Some(peer) = view.federation.topology.name_of(standing.peer) else { continue };
-            for namespace in standing.awaited.iter().filter_map(|id| self.metadata.namespaces().get_by_id(*id)) {
-                resting.entry(namespace.name.clone()).or_default().insert(peer.clone());
+    fn recovering_namespaces(&self, by_shard: &LagsByShard) -> BTreeMap<String, BTreeSet<ClusterName>> {
+        let (mut recovering, view) = (self.metadata.awaiting_recovery(), self.metadata.clusters().view());
+        for peer_lag in by_shard.values().flatten() {
+            let Some(peer) = view.federation.topology.name_of(peer_lag.peer) else { continue };
+            for namespace in peer_lag.recovering.iter().filter_map(|id| self.metadata.namespaces().get_by_id(*id)) {
+                recovering.entry(namespace.name.clone()).or_default().insert(peer.clone());
             }
         }
-        resting
+        recovering
     }
 
     /// The time since the last contact with a peer; `None` if unknown.
-    pub(crate) fn last_heard(&self, heard: Option<Heard>) -> Option<Duration> {
-        heard.map(|heard| if heard.is_open { Duration::ZERO } else { self.age(Some(heard.at)) })
+    pub(crate) fn since_last_contact(&self, contact: Option<PeerContact>) -> Option<Duration> {
+        contact.map(|contact| if contact.is_open { Duration::ZERO } else { self.age(Some(contact.last_contact)) })
     }
 
     /// The time elapsed since a timestamp.
@@ -106,48 +106,54 @@ impl Lags {
 
     /// Names that belong to two namespaces. Only the host that receives namespace changes from peers knows them.
     async fn collisions(&self) -> Vec<NameCollision> {
-        let Some(Owner::There(host)) = self.shards.hosts.as_ref().map(|hosts| hosts.of_duty(HEAR_PEERS)) else {
+        let Some(Owner::Remote(host)) =
+            self.shards.hosts.as_ref().map(|hosts| hosts.singleton_owner(NAMESPACE_REPLICATION_SINGLETON))
+        else {
             return self.metadata.collisions().iter().map(collision).collect();
         };
         let mut client = StatusServiceClient::new(host.channel());
-        let answer = timeout(PATIENCE, client.get_replication_status(GetReplicationStatusRequest {})).await;
+        let response = timeout(CALL_TIMEOUT, client.get_replication_status(GetReplicationStatusRequest {})).await;
         // If that host is gone, another one takes over and detects them again.
-        answer.ok().and_then(Result::ok).map(|answer| answer.into_inner().collisions).unwrap_or_default()
+        response.ok().and_then(Result::ok).map(|response| response.into_inner().collisions).unwrap_or_default()
     }
 
-    fn sum<'a>(&self, peer: &ClusterName, of_shards: impl Iterator<Item = (ShardId, Option<&'a Standing>)>) -> PeerLag {
+    fn sum<'a>(
+        &self,
+        peer: &ClusterName,
+        by_shard: impl Iterator<Item = (ShardId, Option<&'a PeerReplicationStatus>)>,
+    ) -> PeerLag {
         let namespaces = self.metadata.namespaces();
-        let is_there = |id: &NamespaceId| namespaces.get_by_id(*id).is_none_or(|namespace| namespace.is_on(peer));
-        sum(of_shards, is_there)
+        let is_on_peer = |id: &NamespaceId| namespaces.get_by_id(*id).is_none_or(|namespace| namespace.is_on(peer));
+        sum(by_shard, is_on_peer)
     }
 }
 
 fn sum<'a>(
-    of_shards: impl Iterator<Item = (ShardId, Option<&'a Standing>)>,
-    is_there: impl Fn(&NamespaceId) -> bool,
+    by_shard: impl Iterator<Item = (ShardId, Option<&'a PeerReplicationStatus>)>,
+    is_on_peer: impl Fn(&NamespaceId) -> bool,
 ) -> PeerLag {
     let mut sum = PeerLag {
         is_connected: true,
         is_complete: true,
-        exposures: BTreeMap::new(),
+        unreplicated: BTreeMap::new(),
         has_gap: false,
-        seeding: BTreeSet::new(),
+        resyncing: BTreeSet::new(),
         held_back: None,
-        heard: None,
+        contact: None,
     };
     let mut shards = BTreeSet::new();
-    for (shard, standing) in of_shards {
+    for (shard, peer_lag) in by_shard {
         shards.insert(shard);
-        sum.is_connected &= standing.is_some_and(|standing| standing.is_open);
-        sum.is_complete &= standing.is_some_and(|standing| standing.is_counted());
-        let Some(standing) = standing else { continue };
-        sum.has_gap |= standing.has_gap;
-        sum.seeding.extend(&standing.seeding);
-        sum.held_back = [sum.held_back, standing.held_back].into_iter().flatten().min_by_key(|(_, since)| *since);
-        sum.heard = [sum.heard, standing.heard].into_iter().flatten().reduce(Heard::merge);
-        for (namespace, exposure) in &standing.exposures {
-            if is_there(namespace) {
-                sum.exposures.entry(*namespace).or_default().merge(exposure);
+        sum.is_connected &= peer_lag.is_some_and(|peer_lag| peer_lag.is_open);
+        sum.is_complete &= peer_lag.is_some_and(|peer_lag| peer_lag.is_fully_counted());
+        let Some(peer_lag) = peer_lag else { continue };
+        sum.has_gap |= peer_lag.has_gap;
+        sum.resyncing.extend(&peer_lag.resyncing);
+        sum.held_back = [sum.held_back, peer_lag.throttled].into_iter().flatten().min_by_key(|(_, since)| *since);
+        sum.contact = [sum.contact, peer_lag.received].into_iter().flatten().reduce(PeerContact::merge);
+        for (namespace, unreplicated) in &peer_lag.unreplicated {
+            if is_on_peer(namespace) {
+                sum.unreplicated.entry(*namespace).or_default().merge(unreplicated);
             }
         }
     }
@@ -157,9 +163,9 @@ fn sum<'a>(
 
 impl PeerLag {
     /// The unreplicated data of all namespaces.
-    pub(crate) fn total(&self) -> Exposure {
-        let mut total = Exposure::default();
-        self.exposures.values().for_each(|exposure| total.merge(exposure));
+    pub(crate) fn total(&self) -> Unreplicated {
+        let mut total = Unreplicated::default();
+        self.unreplicated.values().for_each(|unreplicated| total.merge(unreplicated));
         total
     }
 }
@@ -170,12 +176,12 @@ impl StatusService for Lags {
         &self,
         _: Request<GetReplicationStatusRequest>,
     ) -> Result<Response<GetReplicationStatusResponse>, Status> {
-        let of_shards = self.shards.standings(STORED).await;
-        let catching_up = self.resting(&of_shards).into_iter().map(|(namespace, others)| CatchingUp {
+        let by_shard = self.shards.lags(MAX_STORED_TASKS).await;
+        let catching_up = self.recovering_namespaces(&by_shard).into_iter().map(|(namespace, others)| CatchingUp {
             namespace,
             waits_for: others.iter().map(ToString::to_string).collect(),
         });
-        let peers = self.peers(&of_shards).into_iter().map(|(name, lag)| {
+        let peers = self.peers(&by_shard).into_iter().map(|(name, lag)| {
             let total = lag.total();
             PeerStatus {
                 cluster_name: name.to_string(),
@@ -185,10 +191,10 @@ impl StatusService for Lags {
                 lag_events: count(total.events),
                 lag_bytes: count(total.bytes),
                 has_gap: lag.has_gap,
-                seeding_namespaces: i64::try_from(lag.seeding.len()).unwrap_or(i64::MAX),
+                seeding_namespaces: i64::try_from(lag.resyncing.len()).unwrap_or(i64::MAX),
                 held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
                 held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
-                last_heard: self.last_heard(lag.heard).map(proto_duration),
+                last_heard: self.since_last_contact(lag.contact).map(proto_duration),
             }
         });
         let left = self.removals.left().into_iter().map(|(namespace, runs)| Removal { namespace, runs });
@@ -218,10 +224,10 @@ pub(crate) fn count(count: u64) -> i64 {
 
 /// How many tasks per shard are read from the store for a peer whose backlog exceeds what is in memory. That is enough
 /// to determine the age of the backlog.
-const STORED: usize = 128;
+const MAX_STORED_TASKS: usize = 128;
 
 /// How long another host may take to respond.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
@@ -229,65 +235,73 @@ mod tests {
 
     use super::*;
 
-    fn standing(is_open: bool, stored: bool, tasks: u64, since: i64) -> Standing {
-        let exposure =
-            Exposure { tasks, events: 2 * tasks, since: Some(Timestamp::from_millis(since)), ..Exposure::default() };
-        Standing {
+    fn shard_lag(is_open: bool, stored: bool, tasks: u64, since: i64) -> PeerReplicationStatus {
+        let unreplicated = Unreplicated {
+            tasks,
+            events: 2 * tasks,
+            since: Some(Timestamp::from_millis(since)),
+            ..Unreplicated::default()
+        };
+        PeerReplicationStatus {
             peer: ClusterId(2),
             is_open,
             acked: TaskId(1),
-            stored: stored.then_some(TaskId(5)),
-            next: TaskId(9),
-            exposures: [(NamespaceId::from_bytes([1; 16]), exposure)].into(),
+            uncounted_through: stored.then_some(TaskId(5)),
+            next_task_id: TaskId(9),
+            unreplicated: [(NamespaceId::from_bytes([1; 16]), unreplicated)].into(),
             has_gap: false,
-            seeding: BTreeSet::new(),
-            held_back: None,
-            heard: Some(Heard { is_open, at: Timestamp::from_millis(since), newest: None }),
-            awaited: BTreeSet::new(),
+            resyncing: BTreeSet::new(),
+            throttled: None,
+            received: Some(PeerContact {
+                is_open,
+                last_contact: Timestamp::from_millis(since),
+                newest_task_time: None,
+            }),
+            recovering: BTreeSet::new(),
         }
     }
 
     #[test]
     fn the_lag_of_a_peer_is_that_of_all_shards() {
-        let check = |shards: [Option<Standing>; 2], expected: (bool, bool, u64, Option<i64>)| {
+        let check = |shards: [Option<PeerReplicationStatus>; 2], expected: (bool, bool, u64, Option<i64>)| {
             let lag = sum((1..).map(ShardId).zip(shards.iter().map(Option::as_ref)), |_| true);
             let total = lag.total();
             let since = total.since.map(|since| since.0 / 1_000_000);
             assert_eq!((lag.is_connected, lag.is_complete, total.events, since), expected);
         };
-        let one = || Some(standing(true, false, 3, 900));
-        check([one(), Some(standing(true, false, 4, 700))], (true, true, 14, Some(700)));
-        check([one(), Some(standing(false, false, 0, 950))], (false, true, 6, Some(900)));
+        let one = || Some(shard_lag(true, false, 3, 900));
+        check([one(), Some(shard_lag(true, false, 4, 700))], (true, true, 14, Some(700)));
+        check([one(), Some(shard_lag(false, false, 0, 950))], (false, true, 6, Some(900)));
         check([one(), None], (false, false, 6, Some(900)));
-        check([one(), Some(standing(true, true, 1, 100))], (true, false, 8, Some(100)));
+        check([one(), Some(shard_lag(true, true, 1, 100))], (true, false, 8, Some(100)));
     }
 
     #[test]
-    fn a_peer_was_last_heard_when_the_first_shard_lost_it() {
-        let check = |shards: [Option<Standing>; 2], expected: Option<(bool, i64)>| {
+    fn last_contact_is_when_the_first_shard_lost_the_peer() {
+        let check = |shards: [Option<PeerReplicationStatus>; 2], expected: Option<(bool, i64)>| {
             let lag = sum((1..).map(ShardId).zip(shards.iter().map(Option::as_ref)), |_| true);
-            assert_eq!(lag.heard.map(|heard| (heard.is_open, heard.at.0 / 1_000_000)), expected);
+            assert_eq!(lag.contact.map(|contact| (contact.is_open, contact.last_contact.0 / 1_000_000)), expected);
         };
-        check([Some(standing(false, false, 0, 900)), Some(standing(false, false, 0, 950))], Some((false, 900)));
-        check([Some(standing(true, false, 0, 700)), Some(standing(false, false, 0, 950))], Some((false, 950)));
-        check([Some(standing(true, false, 0, 700)), None], Some((true, 700)));
+        check([Some(shard_lag(false, false, 0, 900)), Some(shard_lag(false, false, 0, 950))], Some((false, 900)));
+        check([Some(shard_lag(true, false, 0, 700)), Some(shard_lag(false, false, 0, 950))], Some((false, 950)));
+        check([Some(shard_lag(true, false, 0, 700)), None], Some((true, 700)));
         check([None, None], None);
     }
 
     #[test]
-    fn what_a_peer_does_not_have_anyhow_it_does_not_lack() {
-        let standing = standing(true, false, 3, 900);
-        let lag = sum([(ShardId(1), Some(&standing))].into_iter(), |_| false);
-        assert_eq!((lag.is_connected, lag.total()), (true, Exposure::default()));
+    fn namespaces_that_are_not_on_the_peer_do_not_count() {
+        let peer_lag = shard_lag(true, false, 3, 900);
+        let lag = sum([(ShardId(1), Some(&peer_lag))].into_iter(), |_| false);
+        assert_eq!((lag.is_connected, lag.total()), (true, Unreplicated::default()));
     }
 
     #[test]
-    fn what_is_wrong_with_one_shard_is_said_of_the_peer() {
-        let (mut held, mut gap) = (standing(true, false, 3, 900), standing(false, false, 0, 950));
-        held.held_back = Some((Limit::Bytes, Timestamp::from_millis(400)));
-        (gap.has_gap, gap.seeding) = (true, [NamespaceId::from_bytes([1; 16])].into());
+    fn a_problem_of_one_shard_is_reported_for_the_peer() {
+        let (mut held, mut gap) = (shard_lag(true, false, 3, 900), shard_lag(false, false, 0, 950));
+        held.throttled = Some((Limit::Bytes, Timestamp::from_millis(400)));
+        (gap.has_gap, gap.resyncing) = (true, [NamespaceId::from_bytes([1; 16])].into());
         let lag = sum([(ShardId(1), Some(&held)), (ShardId(2), Some(&gap))].into_iter(), |_| true);
-        assert_eq!((lag.has_gap, lag.seeding.len(), lag.is_complete), (true, 1, false));
+        assert_eq!((lag.has_gap, lag.resyncing.len(), lag.is_complete), (true, 1, false));
         assert_eq!(lag.held_back, Some((Limit::Bytes, Timestamp::from_millis(400))));
     }
 }

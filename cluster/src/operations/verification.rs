@@ -81,7 +81,7 @@ struct Comparison {
     /// The peer's name, and this cluster's.
     names: [String; 2],
     shards: u32,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 /// The runs that differed at the last check, by workflow and run id, with the record version on each side.
@@ -110,15 +110,15 @@ impl Comparison {
         let Some(peer) = view.peers.get(&name.as_str().into()) else {
             return Err(Status::failed_precondition(format!("cluster {name} is not connected")));
         };
-        let patience = request.patience.as_ref().map_or(PATIENCE, |patience| duration(Some(patience)));
+        let time_limit = request.patience.as_ref().map_or(DEFAULT_TIME_LIMIT, |time_limit| duration(Some(time_limit)));
         let client = VerificationServiceClient::new(peer.channel.clone());
         Ok(Self {
-            there: client.max_decoding_message_size(LONGEST),
+            there: client.max_decoding_message_size(MAX_MESSAGE_BYTES),
             channel: peer.channel.clone(),
             namespace: namespace.name.clone(),
             names: [name, view.current().as_str().to_owned()],
             shards: here.history.shard_count().min(peer.shard_count).max(1),
-            patience,
+            time_limit,
             here: here.clone(),
         })
     }
@@ -139,34 +139,34 @@ impl Comparison {
             ..Summary::default()
         };
         if !differing.is_empty() {
-            let mut looked = (self.here.now)();
+            let mut checked_at = (self.here.now)();
             let mut suspects = self.suspects(differing).await?;
-            let mut settled = Vec::new();
+            let mut confirmed = Vec::new();
             let mut rounds = 0;
             while !suspects.is_empty() {
-                summary.caught_up = self.catch_up(looked, started).await?;
-                looked = (self.here.now)();
-                let (moving, still) = self.look_again(&suspects).await?;
+                summary.caught_up = self.catch_up(checked_at, started).await?;
+                checked_at = (self.here.now)();
+                let (moving, still) = self.recheck(&suspects).await?;
                 // Unacknowledged writes may account for the difference.
                 let (moving, still) = match summary.caught_up {
                     true => (moving, still),
                     false => (moving.into_iter().chain(still).collect(), Vec::new()),
                 };
-                settled.extend(still);
-                suspects = moving.iter().map(|pair| (key(&pair.0), records(pair))).collect();
+                confirmed.extend(still);
+                suspects = moving.iter().map(|pair| (key(&pair.0), record_versions(pair))).collect();
                 rounds += 1;
-                let is_over = (self.here.now)().since(started) >= self.patience;
-                if is_over || rounds >= ROUNDS || !summary.caught_up {
+                let is_over = (self.here.now)().since(started) >= self.time_limit;
+                if is_over || rounds >= MAX_ROUNDS || !summary.caught_up {
                     for pair in moving {
                         summary.moving += 1;
-                        self.tell(&found, pair, true).await?;
+                        self.report(&found, pair, true).await?;
                     }
                     break;
                 }
             }
-            summary.different = i64::try_from(settled.len()).unwrap_or(i64::MAX) + summary.moving;
-            for pair in settled {
-                self.tell(&found, pair, false).await?;
+            summary.different = i64::try_from(confirmed.len()).unwrap_or(i64::MAX) + summary.moving;
+            for pair in confirmed {
+                self.report(&found, pair, false).await?;
             }
         }
         summary.took = Some(proto_duration((self.here.now)().since(started)));
@@ -180,7 +180,7 @@ impl Comparison {
         let mut client = self.there.clone();
         let there = client.sum_run_digests(request.clone());
         let (here, there) = tokio::join!(digests::sum(&self.here, request), there);
-        let there = there.map_err(|status| self.silent(&status))?.into_inner().shards;
+        let there = there.map_err(|status| self.peer_error(&status))?.into_inner().shards;
         let here = here?.shards;
         if here.len() != there.len() {
             return Err(Status::internal(format!("cluster {} returned a different number of shards", self.names[0])));
@@ -201,9 +201,9 @@ impl Comparison {
         let mut suspects = Suspects::new();
         loop {
             for side in &mut sides {
-                side.fill(&self.here).await.map_err(|status| self.silent(&status))?;
+                side.fill(&self.here).await.map_err(|status| self.peer_error(&status))?;
             }
-            let [here, there] = sides.each_ref().map(|side| side.runs.front().map(order));
+            let [here, there] = sides.each_ref().map(|side| side.runs.front().map(sort_key));
             let first = match (here, there) {
                 (None, None) => return Ok(suspects),
                 (Some(here), Some(there)) => here.min(there),
@@ -213,44 +213,45 @@ impl Comparison {
             if !compare(here.as_ref(), there.as_ref()).is_empty() {
                 let name = run_name(here.as_ref().or(there.as_ref()).unwrap_or(&RunDigest::default()));
                 let pair = (name, here, there);
-                suspects.insert(key(&pair.0), records(&pair));
+                suspects.insert(key(&pair.0), record_versions(&pair));
             }
         }
     }
 
-    /// Waits until everything written before `looked` is acknowledged in both directions. Returns `false` on timeout.
-    async fn catch_up(&mut self, looked: Timestamp, started: Timestamp) -> Result<bool, Status> {
+    /// Waits until everything written before `checked_at` is acknowledged in both directions. Returns `false` on timeout.
+    async fn catch_up(&mut self, checked_at: Timestamp, started: Timestamp) -> Result<bool, Status> {
         let [peer, us] = self.names.clone();
         let mut status = StatusServiceClient::new(self.channel.clone());
         loop {
             let lags = self.here.lags.by_peer().await;
             let ours = lags.get(peer.as_str()).is_some_and(|lag| {
-                let oldest = lag.exposures.values().filter_map(|exposure| exposure.since).min();
-                lag.is_connected && lag.is_complete && oldest.is_none_or(|oldest| oldest > looked)
+                let oldest = lag.unreplicated.values().filter_map(|exposure| exposure.since).min();
+                lag.is_connected && lag.is_complete && oldest.is_none_or(|oldest| oldest > checked_at)
             });
             let theirs = status.get_replication_status(GetReplicationStatusRequest {}).await;
-            let theirs = theirs.map_err(|status| self.silent(&status))?.into_inner().peers;
+            let theirs = theirs.map_err(|status| self.peer_error(&status))?.into_inner().peers;
             let theirs = theirs.iter().find(|peer| peer.cluster_name == us).is_some_and(|lag| {
                 let age = duration(lag.lag.as_ref());
-                lag.connected && lag.lag_tasks.is_some_and(|tasks| tasks == 0 || age < (self.here.now)().since(looked))
+                lag.connected
+                    && lag.lag_tasks.is_some_and(|tasks| tasks == 0 || age < (self.here.now)().since(checked_at))
             });
             if ours && theirs {
                 return Ok(true);
             }
-            if (self.here.now)().since(started) >= self.patience {
+            if (self.here.now)().since(started) >= self.time_limit {
                 return Ok(false);
             }
             // Acknowledgements do not wake operator calls, so poll.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Rechecks runs. Returns those that differ and have changed since the last check, and those that differ and have
     /// not.
-    async fn look_again(&mut self, suspects: &Suspects) -> Result<(Vec<Pair>, Vec<Pair>), Status> {
+    async fn recheck(&mut self, suspects: &Suspects) -> Result<(Vec<Pair>, Vec<Pair>), Status> {
         let (mut moving, mut still) = (Vec::new(), Vec::new());
         let names: Vec<_> = suspects.keys().cloned().collect();
-        for names in names.chunks(NAMED) {
+        for names in names.chunks(RUNS_PER_REQUEST) {
             let runs = names
                 .iter()
                 .map(|(workflow_id, run)| RunName { workflow_id: workflow_id.clone(), run_id: run.to_string() });
@@ -266,14 +267,14 @@ impl Comparison {
                 runs.into_iter().map(|run| (key(&run_name(&run)), run)).collect()
             };
             let mut here = by_name(here?.runs);
-            let mut there = by_name(there.map_err(|status| self.silent(&status))?.into_inner().runs);
+            let mut there = by_name(there.map_err(|status| self.peer_error(&status))?.into_inner().runs);
             for name in names {
                 let of = RunName { workflow_id: name.0.clone(), run_id: name.1.to_string() };
                 let pair = (of, here.remove(name), there.remove(name));
                 if compare(pair.1.as_ref(), pair.2.as_ref()).is_empty() {
                     continue;
                 }
-                let is_still = suspects.get(name) == Some(&records(&pair));
+                let is_still = suspects.get(name) == Some(&record_versions(&pair));
                 if is_still { still.push(pair) } else { moving.push(pair) }
             }
         }
@@ -281,7 +282,7 @@ impl Comparison {
     }
 
     /// Reports a difference, with the first event that differs and, if known, why one side is behind.
-    async fn tell(
+    async fn report(
         &mut self,
         found: &mpsc::Sender<Result<VerifyNamespaceResponse, Status>>,
         (name, here, there): Pair,
@@ -310,7 +311,7 @@ impl Comparison {
             };
             let here = digests::batches(&self.here, request.clone()).await?;
             let there = self.there.clone().list_batch_digests(request).await;
-            let there = there.map_err(|status| self.silent(&status))?.into_inner();
+            let there = there.map_err(|status| self.peer_error(&status))?.into_inner();
             let differs = here.batches.iter().zip(&there.batches).find(|(here, there)| here != there);
             if let Some((here, _)) = differs {
                 return Ok(here.first_event_id);
@@ -335,7 +336,7 @@ impl Comparison {
         };
         let here = self.here.list(request.clone()).await?;
         let there = QuarantineServiceClient::new(self.channel.clone()).list_quarantined(request).await;
-        let there = there.map_err(|status| self.silent(&status))?.into_inner();
+        let there = there.map_err(|status| self.peer_error(&status))?.into_inner();
         let sides = [(&self.names[1], here.tasks), (&self.names[0], there.tasks)];
         let causes = sides.into_iter().filter_map(|(cluster, tasks)| {
             tasks.first().map(|task| format!("in quarantine in {cluster}: {}", task.cause))
@@ -343,7 +344,7 @@ impl Comparison {
         Ok(causes.collect::<Vec<_>>().join("; "))
     }
 
-    fn silent(&self, status: &Status) -> Status {
+    fn peer_error(&self, status: &Status) -> Status {
         Status::new(status.code(), format!("cluster {}: {}", self.names[0], status.message()))
     }
 }
@@ -377,13 +378,13 @@ impl Side {
     }
 
     /// Takes the next run if it has this sort key.
-    fn take(&mut self, place: &(String, Vec<u8>)) -> Option<RunDigest> {
-        self.runs.pop_front_if(|run| order(run) == *place)
+    fn take(&mut self, position: &(String, Vec<u8>)) -> Option<RunDigest> {
+        self.runs.pop_front_if(|run| sort_key(run) == *position)
     }
 }
 
 /// The sort key of a run in the lists.
-fn order(run: &RunDigest) -> (String, Vec<u8>) {
+fn sort_key(run: &RunDigest) -> (String, Vec<u8>) {
     (run.workflow_id.clone(), run.run_id.to_vec())
 }
 
@@ -397,19 +398,19 @@ fn key(name: &RunName) -> (String, RunId) {
 }
 
 /// The record version of a run on each side.
-fn records(pair: &Pair) -> [i64; 2] {
+fn record_versions(pair: &Pair) -> [i64; 2] {
     [&pair.1, &pair.2].map(|side| side.as_ref().map_or(0, |run| run.record_version))
 }
 
 /// The default time to wait for in-flight replication tasks.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The maximum number of rechecks of runs that keep changing.
-const ROUNDS: usize = 20;
+const MAX_ROUNDS: usize = 20;
 /// The interval at which watermarks are polled.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of runs requested at a time.
-const NAMED: usize = 500;
+const RUNS_PER_REQUEST: usize = 500;
 /// The number of responses buffered for the caller.
 const BUFFERED: usize = 100;
 /// The message size limit. A page of digests is well below it.
-const LONGEST: usize = 16 << 20;
+const MAX_MESSAGE_BYTES: usize = 16 << 20;

@@ -10,10 +10,10 @@ use prometheus::{GaugeVec, IntCounterVec, IntGaugeVec};
 use proto::temporal::api::enums::v1::ArchivalState;
 use replicator::{
     ids::{RunKey, ShardId},
-    namespace::{Archival, archival::Offer},
+    namespace::{Archival, archival::ArchivalSupport},
 };
 use store::Store;
-use tls::Quiet;
+use tls::LogLimiter;
 use tokio::sync::oneshot;
 
 use crate::{
@@ -26,7 +26,7 @@ pub(crate) struct Archiving {
     pub(crate) archives: Arc<Archives>,
     metadata: Metadata,
     ports: Ports,
-    quiet: Quiet,
+    log_limiter: LogLimiter,
     attempts: IntCounterVec,
     backlog: IntGaugeVec,
     lag: GaugeVec,
@@ -46,7 +46,7 @@ impl Archiving {
             archives: Arc::new(Archives::new(config.archival.clone(), store.clone())),
             metadata: metadata.clone(),
             ports: ports.clone(),
-            quiet: Quiet::default(),
+            log_limiter: LogLimiter::default(),
             attempts: metrics::counter(
                 registry,
                 "archival_attempts",
@@ -54,7 +54,7 @@ impl Archiving {
                 &["namespace", "outcome"],
             ),
             backlog: metrics::gauge(registry, "archival_backlog", "Runs that are due for archival", &["namespace"]),
-            lag: metrics::seconds(
+            lag: metrics::float_gauge(
                 registry,
                 "archival_lag_seconds",
                 "How long the oldest unarchived run has been due",
@@ -67,26 +67,26 @@ impl Archiving {
     pub(crate) fn archiver(self: Arc<Self>) -> Archiver {
         Arc::new(move |shard, run| {
             let (archiving, (done, outcome)) = (self.clone(), oneshot::channel());
-            (self.ports.spawn)(Box::pin(async move { _ = done.send(archiving.keep(shard, &run).await) }));
+            (self.ports.spawn)(Box::pin(async move { _ = done.send(archiving.archive_run(shard, &run).await) }));
             Box::pin(async { outcome.await.unwrap_or(false) })
         })
     }
 
-    async fn keep(&self, shard: ShardId, run: &RunKey) -> bool {
+    async fn archive_run(&self, shard: ShardId, run: &RunKey) -> bool {
         let Some(namespace) = self.metadata.namespaces().get_by_id(run.workflow.namespace) else { return false };
         if namespace.is_removed() {
             return true;
         }
         let is_standby = !namespace.is_active_in(&self.metadata.clusters().own().name);
-        let kept = self.archives.keep(&namespace, shard, run, is_standby).await;
-        let outcome = kept.as_ref().map_or("failed", |is_new| if *is_new { "written" } else { "found" });
+        let result = self.archives.archive(&namespace, shard, run, is_standby).await;
+        let outcome = result.as_ref().map_or("failed", |is_new| if *is_new { "written" } else { "found" });
         self.attempts.with_label_values(&[namespace.name.as_str(), outcome]).inc();
-        if let Err(cause) = &kept
-            && let Some(withheld) = self.quiet.may_say(outcome)
+        if let Err(cause) = &result
+            && let Some(withheld) = self.log_limiter.admit(outcome)
         {
             tracing::warn!(namespace = namespace.name, run = %run.run, %cause, withheld, "cannot archive a run yet");
         }
-        kept.is_ok()
+        result.is_ok()
     }
 
     /// Updates the gauges.
@@ -104,8 +104,8 @@ impl Archiving {
 }
 
 /// The archival options that namespaces may choose from.
-pub(crate) fn offer(archive: Option<&config::Archive>) -> Offer {
-    let Some(archive) = archive else { return Offer::default() };
+pub(crate) fn offer(archive: Option<&config::Archive>) -> ArchivalSupport {
+    let Some(archive) = archive else { return ArchivalSupport::default() };
     let state = if archive.is_default { ArchivalState::Enabled } else { ArchivalState::Disabled };
-    Offer { schemes: archive.schemes(), default: Archival { state, uri: archive.default_uri.clone() } }
+    ArchivalSupport { schemes: archive.schemes(), default: Archival { state, uri: archive.default_uri.clone() } }
 }

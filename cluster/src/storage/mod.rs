@@ -2,13 +2,13 @@
 
 pub(crate) mod archiving;
 pub(crate) mod counted_store;
-pub(crate) mod lists;
 pub(crate) mod promotion;
 pub(crate) mod removals;
+pub(crate) mod visibility_stores;
 
 use std::sync::Arc;
 
-use config::{Keyspace, ListsIn, Location, Persistence};
+use config::{Keyspace, Location, Persistence, VisibilityLocation};
 use store::{Address, Failed, Fence, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
 
 /// Opens the store of a configuration.
@@ -48,21 +48,21 @@ pub(crate) async fn open(
 
 /// The connection options for a keyspace.
 pub(crate) fn keyspace(keyspace: &Keyspace) -> Result<cassandra::Options, Failed> {
-    let usual = cassandra::Options::new(keyspace.nodes.clone(), keyspace.name.clone());
+    let defaults = cassandra::Options::new(keyspace.nodes.clone(), keyspace.name.clone());
     Ok(cassandra::Options {
         datacenter: keyspace.datacenter.clone(),
         login: keyspace.login.clone().map(|login| (login.user, login.password)),
         tls: keyspace.tls.as_ref().map(tls::Client::settings).transpose().map_err(Failed)?.map(Arc::new),
-        consistency: if keyspace.is_quorum_global { cassandra::Consistency::Quorum } else { usual.consistency },
+        consistency: if keyspace.is_quorum_global { cassandra::Consistency::Quorum } else { defaults.consistency },
         serial_consistency: if keyspace.is_serial_global {
             cassandra::SerialConsistency::Serial
         } else {
-            usual.serial_consistency
+            defaults.serial_consistency
         },
-        connections: keyspace.connections.unwrap_or(usual.connections),
-        connect_timeout: keyspace.connect_timeout.unwrap_or(usual.connect_timeout),
-        timeout: keyspace.timeout.unwrap_or(usual.timeout),
-        ..usual
+        connections: keyspace.connections.unwrap_or(defaults.connections),
+        connect_timeout: keyspace.connect_timeout.unwrap_or(defaults.connect_timeout),
+        timeout: keyspace.timeout.unwrap_or(defaults.timeout),
+        ..defaults
     })
 }
 
@@ -77,11 +77,11 @@ pub(crate) fn name(location: &Location) -> &'static str {
 }
 
 /// Like `name`, for the visibility store that serves reads.
-pub(crate) fn name_of_lists(persistence: &Persistence) -> String {
-    String::from(match persistence.lists.first().map(|lists| &lists.place) {
-        None | Some(ListsIn::Store) => name(&persistence.location),
-        Some(ListsIn::Sql(location)) => name(location),
-        Some(ListsIn::Search(_)) => "elasticsearch",
+pub(crate) fn visibility_name(persistence: &Persistence) -> String {
+    String::from(match persistence.visibility_stores.first().map(|visibility| &visibility.location) {
+        None | Some(VisibilityLocation::Store) => name(&persistence.location),
+        Some(VisibilityLocation::Sql(location)) => name(location),
+        Some(VisibilityLocation::Search(_)) => "elasticsearch",
     })
 }
 

@@ -17,28 +17,31 @@ use crate::storage;
 
 /// Opens the store of a cluster, and restarts the process whenever another server becomes the store's primary.
 pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Store>, store::Failed> {
-    let variable = format!("{LAST_LIFE}{}", config.cluster.initial_failover_version);
-    let last_life: Option<i64> = env::var(&variable).ok().and_then(|life| life.parse().ok());
+    let variable = format!("{LAST_INCARNATION_PREFIX}{}", config.cluster.initial_failover_version);
+    let last_incarnation: Option<i64> =
+        env::var(&variable).ok().and_then(|store_incarnation| store_incarnation.parse().ok());
     let (store, replaced) = loop {
         let replaced = CancellationToken::new();
-        let told = replaced.clone();
+        let trigger = replaced.clone();
         // The new primary may be a former one that came back, and is unaware of the store incarnation since then.
-        let first_life = last_life.map_or(1, |life| life.saturating_add(1));
-        let fence = Fence { first_life, replaced: Arc::new(move || told.cancel()) };
+        let first_incarnation = last_incarnation.map_or(1, |store_incarnation| store_incarnation.saturating_add(1));
+        let fence = Fence { min_store_incarnation: first_incarnation, replaced: Arc::new(move || trigger.cancel()) };
         match storage::open(&config.persistence.location, config.host.is_none(), Some(fence), spawn).await {
             Ok(store) => break (store, replaced),
             // The database's host name may resolve to different servers for a while, and nothing would restart the
             // process.
-            Err(cause) if last_life.is_some() => warn!(%cause, "cannot open the new primary; retrying"),
+            Err(cause) if last_incarnation.is_some() => warn!(%cause, "cannot open the new primary; retrying"),
             Err(cause) => return Err(cause),
         }
         sleep(RETRY).await;
     };
-    let life = store.life().await?.number();
+    let store_incarnation = store.store_incarnation().await?.number();
     let watch = async move {
         replaced.cancelled().await;
         error!("the database has a new primary, which may lack the last commits; restarting");
-        let cause = start_anew(Command::new(program()).args(env::args_os().skip(1)).env(variable, life.to_string()));
+        let cause = restart(
+            Command::new(binary_path()).args(env::args_os().skip(1)).env(variable, store_incarnation.to_string()),
+        );
         error!(%cause, "cannot restart the process; exiting");
         std::process::exit(1);
     };
@@ -47,23 +50,23 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
 }
 
 /// The path of this binary, even if a package upgrade has replaced the file.
-fn program() -> PathBuf {
+fn binary_path() -> PathBuf {
     env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into())
 }
 
 /// Returns only if it fails.
 #[cfg(unix)]
-fn start_anew(command: &mut Command) -> std::io::Error {
+fn restart(command: &mut Command) -> std::io::Error {
     std::os::unix::process::CommandExt::exec(command)
 }
 
 #[cfg(not(unix))]
-fn start_anew(_: &mut Command) -> std::io::Error {
+fn restart(_: &mut Command) -> std::io::Error {
     std::io::ErrorKind::Unsupported.into()
 }
 
 /// The prefix, followed by a cluster's id, of the environment variable in which a process passes the store incarnation
 /// to its successor.
-const LAST_LIFE: &str = "MERIDIAN_LAST_LIFE_";
+const LAST_INCARNATION_PREFIX: &str = "MERIDIAN_LAST_LIFE_";
 
 const RETRY: Duration = Duration::from_secs(1);

@@ -47,7 +47,7 @@ impl Removals {
 
     /// Starts deleting what remains of removed namespaces.
     pub(crate) async fn start(&self, parts: Parts, spawn: &Spawner) {
-        let (removed, heard) = mpsc::unbounded_channel();
+        let (removed, receiver) = mpsc::unbounded_channel();
         let listener = move |namespace: &Arc<Namespace>| {
             if namespace.is_removed() {
                 // The receiver is gone when the process is stopping.
@@ -55,35 +55,35 @@ impl Removals {
             }
         };
         parts.namespaces.listen(Box::new(listener)).await;
-        spawn(Box::pin(self.clone().run(parts, heard)));
+        spawn(Box::pin(self.clone().run(parts, receiver)));
     }
 
-    async fn run(self, parts: Parts, mut heard: mpsc::UnboundedReceiver<Arc<Namespace>>) {
+    async fn run(self, parts: Parts, mut receiver: mpsc::UnboundedReceiver<Arc<Namespace>>) {
         // The namespaces being cleaned up, and since when each has been empty.
         let mut open: BTreeMap<NamespaceId, (Arc<Namespace>, Option<Timestamp>)> = BTreeMap::new();
         loop {
             let has_open = !open.is_empty();
             select! {
                 biased;
-                removed = heard.recv() => match removed {
+                removed = receiver.recv() => match removed {
                     Some(removed) => _ = open.insert(removed.id, (removed, None)),
                     None => return,
                 },
-                () = sleep(AGAIN), if has_open => {}
+                () = sleep(PASS_INTERVAL), if has_open => {}
             }
-            while let Ok(removed) = heard.try_recv() {
+            while let Ok(removed) = receiver.try_recv() {
                 open.insert(removed.id, (removed, None));
             }
             for (namespace, since) in open.values().cloned().collect::<Vec<_>>() {
                 let now = (parts.clock)();
                 // A write that was in flight when the namespace was removed may complete later.
-                if since.is_some_and(|since| now < since + LATEST_WRITE) {
+                if since.is_some_and(|since| now < since + MAX_WRITE_DELAY) {
                     continue;
                 }
-                let is_empty = self.empty(&parts, &namespace).await;
+                let is_empty = self.delete_runs(&parts, &namespace).await;
                 open.insert(namespace.id, (namespace.clone(), matches!(is_empty, Ok(true)).then_some(now)));
                 let is_over = match is_empty {
-                    Ok(true) if since.is_some() => parts.let_go(&namespace, now).await,
+                    Ok(true) if since.is_some() => parts.release_record(&namespace, now).await,
                     other => other.map(|_| false),
                 };
                 match is_over {
@@ -98,29 +98,29 @@ impl Removals {
     }
 
     /// Deletes a namespace's runs in the shards of this host. Returns whether no run remains in any shard.
-    async fn empty(&self, parts: &Parts, namespace: &Arc<Namespace>) -> Result<bool, Unavailable> {
+    async fn delete_runs(&self, parts: &Parts, namespace: &Arc<Namespace>) -> Result<bool, Unavailable> {
         let held = parts.history.held();
         let mut after: Option<(WorkflowId, RunId)> = None;
         let mut is_empty = true;
         loop {
             let place = after.as_ref().map(|(workflow, run)| (workflow, *run));
-            let runs = parts.store.scan(namespace.id, place, PAGE).await?;
+            let runs = parts.store.scan(namespace.id, place, SCAN_PAGE_SIZE).await?;
             let Some(last) = runs.last() else { break };
             if after.is_none() {
-                self.note(namespace, parts.count(namespace).await);
+                self.set_remaining(namespace, parts.count(namespace).await);
             }
             is_empty = false;
             after = Some((last.workflow.clone(), last.run));
             let key = |run: &ScannedRun| WorkflowKey { namespace: namespace.id, workflow: run.workflow.clone() };
             let here = runs.iter().filter(|run| held.contains(&parts.history.shard_of(&key(run))));
             let requests = here.map(|run| Request { workflow: key(run), run: Some(run.run), call: Call::Delete });
-            for some in requests.collect::<Vec<_>>().chunks(TOGETHER) {
+            for some in requests.collect::<Vec<_>>().chunks(DELETE_CONCURRENCY) {
                 // Failed deletions are retried in the next pass.
                 join_all(some.iter().map(|request| parts.history.call(request.clone()))).await;
-                self.pass(namespace.id, some.len());
-                sleep(PAUSE).await;
+                self.subtract_remaining(namespace.id, some.len());
+                sleep(BATCH_DELAY).await;
             }
-            if runs.len() < PAGE {
+            if runs.len() < SCAN_PAGE_SIZE {
                 break;
             }
         }
@@ -130,11 +130,11 @@ impl Removals {
         Ok(is_empty)
     }
 
-    fn note(&self, namespace: &Arc<Namespace>, runs: i64) {
+    fn set_remaining(&self, namespace: &Arc<Namespace>, runs: i64) {
         self.lock().insert(namespace.id, (namespace.clone(), runs));
     }
 
-    fn pass(&self, namespace: NamespaceId, runs: usize) {
+    fn subtract_remaining(&self, namespace: NamespaceId, runs: usize) {
         if let Some((_, left)) = self.lock().get_mut(&namespace) {
             *left = (*left - i64::try_from(runs).unwrap_or(i64::MAX)).max(0);
         }
@@ -147,7 +147,7 @@ impl Removals {
 
 impl Parts {
     /// Handles the record of a namespace that has no runs left. Returns whether the cleanup is complete.
-    async fn let_go(&self, namespace: &Namespace, now: Timestamp) -> Result<bool, Unavailable> {
+    async fn release_record(&self, namespace: &Namespace, now: Timestamp) -> Result<bool, Unavailable> {
         // Other clusters may still have the old record, and must not resurrect the namespace.
         if namespace.is_global {
             return Ok(true);
@@ -155,7 +155,7 @@ impl Parts {
         if namespace.kept_until.is_some_and(|until| now < until) {
             return Ok(false);
         }
-        let gone = self.namespaces.forget(namespace.id).await;
+        let gone = self.namespaces.purge(namespace.id).await;
         gone.map(|()| true).map_err(|status| Unavailable(status.message().to_owned()))
     }
 
@@ -167,14 +167,14 @@ impl Parts {
 }
 
 /// How long after the removal a write that was in flight may still become durable.
-const LATEST_WRITE: Duration = Duration::from_secs(10);
+const MAX_WRITE_DELAY: Duration = Duration::from_secs(10);
 
 /// The interval between passes.
-const AGAIN: Duration = Duration::from_millis(500);
+const PASS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The number of runs read at a time.
-const PAGE: usize = 200;
+const SCAN_PAGE_SIZE: usize = 200;
 
 /// The number of runs deleted concurrently, and the pause after each batch, which lets other work proceed.
-const TOGETHER: usize = 20;
-const PAUSE: Duration = Duration::from_millis(20);
+const DELETE_CONCURRENCY: usize = 20;
+const BATCH_DELAY: Duration = Duration::from_millis(20);

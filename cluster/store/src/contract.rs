@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, future::Future, pin::Pin, sync::Arc};
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RecordVersion, RunId, ShardId, TaskId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RecordVersion, RunId, ShardId, StoreIncarnation, TaskId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
     time::Timestamp,
 };
@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::visibility::{Count, Page, VisibilityError, filter::Query};
 
 /// The future returned by a store method.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Runs a store's background work.
 pub type Spawner = Arc<dyn Fn(Pin<Box<dyn Future<Output = ()> + Send>>) + Send + Sync>;
@@ -69,12 +69,12 @@ pub trait Store: Send + Sync + 'static {
     /// # Panics
     ///
     /// If the transaction violates the rules above, so that a violated invariant stops the shard that caused it.
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>>;
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>>;
 
     /// Perform a read. [`Load::AcquireShard`] also writes: it raises the range id ([`RangeId::next`], from 0), which
     /// fences every transaction with a lower one, whenever it was sent. [`Load::PeerHistory`] is not a store read and
     /// fails. A failed read returns [`Loaded::Failed`].
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded>;
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded>;
 
     /// Read the batches of a branch in `first..end`, oldest first: at least one, and otherwise at most `max_events`
     /// events. `first` must be the start of a batch.
@@ -86,7 +86,7 @@ pub trait Store: Send + Sync + 'static {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>>;
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>>;
 
     /// Read the batches of a branch that start in `first..end`, newest first: at least one, and otherwise at most
     /// `max_events` events. `end` must be the end of a batch.
@@ -98,7 +98,7 @@ pub trait Store: Send + Sync + 'static {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>>;
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>>;
 
     /// List the runs of a namespace that match a filter ([`crate::visibility::filter`]): open runs first, then by close
     /// time, newest first. A page size of 0 or above [`crate::visibility::MAX_PAGE_SIZE`] means that maximum. Pages do
@@ -109,10 +109,11 @@ pub trait Store: Send + Sync + 'static {
         query: &'a Query,
         page_size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>>;
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>>;
 
     /// Count the runs of a namespace that match a filter, grouped if the query has `GROUP BY`.
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>>;
+    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query)
+    -> StoreFuture<'a, Result<Count, VisibilityError>>;
 
     /// Scan up to `limit` stored runs of a namespace after the run `after`, ordered by workflow id and run id. A
     /// shorter result is the last page. Used to compare clusters: the order is the same in all of them, whatever their
@@ -122,13 +123,13 @@ pub trait Store: Send + Sync + 'static {
         namespace: NamespaceId,
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>>;
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>>;
 
     /// All namespaces, and the notification version that the next write must expect.
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>>;
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>>;
 
     /// One namespace.
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>>;
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>>;
 
     /// Change namespaces if the notification version is still `expected`. The same write appends to the namespace
     /// replication queue, so that a crash cannot separate the two.
@@ -137,29 +138,29 @@ pub trait Store: Send + Sync + 'static {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>>;
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>>;
 
     /// Append to the namespace replication queue. Returns the id of the last message; ids are consecutive from 0.
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>>;
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>>;
 
     /// Messages of the namespace replication queue with ids above `after` (-1: all), oldest first, at most `limit`.
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>>;
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>>;
 
     /// Id of the last message that was ever appended; -1 if there was none.
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>>;
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>>;
 
     /// Each cluster's acknowledged position in the namespace replication queue.
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>>;
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>>;
 
     /// Record that a cluster has received the namespace replication queue up to and including `id`. The position never
     /// moves back. `None`: the cluster was removed, and no message has to be kept for it.
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>>;
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>>;
 
     /// Delete messages of the namespace replication queue up to and including `id`.
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>>;
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>>;
 
     /// All cluster records, ordered by name.
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>>;
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>>;
 
     /// Write a cluster record if its version is `expected` (`None`: it does not exist). Returns the new version, or
     /// `None` on a version mismatch.
@@ -168,13 +169,13 @@ pub trait Store: Send + Sync + 'static {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>>;
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>>;
 
     /// Remove a cluster record. Returns whether it existed.
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>>;
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>>;
 
     /// A document of the cluster, with its version; `None` if it does not exist.
-    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>>;
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>>;
 
     /// Replace a whole document if its version is `expected` (`None`: it does not exist). Returns the new version, or
     /// `None` on a version mismatch.
@@ -183,26 +184,26 @@ pub trait Store: Send + Sync + 'static {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>>;
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>>;
 
     /// The registered processes of this cluster, ordered by id.
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>>;
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>>;
 
     /// Insert or replace the record of a process.
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>>;
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>>;
 
     /// Remove the records of these processes.
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>>;
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>>;
 
     /// The store incarnation, which changes when the store is restored from a backup.
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>>;
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>>;
 
     /// Count a process start and return the cluster's identity: the id assigned at its first start, and the number of
     /// starts including this one. Called once per start.
-    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>>;
+    fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>>;
 
     /// Flush queued writes and close. Later calls return [`Unavailable`].
-    fn close(&self) -> Answer<'_, ()>;
+    fn close(&self) -> StoreFuture<'_, ()>;
 }
 
 /// Nothing was written, and the call may be retried. The text gives the cause.

@@ -19,17 +19,17 @@ use replicator_types::{
 };
 
 use crate::{
-    Answer, Failed, Identity, NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
+    Failed, Identity, NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
     table::{Columns, Malformed, bytes, column, counter::Counter, task},
 };
 
 /// The store operations that a copy needs and a server does not.
-pub trait Whole: Store {
+pub trait CopyableStore: Store {
     /// Summarize the store's contents.
-    fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>>;
+    fn inventory(&self) -> StoreFuture<'_, Result<Inventory, Unavailable>>;
 
     /// Set the counters, to continue where another store stopped.
-    fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>>;
+    fn set_counters(&self, counters: Counters) -> StoreFuture<'_, Result<(), Unavailable>>;
 }
 
 /// A summary of a store's contents.
@@ -62,15 +62,15 @@ pub type DecodeRun = fn(StoredRun) -> Result<RunOutline, Failed>;
 pub struct Counters {
     last_message: i64,
     incarnation: i64,
-    life: i64,
+    store_incarnation: i64,
 }
 
 impl Counters {
-    pub(crate) fn each(self) -> impl Iterator<Item = (Counter, i64)> + Send {
+    pub(crate) fn entries(self) -> impl Iterator<Item = (Counter, i64)> + Send {
         [
             (Counter::LastMessage, self.last_message),
             (Counter::Incarnation, self.incarnation),
-            (Counter::Life, self.life),
+            (Counter::StoreIncarnation, self.store_incarnation),
         ]
         .into_iter()
     }
@@ -108,8 +108,8 @@ pub async fn check_finished(store: &dyn Store) -> Result<(), Failed> {
 ///
 /// [`Failed`]. The source is unchanged, and no server starts on an incomplete copy.
 pub async fn copy(
-    from: &dyn Whole,
-    to: &dyn Whole,
+    from: &dyn CopyableStore,
+    to: &dyn CopyableStore,
     decode: DecodeRun,
     mut progress: impl FnMut(u64),
 ) -> Result<u64, Failed> {
@@ -118,8 +118,8 @@ pub async fn copy(
     let identity = inventory.identity.ok_or_else(|| Failed("no cluster has started on the source".into()))?;
     let shards = shard_count(from, identity).await?;
     check_finished(to).await?;
-    let there = to.inventory().await?;
-    let is_used = there.identity.is_some() || !there.shards.is_empty();
+    let target = to.inventory().await?;
+    let is_used = target.identity.is_some() || !target.shards.is_empty();
     if is_used || to.put_document(UNFINISHED, None, Bytes::from_static(b"yes")).await?.is_none() {
         return Err(Failed("the target is not empty".into()));
     }
@@ -151,8 +151,8 @@ async fn shard_count(store: &dyn Store, identity: Identity) -> Result<u32, Faile
 }
 
 struct Copy<'a> {
-    from: &'a dyn Whole,
-    to: &'a dyn Whole,
+    from: &'a dyn CopyableStore,
+    to: &'a dyn CopyableStore,
     decode: DecodeRun,
     shards: u32,
     /// The range ids in the target.
@@ -173,23 +173,24 @@ impl Copy<'_> {
         // Task ids derive from the range id and must keep increasing.
         let mut taken = RangeId(0);
         while taken < range {
-            match self.to.load(shard, Load::AcquireShard { leaps: range.0 - taken.0 > STEPS }).await {
+            match self.to.load(shard, Load::AcquireShard { skip_ahead: range.0 - taken.0 > MAX_RANGE_INCREMENTS }).await
+            {
                 Loaded::Shard { range, .. } => taken = range,
-                other => return Err(unread(other)),
+                other => return Err(load_error(other)),
             }
         }
         self.ranges.insert(shard, taken);
-        self.commit(Transaction { shard_state: Some(state), ..self.nothing(shard) }).await?;
+        self.commit(Transaction { shard_state: Some(state), ..self.empty_transaction(shard) }).await?;
         for category in task::CATEGORIES {
             let mut after = None;
             loop {
                 let tasks = match self.from.load(shard, Load::Tasks { category, after, limit: PAGE }).await {
                     Loaded::Tasks(tasks) => tasks,
-                    other => return Err(unread(other)),
+                    other => return Err(load_error(other)),
                 };
                 let Some(last) = tasks.last() else { break };
                 after = Some(last.key);
-                let one = |task| self.commit(Transaction { tasks: vec![task], ..self.nothing(shard) });
+                let one = |task| self.commit(Transaction { tasks: vec![task], ..self.empty_transaction(shard) });
                 try_join_all(tasks.into_iter().map(one)).await?;
             }
         }
@@ -202,8 +203,8 @@ impl Copy<'_> {
         to.begin_incarnation(identity.id).await?;
         let messages = from.published(-1, usize::MAX).await?;
         let last_message = messages.first().map_or(from.last_published().await?, |(first, _)| first - 1);
-        let life = from.life().await?.number().cast_signed();
-        to.set_counters(Counters { last_message, incarnation: identity.incarnation, life }).await?;
+        let store_incarnation = from.store_incarnation().await?.number().cast_signed();
+        to.set_counters(Counters { last_message, incarnation: identity.incarnation, store_incarnation }).await?;
         for some in messages.chunks(PAGE) {
             to.publish(some.iter().map(|(_, message)| message.clone()).collect()).await?;
         }
@@ -263,7 +264,7 @@ impl Copy<'_> {
                 [(None, put(record, Bytes::new())), (Some(record), RunChange::Delete { branches })]
             {
                 let runs = vec![RunWrite { run: run.clone(), expected, change }];
-                self.commit(Transaction { runs, ..self.nothing(shard) }).await?;
+                self.commit(Transaction { runs, ..self.empty_transaction(shard) }).await?;
             }
         }
         Ok(())
@@ -272,13 +273,13 @@ impl Copy<'_> {
     async fn run(&self, shard: ShardId, run: RunKey, is_current: bool, branches: &mut Branches) -> Result<(), Failed> {
         let stored = match self.from.load(shard, Load::Run(run.clone())).await {
             Loaded::Run(Some(stored)) => stored,
-            other => return Err(unread(other)),
+            other => return Err(load_error(other)),
         };
         let RunOutline { visibility, histories } = (self.decode)(stored.clone())?;
         let write = |expected, upserts| {
             let change =
                 RunChange::Put { record: stored.record, state: stored.state.clone(), upserts, deletes: Vec::new() };
-            Transaction { runs: vec![RunWrite { run: run.clone(), expected, change }], ..self.nothing(shard) }
+            Transaction { runs: vec![RunWrite { run: run.clone(), expected, change }], ..self.empty_transaction(shard) }
         };
         let current =
             is_current.then(|| CurrentWrite { workflow: run.workflow.clone(), expected: None, next: Some(run.run) });
@@ -311,8 +312,8 @@ impl Copy<'_> {
         Ok(())
     }
 
-    fn nothing(&self, shard: ShardId) -> Transaction {
-        Transaction::of(TransactionId(0), shard, self.ranges.get(&shard).copied().unwrap_or_default())
+    fn empty_transaction(&self, shard: ShardId) -> Transaction {
+        Transaction::new(TransactionId(0), shard, self.ranges.get(&shard).copied().unwrap_or_default())
     }
 
     async fn commit(&self, transaction: Transaction) -> Result<(), Failed> {
@@ -327,7 +328,7 @@ fn put(record: RecordVersion, state: Bytes) -> RunChange {
     RunChange::Put { record, state, upserts: Vec::new(), deletes: Vec::new() }
 }
 
-fn unread(loaded: Loaded) -> Failed {
+fn load_error(loaded: Loaded) -> Failed {
     match loaded {
         Loaded::Failed(why) => Failed(why),
         _ => Failed("data disappeared during the copy: stop every server that uses the source".into()),
@@ -338,4 +339,4 @@ fn unread(loaded: Loaded) -> Failed {
 const PAGE: usize = 128;
 
 /// A range id that is further behind than this leaps instead of being incremented.
-const STEPS: i64 = 64;
+const MAX_RANGE_INCREMENTS: i64 = 64;

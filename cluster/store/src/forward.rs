@@ -30,7 +30,7 @@ macro_rules! forward {
             members() -> Vec<$crate::MemberRecord>;
             put_member(member: $crate::MemberRecord) -> ();
             remove_members(ids: Vec<uuid::Uuid>) -> ();
-            life() -> $crate::types::ids::Life;
+            store_incarnation() -> $crate::types::ids::StoreIncarnation;
             begin_incarnation(fresh: uuid::Uuid) -> $crate::Identity;
         );
     };
@@ -43,12 +43,12 @@ macro_rules! forward {
             first: $crate::types::ids::EventId,
             end: $crate::types::ids::EventId,
             max_events: usize,
-        ) -> $crate::Answer<'a, Result<$crate::HistoryPage, $crate::HistoryError>> {
+        ) -> $crate::StoreFuture<'a, Result<$crate::HistoryPage, $crate::HistoryError>> {
             self.$to.$name(shard, workflow, branch, first, end, max_events)
         }
     )*};
     (@ $to:ident<$a:lifetime>: $($name:ident($($argument:ident: $type:ty),*) -> $answer:ty;)*) => {$(
-        fn $name<$a>(&$a self, $($argument: $type),*) -> $crate::Answer<$a, Result<$answer, $crate::Unavailable>> {
+        fn $name<$a>(&$a self, $($argument: $type),*) -> $crate::StoreFuture<$a, Result<$answer, $crate::Unavailable>> {
             self.$to.$name($($argument),*)
         }
     )*};

@@ -22,7 +22,7 @@ pub(crate) enum Job<C> {
     /// A job that shares its write with others.
     Member(Member),
     /// A job that is written on its own.
-    Chore(C),
+    Standalone(C),
     /// Close the store.
     Close(oneshot::Sender<()>),
 }
@@ -31,24 +31,24 @@ pub(crate) enum Job<C> {
 pub(crate) enum Member {
     Commit(Box<Transaction>, oneshot::Sender<Result<CommitOutcome, Unavailable>>),
     /// Acquire a shard under the next range id, or, if the flag is set, under a much higher one.
-    Acquire(ShardId, bool, oneshot::Sender<Result<Taken, Unavailable>>),
+    Acquire(ShardId, bool, oneshot::Sender<Result<AcquiredShard, Unavailable>>),
 }
 
 /// A shard's range id and record.
-pub(crate) type Taken = (RangeId, Bytes);
+pub(crate) type AcquiredShard = (RangeId, Bytes);
 
 /// What the writer does next.
 pub(crate) enum Turn<C> {
     /// Write these jobs together.
     Group(Vec<Member>),
     /// Write this job on its own.
-    Chore(C),
+    Standalone(C),
 }
 
 /// The result of a group member.
 pub(crate) enum Outcome {
     Commit(CommitOutcome),
-    Acquired(Taken),
+    Acquired(AcquiredShard),
 }
 
 impl Member {
@@ -61,53 +61,53 @@ impl Member {
     }
 
     /// Send the outcome to the caller.
-    pub(crate) fn answer(self, outcome: Outcome) {
+    pub(crate) fn reply(self, outcome: Outcome) {
         // The caller may have gone.
         match (self, outcome) {
             (Self::Commit(_, reply), Outcome::Commit(outcome)) => drop(reply.send(Ok(outcome))),
-            (Self::Acquire(.., reply), Outcome::Acquired(taken)) => drop(reply.send(Ok(taken))),
+            (Self::Acquire(.., reply), Outcome::Acquired(acquired)) => drop(reply.send(Ok(acquired))),
             _ => unreachable!("outcomes are in the order of the members"),
         }
     }
 
     /// Send the error to the caller.
-    pub(crate) fn refuse(self, trouble: &Trouble) {
+    pub(crate) fn fail(self, error: &WriteError) {
         match self {
-            Self::Commit(_, reply) => drop(reply.send(match trouble.kind {
-                TroubleKind::Unknown => Ok(CommitOutcome::Unknown),
-                TroubleKind::World | TroubleKind::Rows => Err(Unavailable(trouble.text.clone())),
+            Self::Commit(_, reply) => drop(reply.send(match error.kind {
+                WriteErrorKind::Unknown => Ok(CommitOutcome::Unknown),
+                WriteErrorKind::Environment | WriteErrorKind::InvalidRow => Err(Unavailable(error.text.clone())),
             })),
-            Self::Acquire(.., reply) => drop(reply.send(Err(Unavailable(trouble.text.clone())))),
+            Self::Acquire(.., reply) => drop(reply.send(Err(Unavailable(error.text.clone())))),
         }
     }
 }
 
 /// Why a write failed.
 #[derive(Clone, Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct WriteError {
     /// The text for the caller.
     pub(crate) text: String,
     /// What is known about the outcome.
-    pub(crate) kind: TroubleKind,
+    pub(crate) kind: WriteErrorKind,
     /// Whether the connection must be replaced.
     pub(crate) reconnect: bool,
 }
 
-impl From<Trouble> for Unavailable {
-    fn from(trouble: Trouble) -> Self {
-        Self(trouble.text)
+impl From<WriteError> for Unavailable {
+    fn from(error: WriteError) -> Self {
+        Self(error.text)
     }
 }
 
 /// What is known about the outcome of a failed write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum TroubleKind {
+pub(crate) enum WriteErrorKind {
     /// The disk, the server or a lock is the cause. Nothing was written.
-    World,
+    Environment,
     /// The write may have been applied.
     Unknown,
     /// One of the rows is the cause. Nothing was written.
-    Rows,
+    InvalidRow,
 }
 
 /// The writer's job queue.
@@ -117,17 +117,17 @@ pub(crate) struct Queue<C> {
     waiting: VecDeque<Job<C>>,
     closing: Vec<oneshot::Sender<()>>,
     /// The size of the last group.
-    answered: usize,
+    last_group_size: usize,
 }
 
 impl<C> Queue<C> {
     pub(crate) fn new(jobs: mpsc::Receiver<Job<C>>) -> Self {
-        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), answered: 0 }
+        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), last_group_size: 0 }
     }
 
     /// The next job; `None`: the store is closed, or no caller is left.
     pub(crate) async fn next(&mut self) -> Option<Turn<C>> {
-        let writers = std::mem::take(&mut self.answered) + self.waiting.len() + self.jobs.len();
+        let writers = std::mem::take(&mut self.last_group_size) + self.waiting.len() + self.jobs.len();
         loop {
             let job = match self.waiting.pop_front() {
                 Some(job) => job,
@@ -138,10 +138,10 @@ impl<C> Queue<C> {
                     self.linger().await;
                     self.wait_for(writers).await;
                     let group = self.gather(first);
-                    self.answered = group.len();
+                    self.last_group_size = group.len();
                     return Some(Turn::Group(group));
                 }
-                Job::Chore(chore) => return Some(Turn::Chore(chore)),
+                Job::Standalone(standalone) => return Some(Turn::Standalone(standalone)),
                 Job::Close(reply) => {
                     // Accept no more jobs. Those already sent are still written.
                     self.jobs.close();
@@ -161,7 +161,7 @@ impl<C> Queue<C> {
     /// Yield to other tasks for as long as more transactions arrive: writing many costs little more than writing one.
     async fn linger(&mut self) {
         let mut waiting = self.jobs.len();
-        for _ in 0..LONGEST_LINGER {
+        for _ in 0..MAX_LINGER_YIELDS {
             tokio::task::yield_now().await;
             let more = self.jobs.len();
             if more == waiting {
@@ -174,11 +174,11 @@ impl<C> Queue<C> {
     /// The callers of the last group will write again soon. If there are many writers, wait briefly for them. Otherwise
     /// they would alternate in small groups, each of which writes the same pages.
     async fn wait_for(&mut self, writers: usize) {
-        if writers < CROWD || !self.waiting.is_empty() {
+        if writers < MIN_WRITERS_FOR_DELAY || !self.waiting.is_empty() {
             return;
         }
         let others = async {
-            while self.waiting.len() + 1 < writers.min(ENOUGH)
+            while self.waiting.len() + 1 < writers.min(TARGET_GROUP_SIZE)
                 && let Some(job) = self.jobs.recv().await
             {
                 self.waiting.push_back(job);
@@ -229,16 +229,16 @@ const MAX_GROUP: usize = 256;
 
 /// With fewer writers, a group does not wait. Under moderate load they do not write again soon, so waiting gains
 /// nothing.
-const CROWD: usize = 24;
+const MIN_WRITERS_FOR_DELAY: usize = 24;
 
 /// A group of this size stops waiting for more.
-const ENOUGH: usize = 128;
+const TARGET_GROUP_SIZE: usize = 128;
 
 /// Maximum time that a group waits. Timers round it up to the next millisecond.
 const COMMIT_DELAY: Duration = Duration::from_micros(500);
 
 /// Maximum number of times that the writer yields before a write.
-const LONGEST_LINGER: usize = 8;
+const MAX_LINGER_YIELDS: usize = 8;
 
 /// Capacity of the writer's queue. Further callers wait for a free slot.
-pub(crate) const QUEUE: usize = 1024;
+pub(crate) const QUEUE_CAPACITY: usize = 1024;

@@ -43,6 +43,6 @@ pub use replicator_types as types;
 pub use server::{Address, Fence, ServerStore, Tls};
 
 pub use contract::{
-    Answer, ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, Node, ScannedRun, Spawner, Store, StoredBatch, Unavailable,
+    ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
+    NamespaceWrite, NamespacesWritten, Node, ScannedRun, Spawner, Store, StoreFuture, StoredBatch, Unavailable,
 };

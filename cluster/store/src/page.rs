@@ -9,11 +9,11 @@ use replicator_types::{
     io::Loaded,
 };
 
-use crate::{HistoryError, HistoryPage, Node, StoredBatch, Unavailable, table::node::Found};
+use crate::{HistoryError, HistoryPage, Node, StoredBatch, Unavailable, table::node::StoredNode};
 
 /// The requested range of a history, with page limits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct PageRequest {
     /// First event.
     pub(crate) first: EventId,
     /// Exclusive.
@@ -33,7 +33,7 @@ pub(crate) trait Tree {
         after: (i64, i64),
         end: i64,
         limit: usize,
-    ) -> impl Future<Output = Result<Vec<Found>, Unavailable>> + Send;
+    ) -> impl Future<Output = Result<Vec<StoredNode>, Unavailable>> + Send;
 
     /// Up to `limit` rows of a branch from an event onwards and before a position, newest first.
     fn descending(
@@ -42,12 +42,12 @@ pub(crate) trait Tree {
         first: i64,
         before: (i64, i64),
         limit: usize,
-    ) -> impl Future<Output = Result<Vec<Found>, Unavailable>> + Send;
+    ) -> impl Future<Output = Result<Vec<StoredNode>, Unavailable>> + Send;
 }
 
 /// Maximum size of a history page, unless its first batch is larger: what a client accepts in one message, less
 /// headroom.
-pub(crate) const HISTORY_BYTES: usize = 3 << 20;
+pub(crate) const MAX_HISTORY_PAGE_BYTES: usize = 3 << 20;
 
 /// Convert a page of history to the result of a shard's read.
 pub(crate) fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, Unavailable> {
@@ -63,17 +63,17 @@ pub(crate) fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, 
 }
 
 /// Rows fetched per query; a page seldom has more.
-const STRIDE: usize = 128;
+const FETCH_SIZE: usize = 128;
 
 /// Batches of a branch, oldest first.
 pub(crate) async fn forward(
     tree: &mut impl Tree,
     branch: &Branch,
-    wanted: Wanted,
+    request: PageRequest,
 ) -> Result<HistoryPage, HistoryError> {
-    let mut page = Forward::new(wanted);
-    let limit = STRIDE.min(wanted.max_events.saturating_add(1));
-    'ranges: for range in branch.ranges(wanted.first, wanted.end) {
+    let mut page = Forward::new(request);
+    let limit = FETCH_SIZE.min(request.max_events.saturating_add(1));
+    'ranges: for range in branch.ranges(request.first, request.end) {
         let mut after = (range.begin.0, i64::MIN);
         loop {
             let rows = tree.ascending(range.branch, after, range.end.0, limit).await;
@@ -89,7 +89,7 @@ pub(crate) async fn forward(
                 break;
             }
         }
-        if !page.settle()? {
+        if !page.accept_candidate()? {
             break;
         }
     }
@@ -100,11 +100,11 @@ pub(crate) async fn forward(
 pub(crate) async fn backward(
     tree: &mut impl Tree,
     branch: &Branch,
-    wanted: Wanted,
+    request: PageRequest,
 ) -> Result<HistoryPage, HistoryError> {
-    let mut page = Backward::new(wanted);
-    let limit = STRIDE.min(wanted.max_events.saturating_add(1));
-    let ranges: Vec<_> = branch.ranges(wanted.first, wanted.end).collect();
+    let mut page = Backward::new(request);
+    let limit = FETCH_SIZE.min(request.max_events.saturating_add(1));
+    let ranges: Vec<_> = branch.ranges(request.first, request.end).collect();
     'ranges: for range in ranges.into_iter().rev() {
         let mut before = (range.end.0, i64::MIN);
         loop {
@@ -129,24 +129,24 @@ pub(crate) async fn backward(
 struct Forward {
     batches: Vec<StoredBatch>,
     /// The last row read, which a higher transaction at the same node may still supersede.
-    candidate: Option<Found>,
+    candidate: Option<StoredNode>,
     /// The transaction id of the last valid batch.
     transaction: Option<i64>,
     expected: EventId,
-    wanted: Wanted,
+    request: PageRequest,
     events: usize,
     bytes: usize,
     full: bool,
 }
 
 impl Forward {
-    fn new(wanted: Wanted) -> Self {
+    fn new(request: PageRequest) -> Self {
         Self {
             batches: Vec::new(),
             candidate: None,
             transaction: None,
-            expected: wanted.first,
-            wanted,
+            expected: request.first,
+            request,
             events: 0,
             bytes: 0,
             full: false,
@@ -154,8 +154,8 @@ impl Forward {
     }
 
     /// Add the next row. Returns whether more rows are needed.
-    fn take(&mut self, node: Found) -> Result<bool, HistoryError> {
-        if self.candidate.as_ref().is_some_and(|candidate| candidate.node != node.node) && !self.settle()? {
+    fn take(&mut self, node: StoredNode) -> Result<bool, HistoryError> {
+        if self.candidate.as_ref().is_some_and(|candidate| candidate.node != node.node) && !self.accept_candidate()? {
             return Ok(false);
         }
         // Skip a superseded write: one that is older than the last valid batch, or links to another predecessor.
@@ -169,7 +169,7 @@ impl Forward {
     }
 
     /// Accept the candidate, whose node has no more rows. Returns whether more rows are needed.
-    fn settle(&mut self) -> Result<bool, HistoryError> {
+    fn accept_candidate(&mut self) -> Result<bool, HistoryError> {
         let Some(node) = self.candidate.take() else { return Ok(!self.full) };
         if node.node != self.expected.0 || node.next <= node.node {
             return Err(HistoryError::DataLoss(format!(
@@ -181,7 +181,7 @@ impl Forward {
         let events = usize::try_from(node.next - node.node).unwrap_or(usize::MAX);
         self.events = self.events.saturating_add(events);
         self.bytes = self.bytes.saturating_add(node.events.len());
-        if !self.batches.is_empty() && (self.events > self.wanted.max_events || self.bytes > self.wanted.max_bytes) {
+        if !self.batches.is_empty() && (self.events > self.request.max_events || self.bytes > self.request.max_bytes) {
             self.full = true;
             return Ok(false);
         }
@@ -196,7 +196,7 @@ impl Forward {
         if self.batches.is_empty() {
             return Err(HistoryError::NotFound);
         }
-        debug_assert!(self.full || self.batches.last().is_some_and(|batch| batch.node.first < self.wanted.end));
+        debug_assert!(self.full || self.batches.last().is_some_and(|batch| batch.node.first < self.request.end));
         Ok(HistoryPage { batches: self.batches, next: self.full.then_some(self.expected) })
     }
 }
@@ -204,7 +204,7 @@ impl Forward {
 /// Assembles a page, newest batch first.
 struct Backward {
     page: HistoryPage,
-    wanted: Wanted,
+    request: PageRequest,
     /// Node, transaction and previous transaction of the last accepted batch.
     after: Option<(i64, i64, i64)>,
     events: usize,
@@ -212,12 +212,12 @@ struct Backward {
 }
 
 impl Backward {
-    fn new(wanted: Wanted) -> Self {
-        Self { page: HistoryPage::default(), wanted, after: None, events: 0, bytes: 0 }
+    fn new(request: PageRequest) -> Self {
+        Self { page: HistoryPage::default(), request, after: None, events: 0, bytes: 0 }
     }
 
     /// Add the preceding row. Returns whether more rows are needed.
-    fn take(&mut self, node: Found) -> Result<bool, HistoryError> {
+    fn take(&mut self, node: StoredNode) -> Result<bool, HistoryError> {
         if let Some((after, transaction, previous)) = self.after {
             // At one node, the row with the highest transaction comes first. If the later batch links to a predecessor,
             // that one is valid; otherwise the one that ends where the later batch begins.
@@ -229,13 +229,14 @@ impl Backward {
             if node.next != after {
                 return Err(HistoryError::DataLoss(format!("events from {} to before {after} are missing", node.next)));
             }
-        } else if self.wanted.end.0 != i64::MAX && node.next != self.wanted.end.0 {
+        } else if self.request.end.0 != i64::MAX && node.next != self.request.end.0 {
             return Ok(true);
         }
         let events = usize::try_from(node.next - node.node).unwrap_or(usize::MAX);
         self.events = self.events.saturating_add(events);
         self.bytes = self.bytes.saturating_add(node.events.len());
-        if !self.page.batches.is_empty() && (self.events > self.wanted.max_events || self.bytes > self.wanted.max_bytes)
+        if !self.page.batches.is_empty()
+            && (self.events > self.request.max_events || self.bytes > self.request.max_bytes)
         {
             self.page.next = self.after.map(|(node, ..)| EventId(node));
             return Ok(false);
@@ -249,7 +250,7 @@ impl Backward {
         if self.page.batches.is_empty() {
             return Err(HistoryError::NotFound);
         }
-        let first = self.wanted.first;
+        let first = self.request.first;
         let oldest = self.after.as_ref().map_or(first.0, |(node, ..)| *node);
         if self.page.next.is_none() && oldest != first.0 {
             return Err(HistoryError::DataLoss(format!("events from {first} to before {oldest} are missing")));

@@ -16,7 +16,7 @@ use replicator_types::{
 };
 
 use crate::table::{attribute, dropped, item, name, node, run, start, task, visibility};
-pub(crate) use crate::tree::{Line, Tree};
+pub(crate) use crate::tree::{BranchNodes, Tree};
 
 /// The writer's cache of the rows that conditions depend on.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ pub(crate) struct Entry {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoredRun {
     pub(crate) record: RecordVersion,
-    pub(crate) listed: Option<run::Listed>,
+    pub(crate) position: Option<run::VisibilityPosition>,
     /// Whether the run has rows in the table `attribute`.
     pub(crate) is_indexed: bool,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Plan {
     /// Other items.
     pub(crate) items: BTreeMap<item::Key, Option<Bytes>>,
     /// Event batches and their positions.
-    pub(crate) nodes: Vec<(node::Row, node::Place)>,
+    pub(crate) nodes: Vec<(node::Row, node::Position)>,
     /// Tasks of queues.
     pub(crate) tasks: BTreeMap<task::Key, Option<Bytes>>,
     /// Visibility records.
@@ -74,9 +74,9 @@ pub(crate) struct Plan {
     /// Search attributes of runs, by visibility key.
     pub(crate) attributes: BTreeMap<visibility::Key, Vec<attribute::Row>>,
     /// Visibility keys whose stored search attributes are deleted.
-    pub(crate) unindexed: BTreeSet<attribute::Place>,
+    pub(crate) unindexed: BTreeSet<attribute::RunPrefix>,
     /// Runs whose record is not rewritten, but whose visibility position changed.
-    pub(crate) moved: BTreeMap<i64, run::Listed>,
+    pub(crate) moved: BTreeMap<i64, run::VisibilityPosition>,
     /// Shards that are acquired.
     pub(crate) ranges: BTreeMap<ShardId, RangeId>,
     /// Records of shards.
@@ -84,11 +84,11 @@ pub(crate) struct Plan {
     /// For each shard, the task id up to which replication tasks are deleted.
     pub(crate) replicated: BTreeMap<ShardId, TaskId>,
     /// Runs whose items are deleted.
-    pub(crate) emptied: BTreeSet<i64>,
+    pub(crate) cleared_items: BTreeSet<i64>,
     /// Trees that are deleted.
-    pub(crate) felled: BTreeSet<i64>,
+    pub(crate) deleted_trees: BTreeSet<i64>,
     /// Branches that are truncated, with the first node to delete.
-    pub(crate) cut: BTreeMap<(i64, BranchId), i64>,
+    pub(crate) truncated: BTreeMap<(i64, BranchId), i64>,
     /// Branches that belong to no run any more.
     pub(crate) dropped: BTreeSet<dropped::Row>,
     /// Trees that have a run again.
@@ -128,8 +128,11 @@ pub(crate) fn validate(transaction: &Transaction) {
         assert!(write.node.0 >= 1 && write.node < write.next, "a batch has events");
     }
     for task in &transaction.tasks {
-        let is_told = task.kind.category() == Category::Replication;
-        assert!(!is_told || task.key.fire_time == Timestamp::ZERO, "replication tasks are ordered by their ids alone");
+        let is_replication = task.kind.category() == Category::Replication;
+        assert!(
+            !is_replication || task.key.fire_time == Timestamp::ZERO,
+            "replication tasks are ordered by their ids alone"
+        );
     }
 }
 
@@ -292,12 +295,12 @@ impl Plan {
             if before.is_none() && found {
                 self.adopted.insert(row);
             }
-            let listed = before.and_then(|run| run.listed);
+            let position = before.and_then(|run| run.position);
             let is_indexed = before.is_some_and(|run| run.is_indexed);
-            let stored = StoredRun { record: *record, listed, is_indexed };
+            let stored = StoredRun { record: *record, position, is_indexed };
             known.entries.insert(write.run.run, Some(Entry { row, run: Some(stored) }));
             let id = write.run.run;
-            self.runs.insert(row, Some(run::Row { row, id, record: *record, state: state.clone(), listed }));
+            self.runs.insert(row, Some(run::Row { row, id, record: *record, state: state.clone(), position }));
             self.moved.remove(&row);
             for (key, value) in upserts {
                 if key.kind == ItemKind::Start {
@@ -321,10 +324,10 @@ impl Plan {
             let entry = known.entries.get_mut(&record.run.run).and_then(Option::as_mut).expect("stored");
             let stored = entry.run.as_mut().expect("stored");
             let (namespace, run) = (record.run.workflow.namespace, record.run.run);
-            let listed = visibility::listed(record);
-            let at = visibility::Key { namespace, listed, run };
-            if let Some(before) = stored.listed.replace(listed) {
-                let before = visibility::Key { listed: before, ..at };
+            let position = visibility::position(record);
+            let at = visibility::Key { namespace, position, run };
+            if let Some(before) = stored.position.replace(position) {
+                let before = visibility::Key { position: before, ..at };
                 if stored.is_indexed {
                     self.unindex(before);
                 }
@@ -339,9 +342,9 @@ impl Plan {
             }
             self.visibility.insert(at, Some(visibility::Row(record.clone())));
             match self.runs.get_mut(&entry.row) {
-                Some(written) => written.as_mut().expect("stored").listed = Some(listed),
+                Some(written) => written.as_mut().expect("stored").position = Some(position),
                 None => {
-                    self.moved.insert(entry.row, listed);
+                    self.moved.insert(entry.row, position);
                 }
             }
         }
@@ -350,7 +353,7 @@ impl Plan {
     /// Delete the search attributes of the run with this visibility key.
     fn unindex(&mut self, at: visibility::Key) {
         self.attributes.remove(&at);
-        self.unindexed.insert(attribute::Place(at));
+        self.unindexed.insert(attribute::RunPrefix(at));
     }
 
     fn history(
@@ -366,7 +369,7 @@ impl Plan {
             let seq = numbers.seq;
             let row = node::Row { seq, next: write.next.0, previous: write.previous.0, events: write.events.clone() };
             let (branch, node, transaction) = (write.branch, write.node.0, write.transaction.0);
-            self.nodes.push((row, node::Place { tree, branch, node, transaction, seq }));
+            self.nodes.push((row, node::Position { tree, branch, node, transaction, seq }));
         }
     }
 
@@ -387,9 +390,9 @@ impl Plan {
             known.entries.insert(run, Some(Entry { row, run: None }));
             self.runs.insert(row, None);
             self.starts.insert(row, None);
-            self.emptied.insert(row);
-            if let Some(listed) = stored.listed {
-                let at = visibility::Key { namespace: workflow.namespace, listed, run };
+            self.cleared_items.insert(row);
+            if let Some(position) = stored.position {
+                let at = visibility::Key { namespace: workflow.namespace, position, run };
                 if stored.is_indexed {
                     self.unindex(at);
                 }
@@ -416,11 +419,11 @@ impl Plan {
     /// whole tree is deleted.
     fn prune(&mut self, row: i64, own: &BTreeSet<BranchId>, tree: &Tree) -> bool {
         let Some(cuts) = tree.cuts(own) else {
-            self.felled.insert(row);
+            self.deleted_trees.insert(row);
             return true;
         };
         for (branch, from) in cuts {
-            self.cut.insert((row, branch), from);
+            self.truncated.insert((row, branch), from);
             if from > 0 {
                 self.dropped.insert(dropped::Row { tree: row, branch });
             }

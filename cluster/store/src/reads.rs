@@ -5,7 +5,7 @@ use std::future::Future;
 
 use replicator_types::{
     history::Branch,
-    ids::{Life, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
+    ids::{NamespaceId, RunId, RunKey, ShardId, StoreIncarnation, TaskId, WorkflowId, WorkflowKey},
     io::{BacklogTask, CommitOutcome, Load, Loaded, StoredRun, Transaction},
     task::{Category, HistoryTask, TaskKey},
 };
@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     HistoryError, HistoryPage, Unavailable,
     group::{Job, Member},
-    page::{self, HISTORY_BYTES, Wanted},
+    page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan,
     select::{self, Dialect, Statement},
     table::{self, Columns, Malformed},
@@ -69,7 +69,7 @@ pub(crate) trait Reads: Send + Sync {
         &self,
         workflow: &WorkflowKey,
         branch: &Branch,
-        wanted: Wanted,
+        request: PageRequest,
     ) -> impl Future<Output = Result<HistoryPage, HistoryError>> + Send;
 
     /// Run a statement built from a filter. Filters come from callers, so these statements are not cached.
@@ -84,20 +84,20 @@ pub(crate) trait Reads: Send + Sync {
 pub(crate) async fn load<C: Send>(
     reads: &impl Reads,
     jobs: &mpsc::Sender<Job<C>>,
-    life: Life,
+    store_incarnation: StoreIncarnation,
     shard: ShardId,
     load: Load,
 ) -> Loaded {
     let loaded = match load {
-        Load::AcquireShard { leaps } => acquire(jobs, life, shard, leaps).await,
+        Load::AcquireShard { skip_ahead } => acquire(jobs, store_incarnation, shard, skip_ahead).await,
         Load::Current(workflow) => reads.current(&workflow).await,
         Load::Run(run) => reads.run(&run).await.map(Loaded::Run),
         Load::Tasks { category, after, limit } => reads.tasks(shard, category, after, limit).await.map(Loaded::Tasks),
         Load::Backlog { after, limit } => reads.backlog(shard, after, limit).await.map(Loaded::Backlog),
         Load::Runs { namespace, after, limit } => reads.runs(namespace, after, limit).await.map(Loaded::Runs),
         Load::Branch { workflow, branch, first, end } => {
-            let wanted = Wanted { first, end, max_events: usize::MAX, max_bytes: HISTORY_BYTES };
-            page::loaded(reads.history(&workflow, &branch, wanted).await)
+            let request = PageRequest { first, end, max_events: usize::MAX, max_bytes: MAX_HISTORY_PAGE_BYTES };
+            page::loaded(reads.history(&workflow, &branch, request).await)
         }
         Load::PeerHistory { .. } => Err(Unavailable("a store has no peers".into())),
     };
@@ -107,14 +107,14 @@ pub(crate) async fn load<C: Send>(
 /// Acquire a shard in the current store incarnation.
 pub(crate) async fn acquire<C: Send>(
     jobs: &mpsc::Sender<Job<C>>,
-    life: Life,
+    store_incarnation: StoreIncarnation,
     shard: ShardId,
     leaps: bool,
 ) -> Result<Loaded, Unavailable> {
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     jobs.send(Job::Member(Member::Acquire(shard, leaps, reply))).await.map_err(|_| closed())?;
-    let (range, state) = answer.await.map_err(|_| closed())??;
-    Ok(Loaded::Shard { range, state, life })
+    let (range, state) = response.await.map_err(|_| closed())??;
+    Ok(Loaded::Shard { range, state, store_incarnation })
 }
 
 /// Send a transaction to the writer and wait for the outcome.
@@ -123,10 +123,10 @@ pub(crate) async fn commit<C: Send>(
     transaction: Transaction,
 ) -> Result<CommitOutcome, Unavailable> {
     plan::validate(&transaction);
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     jobs.send(Job::Member(Member::Commit(Box::new(transaction), reply))).await.map_err(|_| closed())?;
     // If the writer died, the outcome is unknown.
-    answer.await.unwrap_or(Ok(CommitOutcome::Unknown))
+    response.await.unwrap_or(Ok(CommitOutcome::Unknown))
 }
 
 /// A page of a list.
@@ -137,7 +137,7 @@ pub(crate) async fn list<R: Reads>(
     page_size: usize,
     token: &[u8],
 ) -> Result<Page, VisibilityError> {
-    let first = narrowest(reads, namespace, query).await?;
+    let first = most_selective(reads, namespace, query).await?;
     let (listing, statement) = Listing::new(R::DIALECT, namespace, query, page_size, token, first)?;
     let rows = reads.filtered(statement, table::visibility::Row::read).await;
     Ok(listing.page(rows.map_err(VisibilityError::Unavailable)?))
@@ -149,21 +149,21 @@ pub(crate) async fn count<R: Reads>(
     namespace: NamespaceId,
     query: &Query,
 ) -> Result<Count, VisibilityError> {
-    let first = narrowest(reads, namespace, query).await?;
+    let first = most_selective(reads, namespace, query).await?;
     let (counting, statement) = Counting::new(R::DIALECT, namespace, query, first)?;
     let rows = reads.filtered(statement, Counting::read).await;
     Ok(counting.count(rows.map_err(VisibilityError::Unavailable)?))
 }
 
 /// The most selective condition, which drives a list or count, if there is a choice.
-async fn narrowest<R: Reads>(
+async fn most_selective<R: Reads>(
     reads: &R,
     namespace: NamespaceId,
     query: &Query,
 ) -> Result<Option<usize>, VisibilityError> {
-    let Some(widths) = select::widths(R::DIALECT, namespace, query) else { return Ok(None) };
-    let widths = reads.filtered(widths, Counting::read).await.map_err(VisibilityError::Unavailable)?;
-    Ok(select::narrowest(&widths))
+    let Some(counts) = select::selectivity_query(R::DIALECT, namespace, query) else { return Ok(None) };
+    let counts = reads.filtered(counts, Counting::read).await.map_err(VisibilityError::Unavailable)?;
+    Ok(select::most_selective(&counts))
 }
 
 pub(crate) fn closed() -> Unavailable {

@@ -9,7 +9,7 @@ use replicator_types::{
 
 use crate::{
     HistoryError, Unavailable,
-    page::{self, Tree, Wanted},
+    page::{self, PageRequest, Tree},
 };
 
 /// Decode the task at a key; `None` if it does not belong to that queue.
@@ -20,8 +20,8 @@ pub(crate) fn decode(category: Category, key: TaskKey, body: Bytes) -> Option<Hi
 /// The batches that a task refers to: its own, and the first batch of the run that it started.
 pub(crate) fn batches(task: &HistoryTask) -> Option<(&WrittenBatch, Option<&WrittenBatch>)> {
     match &task.kind {
-        TaskKind::Replication(ReplicationTask::History(stretch)) => {
-            Some((&stretch.batch, stretch.new_run.as_ref().map(|(_, batch)| batch)))
+        TaskKind::Replication(ReplicationTask::History(event_range)) => {
+            Some((&event_range.batch, event_range.new_run.as_ref().map(|(_, batch)| batch)))
         }
         _ => None,
     }
@@ -44,8 +44,8 @@ pub(crate) async fn with_events<T: Tree>(
 
 /// Read all batches of an event range; none if the run is gone.
 async fn read(mut tree: impl Tree, batch: &WrittenBatch) -> Result<Vec<Bytes>, Unavailable> {
-    let wanted = Wanted { first: batch.first, end: batch.next, max_events: usize::MAX, max_bytes: usize::MAX };
-    match page::forward(&mut tree, &batch.branch, wanted).await {
+    let request = PageRequest { first: batch.first, end: batch.next, max_events: usize::MAX, max_bytes: usize::MAX };
+    match page::forward(&mut tree, &batch.branch, request).await {
         Ok(page) => Ok(page.batches.into_iter().map(|batch| batch.events).collect()),
         Err(HistoryError::NotFound) => Ok(Vec::new()),
         Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),

@@ -8,14 +8,14 @@ use replicator_types::ids::BranchId;
 #[derive(Debug, Default)]
 pub(crate) struct Tree {
     /// All branches.
-    pub(crate) branches: BTreeMap<BranchId, Line>,
+    pub(crate) branches: BTreeMap<BranchId, BranchNodes>,
     /// The branches that belong to no run.
     pub(crate) dropped: BTreeSet<BranchId>,
 }
 
 /// The nodes of one branch.
 #[derive(Debug, Default)]
-pub(crate) struct Line {
+pub(crate) struct BranchNodes {
     /// The first node.
     pub(crate) first: i64,
     /// The ends of its batches, which are the possible fork points. Not looked up for a tree with one branch.

@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use replicator_types::ids::{NamespaceId, RunId};
 
-use crate::table::{Columns, Key as _, Malformed, Values, attribute, bytes, run::Listed, visibility};
+use crate::table::{Columns, Key as _, Malformed, Values, attribute, bytes, run::VisibilityPosition, visibility};
 
 /// A database whose schema is being upgraded.
-pub(crate) trait Old {
+pub(crate) trait UpgradeTarget {
     /// The keys and search attributes of the visibility records that the query `text` selects.
     async fn records(
         &mut self,
@@ -20,18 +20,19 @@ pub(crate) trait Old {
 }
 
 /// Backfill the table `attribute`. `text` selects a page of records after a key.
-pub(crate) async fn index(old: &mut impl Old, text: &'static str) -> Result<(), sqlx::Error> {
+pub(crate) async fn index(target: &mut impl UpgradeTarget, text: &'static str) -> Result<(), sqlx::Error> {
     let (namespace, run) = (NamespaceId::from_bytes([0; 16]), RunId::from_bytes([0; 16]));
-    let mut last = visibility::Key { namespace, listed: Listed { closed: i64::MIN, started: i64::MIN }, run };
+    let mut last =
+        visibility::Key { namespace, position: VisibilityPosition { closed: i64::MIN, started: i64::MIN }, run };
     loop {
         let mut values = Values::default();
         last.bind(&mut values);
-        let records = old.records(text, values).await?;
+        let records = target.records(text, values).await?;
         let Some((end, _)) = records.last() else { return Ok(()) };
         last = *end;
         for (at, search_attributes) in &records {
             for row in attribute::rows(*at, search_attributes) {
-                old.add(row).await?;
+                target.add(row).await?;
             }
         }
     }
@@ -39,7 +40,7 @@ pub(crate) async fn index(old: &mut impl Old, text: &'static str) -> Result<(), 
 
 /// Read `namespace, closed, started, run, search`.
 pub(crate) fn record(row: &impl Columns) -> Result<(visibility::Key, Bytes), Malformed> {
-    Ok((attribute::place(row)?, bytes(row, 4)?))
+    Ok((attribute::read_key(row)?, bytes(row, 4)?))
 }
 
 /// Selects a page of records, for databases with numbered placeholders.

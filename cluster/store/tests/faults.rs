@@ -16,7 +16,7 @@ use store::{
     Spawner, Store, Unavailable,
     conformance::{
         attributes,
-        model::{Owner, SHARD, acquire, delete, nothing, put, run, start},
+        model::{Owner, SHARD, acquire, delete, empty_transaction, put, run, start},
     },
     sqlite::{self, Location, SqliteStore, Tuning},
 };
@@ -44,7 +44,7 @@ async fn raw(path: &Path) -> SqliteConnection {
 /// Not a test by itself: the process that [`what_a_killed_process_acknowledged_is_there`] kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child() {
-    let Ok(path) = std::env::var(kill::PLACE) else { return };
+    let Ok(path) = std::env::var(kill::LOCATION_VARIABLE) else { return };
     kill::write_for_ever(owner(open(Path::new(&path)).await).await).await;
 }
 
@@ -93,7 +93,7 @@ async fn a_lock_of_another_program_passes() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_unavailable_until_there_is_room() {
+async fn a_full_disk_is_unavailable_until_space_is_freed() {
     let folder = tempfile::tempdir().expect("a folder");
     let location = Location::File(folder.path().join("cluster.db"));
     let tuning = Tuning { max_pages: Some(60), ..Tuning::default() };
@@ -115,8 +115,8 @@ async fn a_full_disk_is_unavailable_until_there_is_room() {
     for run in &stored {
         assert!(owner.run(run).await.is_some(), "what was acknowledged is there");
     }
-    owner.commits(Transaction { runs: vec![put(&stored[0], Some(1), 2)], ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![delete(&stored[0], 2, &[])], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![put(&stored[0], Some(1), 2)], ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![delete(&stored[0], 2, &[])], ..empty_transaction() }).await;
     owner.commits(start(&run("new", 900))).await;
 }
 
@@ -191,7 +191,7 @@ async fn an_older_file_is_brought_up_to_date() {
     let store = open(&path).await;
     let identity = store.begin_incarnation(Uuid::from_u128(1)).await.expect("written");
     let owner = owner(store).await;
-    attributes::leave_one(&owner).await;
+    attributes::write_sample_run(&owner).await;
     owner.store.close().await;
     let mut connection = raw(&path).await;
     let older = "DROP TABLE member; DROP TABLE attribute; DROP TABLE document; PRAGMA user_version = 1";
@@ -200,7 +200,7 @@ async fn an_older_file_is_brought_up_to_date() {
 
     let store = open(&path).await;
     assert_eq!(store.members().await, Ok(Vec::new()));
-    assert!(attributes::finds_it(&store).await);
+    assert!(attributes::finds_sample_run(&store).await);
     assert_eq!(store.begin_incarnation(Uuid::from_u128(2)).await.map(|known| known.id), Ok(identity.id));
 }
 

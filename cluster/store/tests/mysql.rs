@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use replicator_types::ids::Life;
+use replicator_types::ids::StoreIncarnation;
 use store::{
-    Answer, Spawner, Store,
+    Spawner, Store, StoreFuture,
     conformance::{Fixture, attributes, model::Owner},
     mysql::{self, Options, schema},
 };
@@ -25,7 +25,7 @@ impl Scratch {
 }
 
 impl Fixture for Scratch {
-    fn open(&self) -> Answer<'_, Arc<dyn Store>> {
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>> {
         Box::pin(async {
             schema::setup(&self.0).await.expect("prepared");
             let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
@@ -61,20 +61,20 @@ mod on_mysql {
 async fn runs_of_earlier_releases_are_found_by_their_search_attributes() {
     let scratch = Scratch::new();
     let owner = Owner::of(&scratch).await;
-    attributes::leave_one(&owner).await;
+    attributes::write_sample_run(&owner).await;
     owner.store.close().await;
     scratch.query("DROP TABLE attribute, document; UPDATE meridian_schema SET version = 2");
     assert_eq!(schema::update(&scratch.0).await, Ok(schema::VERSION));
-    assert!(attributes::finds_it(&*scratch.open().await).await);
+    assert!(attributes::finds_sample_run(&*scratch.open().await).await);
 }
 
 #[tokio::test]
-async fn a_database_that_was_brought_back_lives_another_life() {
+async fn a_restored_database_starts_a_new_store_incarnation() {
     let scratch = Scratch::new();
-    let before = scratch.open().await.life().await.expect("it says");
+    let before = scratch.open().await.store_incarnation().await.expect("it says");
     assert_eq!(schema::restored(&scratch.0).await, Ok(2));
-    let after = scratch.open().await.life().await;
-    assert_eq!((before, after), (Life::FIRST, Ok(Life::counted(2))));
+    let after = scratch.open().await.store_incarnation().await;
+    assert_eq!((before, after), (StoreIncarnation::FIRST, Ok(StoreIncarnation::from_number(2))));
 }
 
 /// Each process stores the database's fingerprints, because none has done so before.
@@ -86,39 +86,42 @@ async fn processes_that_start_together_find_the_same_database() {
         let scratch = Arc::clone(&scratch);
         tokio::spawn(async move {
             let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
-            mysql::open(&scratch.0, &spawner).await.expect("opens").life().await
+            mysql::open(&scratch.0, &spawner).await.expect("opens").store_incarnation().await
         })
     });
-    for life in starting.collect::<Vec<_>>() {
-        assert_eq!(life.await.expect("it starts"), Ok(Life::FIRST));
+    for store_incarnation in starting.collect::<Vec<_>>() {
+        assert_eq!(store_incarnation.await.expect("it starts"), Ok(StoreIncarnation::FIRST));
     }
 }
 
 /// Optimizing tables also changes their creation time, but is not a restore. Creation times have a resolution of one
 /// second.
 #[tokio::test]
-async fn a_database_lives_on_when_it_is_optimized_and_not_when_a_dump_is_read() {
+async fn loading_a_dump_starts_a_new_store_incarnation_and_optimizing_does_not() {
     let (scratch, server) = (Scratch::new(), scratch_mariadb::shared());
     let name = scratch.0.database().to_owned();
-    let life = async || {
+    let store_incarnation = async || {
         let store = scratch.open().await;
-        let life = store.life().await;
+        let store_incarnation = store.store_incarnation().await;
         store.close().await;
         tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
-        life
+        store_incarnation
     };
     let optimize = || {
         let tables = "SELECT group_concat(table_name) FROM information_schema.tables WHERE table_schema = database()";
         server.query(&name, &format!("OPTIMIZE TABLE {}", server.ask(&name, tables)));
     };
-    assert_eq!(life().await, Ok(Life::FIRST));
+    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
     optimize();
-    assert_eq!(life().await, Ok(Life::FIRST));
+    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
     // The state that older releases left.
     server.query(&name, "DROP SEQUENCE meridian_sign; DELETE FROM counter WHERE counter = 7");
-    assert_eq!(life().await, Ok(Life::FIRST));
+    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
     optimize();
-    assert_eq!(life().await, Ok(Life::FIRST));
+    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
     server.query(&name, &server.dump(&name));
-    assert_eq!((life().await, life().await), (Ok(Life::counted(2)), Ok(Life::counted(2))));
+    assert_eq!(
+        (store_incarnation().await, store_incarnation().await),
+        (Ok(StoreIncarnation::from_number(2)), Ok(StoreIncarnation::from_number(2)))
+    );
 }

@@ -7,9 +7,9 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
-use replicator_types::ids::Life;
+use replicator_types::ids::StoreIncarnation;
 use store::{
-    Answer, Spawner, Store,
+    Spawner, Store, StoreFuture,
     conformance::{Fixture, attributes, model::Owner},
     postgres::{self, Options, schema},
 };
@@ -33,7 +33,7 @@ impl Scratch {
 }
 
 impl Fixture for Scratch {
-    fn open(&self) -> Answer<'_, Arc<dyn Store>> {
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>> {
         Box::pin(async {
             schema::setup(&self.0).await.expect("prepared");
             let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
@@ -53,20 +53,20 @@ store::suite!(Scratch::new());
 async fn runs_of_earlier_releases_are_found_by_their_search_attributes() {
     let scratch = Scratch::new();
     let owner = Owner::of(&scratch).await;
-    attributes::leave_one(&owner).await;
+    attributes::write_sample_run(&owner).await;
     owner.store.close().await;
     scratch.query("DROP TABLE attribute, document; UPDATE meridian_schema SET version = 3");
     assert_eq!(schema::update(&scratch.0).await, Ok(schema::VERSION));
-    assert!(attributes::finds_it(&*scratch.open().await).await);
+    assert!(attributes::finds_sample_run(&*scratch.open().await).await);
 }
 
 #[tokio::test]
-async fn a_database_that_was_brought_back_lives_another_life() {
+async fn a_restored_database_starts_a_new_store_incarnation() {
     let scratch = Scratch::new();
-    let before = scratch.open().await.life().await.expect("it says");
+    let before = scratch.open().await.store_incarnation().await.expect("it says");
     assert_eq!(schema::restored(&scratch.0).await, Ok(2));
-    let after = scratch.open().await.life().await;
-    assert_eq!((before, after), (Life::FIRST, Ok(Life::counted(2))));
+    let after = scratch.open().await.store_incarnation().await;
+    assert_eq!((before, after), (StoreIncarnation::FIRST, Ok(StoreIncarnation::from_number(2))));
 }
 
 /// Each process stores the database's fingerprints, because none has done so before.
@@ -78,30 +78,33 @@ async fn processes_that_start_together_find_the_same_database() {
         let scratch = Arc::clone(&scratch);
         tokio::spawn(async move {
             let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
-            postgres::open(&scratch.0, &spawner).await.expect("opens").life().await
+            postgres::open(&scratch.0, &spawner).await.expect("opens").store_incarnation().await
         })
     });
-    for life in starting.collect::<Vec<_>>() {
-        assert_eq!(life.await.expect("it starts"), Ok(Life::FIRST));
+    for store_incarnation in starting.collect::<Vec<_>>() {
+        assert_eq!(store_incarnation.await.expect("it starts"), Ok(StoreIncarnation::FIRST));
     }
 }
 
 #[tokio::test]
-async fn a_copy_of_a_database_lives_another_life() {
+async fn a_copy_of_a_database_starts_a_new_store_incarnation() {
     let server = scratch_postgres::shared();
     let original = Options::from_url(&server.database()).expect("a URL");
-    let life = async |options: &Options| {
+    let store_incarnation = async |options: &Options| {
         schema::setup(options).await.expect("prepared");
         let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
         let store = postgres::open(options, &spawner).await.expect("opens");
-        let life = store.life().await;
+        let store_incarnation = store.store_incarnation().await;
         store.close().await;
-        life
+        store_incarnation
     };
-    assert_eq!(life(&original).await, Ok(Life::FIRST));
+    assert_eq!(store_incarnation(&original).await, Ok(StoreIncarnation::FIRST));
     let copy = format!("copy_of_{}", original.database());
     server.query("postgres", &format!("CREATE DATABASE {copy} TEMPLATE {}", original.database()));
     let copy = Options::from_url(&server.url(&copy)).expect("a URL");
-    assert_eq!((life(&copy).await, life(&copy).await), (Ok(Life::counted(2)), Ok(Life::counted(2))));
-    assert_eq!(life(&original).await, Ok(Life::FIRST));
+    assert_eq!(
+        (store_incarnation(&copy).await, store_incarnation(&copy).await),
+        (Ok(StoreIncarnation::from_number(2)), Ok(StoreIncarnation::from_number(2)))
+    );
+    assert_eq!(store_incarnation(&original).await, Ok(StoreIncarnation::FIRST));
 }

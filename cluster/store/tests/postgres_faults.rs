@@ -12,12 +12,12 @@ use replicator_types::{
 };
 use scratch_postgres::{
     NAME, Server, TlsServer,
-    link::{Link, POSTGRES_DOUBTS},
+    link::{Link, POSTGRES_AMBIGUOUS_ERRORS},
 };
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, postgres::PgConnectOptions};
 use store::{
     Address, Spawner, Tls, Unavailable,
-    conformance::model::{Owner, SHARD, acquire, delete, nothing, put, run, start},
+    conformance::model::{Owner, SHARD, acquire, delete, empty_transaction, put, run, start},
     postgres::{self, Options, PostgresStore, schema},
 };
 
@@ -50,7 +50,7 @@ async fn raw(url: &str) -> PgConnection {
 /// Not a test by itself: the process that [`what_a_killed_process_acknowledged_is_there`] kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child() {
-    let Ok(url) = std::env::var(kill::PLACE) else { return };
+    let Ok(url) = std::env::var(kill::LOCATION_VARIABLE) else { return };
     let mut options = Options::from_url(&url).expect("a URL");
     options.exclusive = true;
     kill::write_for_ever(owner(&options).await).await;
@@ -72,22 +72,22 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
     let options = Options::from_url(&server.url("postgres")).expect("a URL");
     schema::setup(&options).await.expect("prepared");
     let owner = Arc::new(owner(&options).await);
-    let (mut acknowledged, mut doubted) = (Vec::new(), Vec::new());
+    let (mut acknowledged, mut unknown) = (Vec::new(), Vec::new());
     for round in 0..3 {
         let writers = (0..4_u128).map(|worker| {
             let owner = owner.clone();
             tokio::spawn(async move {
-                let (mut stored, mut doubted) = (Vec::new(), Vec::new());
+                let (mut stored, mut unknown) = (Vec::new(), Vec::new());
                 for number in 0.. {
                     let run = run(&format!("w{round}-{worker}-{number}"), number + 1);
                     match owner.store.commit(Transaction { range: owner.range, ..start(&run) }).await {
                         Ok(CommitOutcome::Committed) => stored.push(run),
-                        Ok(CommitOutcome::Unknown) => doubted.push(run),
+                        Ok(CommitOutcome::Unknown) => unknown.push(run),
                         Ok(other) => panic!("{other:?}"),
                         Err(_) => break,
                     }
                 }
-                (stored, doubted)
+                (stored, unknown)
             })
         });
         let writers: Vec<_> = writers.collect();
@@ -98,7 +98,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
         for writer in writers {
             let (stored, unsure) = writer.await.expect("no panic");
             acknowledged.extend(stored);
-            doubted.extend(unsure);
+            unknown.extend(unsure);
         }
         acknowledged.push(early);
         let refused = owner.store.commit(Transaction { range: owner.range, ..start(&run("gone", 1)) }).await;
@@ -116,7 +116,7 @@ async fn a_server_that_dies_is_unavailable_until_it_is_back() {
     }
     assert_eq!(owner.run(&run("gone", 1)).await, None);
     // Writes with an unknown outcome are still atomic.
-    for run in &doubted {
+    for run in &unknown {
         assert_eq!(owner.run(run).await.is_some(), owner.current(&run.workflow).await.is_some(), "{run:?}");
     }
 }
@@ -139,7 +139,7 @@ async fn a_connection_that_is_ended_is_replaced() {
     if owner.run(&run("v", 2)).await.is_none() {
         owner.commits(start(&run("v", 2))).await;
     }
-    owner.commits(Transaction { runs: vec![put(&run("w", 1), Some(1), 2)], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![put(&run("w", 1), Some(1), 2)], ..empty_transaction() }).await;
 }
 
 /// A host's cached workflows are invalid once another host has owned the shard.
@@ -152,25 +152,25 @@ async fn a_shard_goes_to_another_host_and_comes_back() {
     first.commits(start(&v)).await;
     let second = owner(&options).await;
     assert_eq!(second.range, RangeId(first.range.0 + 1));
-    second.commits(Transaction { runs: vec![put(&w, Some(1), 2)], ..nothing() }).await;
-    second.commits(Transaction { runs: vec![delete(&v, 1, &[])], ..nothing() }).await;
+    second.commits(Transaction { runs: vec![put(&w, Some(1), 2)], ..empty_transaction() }).await;
+    second.commits(Transaction { runs: vec![delete(&v, 1, &[])], ..empty_transaction() }).await;
 
     let lost = CommitOutcome::ShardOwnershipLost;
-    assert_eq!(first.commit(Transaction { runs: vec![put(&w, Some(1), 2)], ..nothing() }).await, lost);
+    assert_eq!(first.commit(Transaction { runs: vec![put(&w, Some(1), 2)], ..empty_transaction() }).await, lost);
     assert_eq!(
-        first.commit(Transaction { runs: vec![put(&w, Some(7), 8)], ..nothing() }).await,
+        first.commit(Transaction { runs: vec![put(&w, Some(7), 8)], ..empty_transaction() }).await,
         lost,
         "the range first"
     );
-    assert_eq!(first.commit(nothing()).await, lost);
+    assert_eq!(first.commit(empty_transaction()).await, lost);
 
     let (range, _) = acquire(&*first.store, SHARD).await;
     let first = Owner { range, ..first };
-    let stale = Transaction { runs: vec![put(&w, Some(1), 2)], ..nothing() };
+    let stale = Transaction { runs: vec![put(&w, Some(1), 2)], ..empty_transaction() };
     assert_eq!(first.commit(stale).await, CommitOutcome::ConditionFailed);
-    first.commits(Transaction { runs: vec![put(&w, Some(2), 3)], ..nothing() }).await;
+    first.commits(Transaction { runs: vec![put(&w, Some(2), 3)], ..empty_transaction() }).await;
     first.commits(start(&v)).await;
-    assert_eq!(second.commit(Transaction { runs: vec![put(&w, Some(2), 3)], ..nothing() }).await, lost);
+    assert_eq!(second.commit(Transaction { runs: vec![put(&w, Some(2), 3)], ..empty_transaction() }).await, lost);
 }
 
 /// A write that is sent before another host acquires the shard, and executed afterwards.
@@ -225,7 +225,7 @@ async fn a_row_at_fault_leaves_its_neighbours_alone() {
 
 /// Each host gets a distinct range id for every shard, along with the shard's record.
 #[tokio::test]
-async fn two_hosts_take_many_shards_at_once() {
+async fn two_hosts_acquire_many_shards_concurrently() {
     let options = database().await;
     let (first, second) = (open(&options).await, open(&options).await);
     let shards: Vec<_> = (1..=64).map(replicator_types::ids::ShardId).collect();
@@ -255,7 +255,7 @@ async fn databases_of_others_are_refused_and_left_alone() {
     check(&empty, "has no tables yet: run meridian schema setup --store URL").await;
     let none = schema::update(&empty).await.expect_err("nothing to update");
     assert_eq!(none.0, format!("{empty} has no tables yet: run meridian schema setup --store URL"));
-    assert_eq!(schema::inspect(&empty).await, Ok(schema::Found::Empty));
+    assert_eq!(schema::inspect(&empty).await, Ok(schema::SchemaState::Empty));
 
     let older = database().await;
     server.query(
@@ -292,7 +292,7 @@ async fn one_process_has_a_database_for_itself() {
     let first = owner(&options).await;
     let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
     let mut hasty = options.clone();
-    (hasty.statement_timeout, hasty.silence) = (Duration::from_secs(1), Duration::from_secs(1));
+    (hasty.statement_timeout, hasty.session_timeout) = (Duration::from_secs(1), Duration::from_secs(1));
     let refused = postgres::open(&hasty, &spawner).await.expect_err("in use");
     assert_eq!(refused.0, format!("{options} cannot be opened: it is in use by another process"));
     first.commits(start(&run("w", 1))).await;
@@ -302,7 +302,7 @@ async fn one_process_has_a_database_for_itself() {
 
 /// Marking a database as restored requires exclusive use of it.
 #[tokio::test]
-async fn a_database_in_use_was_not_brought_back() {
+async fn a_database_in_use_cannot_be_marked_as_restored() {
     let mut options = database().await;
     for exclusive in [true, false] {
         options.exclusive = exclusive;
@@ -337,16 +337,16 @@ async fn a_pooler_takes_every_connection() {
 
 /// These errors may be returned after a commit, and here they are.
 #[tokio::test]
-async fn an_error_that_may_come_after_the_commit_is_a_doubt() {
+async fn an_error_that_may_come_after_the_commit_is_an_unknown_outcome() {
     let (link, options) = linked().await;
     let mut owner = owner(&options).await;
-    for (number, doubt) in (1..).zip(POSTGRES_DOUBTS) {
+    for (number, error) in (1..).zip(POSTGRES_AMBIGUOUS_ERRORS) {
         let run = run(&format!("w{number}"), number);
-        link.doubt(doubt);
-        assert_eq!(owner.commit(start(&run)).await, CommitOutcome::Unknown, "{doubt:?}");
+        link.inject_error(error);
+        assert_eq!(owner.commit(start(&run)).await, CommitOutcome::Unknown, "{error:?}");
         (owner.range, _) = acquire(&*owner.store, SHARD).await;
-        assert!(owner.run(&run).await.is_some(), "{doubt:?}");
-        owner.commits(Transaction { runs: vec![put(&run, Some(1), 2)], ..nothing() }).await;
+        assert!(owner.run(&run).await.is_some(), "{error:?}");
+        owner.commits(Transaction { runs: vec![put(&run, Some(1), 2)], ..empty_transaction() }).await;
     }
 }
 
@@ -368,9 +368,9 @@ async fn a_machine_that_vanishes_is_replaced() {
 
 /// The server has ended the paused process's session. The writer notices before it writes, so no outcome is unknown.
 #[tokio::test]
-async fn a_process_that_stood_still_goes_on() {
+async fn a_paused_process_continues() {
     let mut options = database().await;
-    options.silence = Duration::from_secs(1);
+    options.session_timeout = Duration::from_secs(1);
     let owner = owner(&options).await;
     owner.commits(start(&run("w", 1))).await;
     std::thread::sleep(Duration::from_secs(3));
@@ -411,19 +411,19 @@ async fn a_database_is_reached_by_tls() {
     let checked = |authorities: &Path, verify_host| {
         Some(Tls { is_verified: true, verify_host, authorities: Some(authorities.to_owned()), client: None })
     };
-    let look = async |options: Options| schema::inspect(&options).await.map_err(|failed| failed.0);
-    let empty = Ok(schema::Found::Empty);
-    assert_eq!(look(options(NAME, Some(Tls::default()))).await, empty);
-    assert_eq!(look(options(NAME, checked(&server.authority, true))).await, empty);
-    assert_eq!(look(options("127.0.0.1", checked(&server.authority, false))).await, empty);
-    let by_another_name = look(options("127.0.0.1", checked(&server.authority, true))).await.expect_err("refused");
+    let inspect = async |options: Options| schema::inspect(&options).await.map_err(|failed| failed.0);
+    let empty = Ok(schema::SchemaState::Empty);
+    assert_eq!(inspect(options(NAME, Some(Tls::default()))).await, empty);
+    assert_eq!(inspect(options(NAME, checked(&server.authority, true))).await, empty);
+    assert_eq!(inspect(options("127.0.0.1", checked(&server.authority, false))).await, empty);
+    let by_another_name = inspect(options("127.0.0.1", checked(&server.authority, true))).await.expect_err("refused");
     assert!(by_another_name.contains("certificate not valid for name \"127.0.0.1\""), "{by_another_name}");
-    let unknown = look(options(NAME, checked(&server.stranger, true))).await.expect_err("refused");
+    let unknown = inspect(options(NAME, checked(&server.stranger, true))).await.expect_err("refused");
     assert!(unknown.contains("invalid peer certificate"), "{unknown}");
     let url = format!("postgres://meridian@{NAME}:{}/postgres?sslmode=verify-full&sslrootcert=", server.port);
     let with = |file: &Path| Options::from_url(&format!("{url}{}", file.display())).expect("a URL");
-    assert_eq!(look(with(&server.authority)).await, empty);
-    assert!(look(with(&server.stranger)).await.is_err());
+    assert_eq!(inspect(with(&server.authority)).await, empty);
+    assert!(inspect(with(&server.stranger)).await.is_err());
 }
 
 /// Concurrent setups create the schema once.
@@ -448,6 +448,6 @@ async fn a_hosted_database_is_prepared_and_opened() {
     server.query(&name, "CREATE ROLE hosted LOGIN; GRANT pg_read_all_data, pg_write_all_data TO hosted");
     server.query(&name, "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM PUBLIC");
     let hosted = Options::from_url(&server.url(&name).replace("meridian@", "hosted@")).expect("a URL");
-    let life = store::Store::life(&open(&hosted).await).await;
-    assert_eq!(life, Ok(replicator_types::ids::Life::FIRST));
+    let store_incarnation = store::Store::store_incarnation(&open(&hosted).await).await;
+    assert_eq!(store_incarnation, Ok(replicator_types::ids::StoreIncarnation::FIRST));
 }

@@ -4,9 +4,9 @@
 
 use std::{os::unix::fs::MetadataExt as _, sync::Arc};
 
-use replicator_types::ids::Life;
+use replicator_types::ids::StoreIncarnation;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, sqlite::SqliteConnectOptions};
-use store::{Answer, Spawner, Store, conformance::Fixture, sqlite};
+use store::{Spawner, Store, StoreFuture, conformance::Fixture, sqlite};
 
 struct Scratch(tempfile::TempDir);
 
@@ -17,7 +17,7 @@ impl Scratch {
 }
 
 impl Fixture for Scratch {
-    fn open(&self) -> Answer<'_, Arc<dyn Store>> {
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>> {
         Box::pin(async {
             let location = sqlite::Location::File(self.0.path().join("cluster.db"));
             Arc::new(sqlite::open(&location, &spawner()).await.expect("opens")) as Arc<dyn Store>
@@ -32,7 +32,7 @@ impl Fixture for Scratch {
 struct Memory;
 
 impl Fixture for Memory {
-    fn open(&self) -> Answer<'_, Arc<dyn Store>> {
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>> {
         Box::pin(async {
             Arc::new(sqlite::open(&sqlite::Location::Memory, &spawner()).await.expect("opens")) as Arc<dyn Store>
         })
@@ -53,28 +53,34 @@ mod in_a_file {
 
 /// Replacing the file with a copy starts a new store incarnation, as does marking it as restored. A restart does not.
 #[tokio::test]
-async fn a_file_that_was_brought_back_lives_another_life() {
+async fn a_restored_file_starts_a_new_store_incarnation() {
     let scratch = Scratch::new();
-    let life = || async {
+    let store_incarnation = || async {
         let store = scratch.open().await;
-        let life = store.life().await.expect("it says");
+        let store_incarnation = store.store_incarnation().await.expect("it says");
         store.close().await;
-        life
+        store_incarnation
     };
-    assert_eq!((life().await, life().await), (Life::FIRST, Life::FIRST));
+    assert_eq!(
+        (store_incarnation().await, store_incarnation().await),
+        (StoreIncarnation::FIRST, StoreIncarnation::FIRST)
+    );
     let (file, copy) = (scratch.0.path().join("cluster.db"), scratch.0.path().join("copy.db"));
     std::fs::copy(&file, &copy).expect("copied");
     std::fs::rename(&copy, &file).expect("moved");
     let _ = std::fs::remove_file(scratch.0.path().join("cluster.db-wal"));
-    assert_eq!((life().await, life().await), (Life::counted(2), Life::counted(2)));
+    assert_eq!(
+        (store_incarnation().await, store_incarnation().await),
+        (StoreIncarnation::from_number(2), StoreIncarnation::from_number(2))
+    );
     assert_eq!(sqlite::restored(&file).await, Ok(3));
-    assert_eq!(life().await, Life::counted(3));
+    assert_eq!(store_incarnation().await, StoreIncarnation::from_number(3));
 }
 
 /// A machine may renumber its devices when it boots. Older releases included the device number in the stored
 /// fingerprint.
 #[tokio::test]
-async fn a_file_on_a_device_with_another_number_lives_on() {
+async fn a_renumbered_device_keeps_the_store_incarnation() {
     let scratch = Scratch::new();
     let store = scratch.open().await;
     store.close().await;
@@ -92,7 +98,7 @@ async fn a_file_on_a_device_with_another_number_lives_on() {
         connection.execute(AssertSqlSafe(note)).await.expect("written");
         connection.close().await.expect("closes");
         let store = scratch.open().await;
-        assert_eq!(store.life().await, Ok(Life::FIRST), "{forget}");
+        assert_eq!(store.store_incarnation().await, Ok(StoreIncarnation::FIRST), "{forget}");
         store.close().await;
     }
 }

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
-use tls::{Client, Quiet, TlsStream, reason};
+use tls::{Client, LogLimiter, TlsStream, reason};
 use tokio::{net::TcpStream, time::timeout};
 use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::{Service, service_fn};
@@ -12,14 +12,14 @@ use tracing::warn;
 /// Opens a channel to `host:port`. The channel connects on first use, and reconnects when needed.
 pub type Connector = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
-/// Dials with TLS wherever `caller` returns a client.
-pub fn secured(caller: impl Fn(&str) -> Option<Client> + Send + Sync + 'static) -> Connector {
-    let quiet = Arc::new(Quiet::default());
-    Arc::new(move |address| match (endpoint(address), caller(address)) {
+/// Dials with TLS wherever `client_for` returns a client.
+pub fn tls_connector(client_for: impl Fn(&str) -> Option<Client> + Send + Sync + 'static) -> Connector {
+    let log_limiter = Arc::new(LogLimiter::default());
+    Arc::new(move |address| match (endpoint(address), client_for(address)) {
         (Ok(endpoint), None) => endpoint.connect_lazy(),
         (Ok(endpoint), Some(client)) => {
-            let way = Way { client, address: address.to_owned(), quiet: Some(quiet.clone()) };
-            way.origin(endpoint).connect_with_connector_lazy(way.dial())
+            let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: Some(log_limiter.clone()) };
+            dialer.origin(endpoint).connect_with_connector_lazy(dialer.dial())
         }
         // Addresses are validated earlier. An invalid one gets a channel to a host that does not exist.
         (Err(_), _) => Endpoint::from_static("http://invalid.invalid:1").connect_lazy(),
@@ -28,15 +28,15 @@ pub fn secured(caller: impl Fn(&str) -> Option<Client> + Send + Sync + 'static) 
 
 /// Dials an address with TLS.
 #[derive(Clone)]
-struct Way {
+struct TlsDialer {
     client: Client,
     /// The address that is dialled.
     address: String,
     /// Rate-limits the logging of failures; `None` if the caller sees them anyway.
-    quiet: Option<Arc<Quiet>>,
+    log_limiter: Option<Arc<LogLimiter>>,
 }
 
-impl Way {
+impl TlsDialer {
     /// Makes calls use `https` as their scheme.
     fn origin(&self, endpoint: Endpoint) -> Endpoint {
         match format!("https://{}", self.address).parse() {
@@ -49,12 +49,12 @@ impl Way {
         &self,
     ) -> impl Service<Uri, Response = TokioIo<TlsStream<TcpStream>>, Error = io::Error, Future: Send> + Send + use<>
     {
-        let way = self.clone();
+        let dialer = self.clone();
         service_fn(move |uri: Uri| {
-            let way = way.clone();
+            let dialer = dialer.clone();
             // A channel polls this only while a call waits. Without a task of its own, a handshake would stall when
             // that call is cancelled, and the next call would get a connection that the server has abandoned.
-            let connected = tokio::spawn(async move { timeout(CONNECT_TIMEOUT, way.connect(&uri)).await });
+            let connected = tokio::spawn(async move { timeout(CONNECT_TIMEOUT, dialer.connect(&uri)).await });
             async move { connected.await??.map(TokioIo::new) }
         })
     }
@@ -65,7 +65,8 @@ impl Way {
         stream.set_nodelay(true)?;
         self.client.connect(host, stream).await.map_err(|error| {
             let reason = reason(&error);
-            if let Some(withheld) = self.quiet.as_ref().and_then(|quiet| quiet.may_say(reason.as_str())) {
+            if let Some(withheld) = self.log_limiter.as_ref().and_then(|log_limiter| log_limiter.admit(reason.as_str()))
+            {
                 warn!(address = self.address, %reason, withheld, "TLS handshake failed: one side rejected the other");
             }
             io::Error::other(reason.to_string())
@@ -86,7 +87,7 @@ pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
     Ok(endpoint
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .http2_max_header_list_size(LARGEST_HEADERS)
+        .http2_max_header_list_size(MAX_HEADER_BYTES)
         .keep_alive_while_idle(true)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE))
@@ -97,19 +98,19 @@ pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
 /// # Errors
 ///
 /// The connection fails.
-pub async fn connect_now(endpoint: Endpoint, address: &str, by: Option<Client>) -> Result<Channel, Error> {
-    match by {
+pub async fn connect_now(endpoint: Endpoint, address: &str, tls_client: Option<Client>) -> Result<Channel, Error> {
+    match tls_client {
         None => endpoint.connect().await,
         Some(client) => {
-            let way = Way { client, address: address.to_owned(), quiet: None };
-            way.origin(endpoint).connect_with_connector(way.dial()).await
+            let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: None };
+            dialer.origin(endpoint).connect_with_connector(dialer.dial()).await
         }
     }
 }
 
 /// Maximum header bytes of one request or response, as HTTP/2 counts them. Credentials and traces can be long. A
 /// message may be four times as large, so headers are not what fills a host's memory.
-pub const LARGEST_HEADERS: u32 = 1 << 20;
+pub const MAX_HEADER_BYTES: u32 = 1 << 20;
 
 /// A peer that does not respond within this time is considered down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Wraps the cluster's store.
-    pub fn behind(self, front: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>) -> Self {
+    pub fn wrap_store(self, front: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>) -> Self {
         Self { store: front(self.store), ..self }
     }
 
@@ -171,7 +171,7 @@ impl Host {
     }
 
     /// A channel to the internal address that other hosts use.
-    pub fn inside(&self) -> Channel {
+    pub fn internal_channel(&self) -> Channel {
         let address = self.cluster.membership().view().me().address.clone();
         cluster::ports::endpoint(&address).expect("an address").connect_lazy()
     }
@@ -202,8 +202,8 @@ impl Client {
                 request.metadata_mut().insert("xdc-redirection", MetadataValue::from_static("false"));
             }
             match call(self.channel.clone(), request).await {
-                Ok(answer) => return Ok(answer.into_inner()),
-                Err(status) if is_passing(&status) => sleep(Duration::from_millis(50)).await,
+                Ok(response) => return Ok(response.into_inner()),
+                Err(status) if is_transient(&status) => sleep(Duration::from_millis(50)).await,
                 Err(status) => return Err(status),
             }
         }
@@ -235,15 +235,15 @@ impl Client {
 
     /// Describes the task queue.
     pub async fn describe(&self) -> api::DescribeTaskQueueResponse {
-        let told = self.call(describe(), async |mut client, request| client.describe_task_queue(request).await);
-        told.await.expect("it is described")
+        let response = self.call(describe(), async |mut client, request| client.describe_task_queue(request).await);
+        response.await.expect("it is described")
     }
 
     /// The partitions of the queue.
     pub async fn partitions(&self) -> Vec<TaskQueuePartitionMetadata> {
         let request = api::ListTaskQueuePartitionsRequest { namespace: NAMESPACE.into(), task_queue: queue() };
-        let told = self.call(request, async |mut client, request| client.list_task_queue_partitions(request).await);
-        told.await.expect("they are listed").workflow_task_queue_partitions
+        let response = self.call(request, async |mut client, request| client.list_task_queue_partitions(request).await);
+        response.await.expect("they are listed").workflow_task_queue_partitions
     }
 
     pub async fn signal(&self, id: &str, name: &str) {
@@ -267,8 +267,8 @@ impl Client {
             query: Some(query),
             ..Default::default()
         };
-        let answer = self.call(request, async |mut client, request| client.query_workflow(request).await).await?;
-        let payload = answer.query_result.and_then(|mut payloads| payloads.payloads.pop()).unwrap_or_default();
+        let response = self.call(request, async |mut client, request| client.query_workflow(request).await).await?;
+        let payload = response.query_result.and_then(|mut payloads| payloads.payloads.pop()).unwrap_or_default();
         Ok(String::from_utf8_lossy(&payload.data).into_owned())
     }
 
@@ -341,7 +341,7 @@ impl Client {
         let events = task.history.clone().unwrap_or_default().events;
         if let Some(query) = &task.query {
             let said = format!("{} of {} events", query.query_type, events.len());
-            return self.answer(&task, said).await;
+            return self.respond_to_query(&task, said).await;
         }
         let is_done = events.iter().any(|event| event.event_type() == EventType::ActivityTaskCompleted);
         let is_begun = events.iter().any(|event| event.event_type() == EventType::ActivityTaskScheduled);
@@ -381,7 +381,7 @@ impl Client {
         accept(completed.await.err());
     }
 
-    async fn answer(&self, task: &api::PollWorkflowTaskQueueResponse, said: String) {
+    async fn respond_to_query(&self, task: &api::PollWorkflowTaskQueueResponse, said: String) {
         let payload = Payload { data: said.into(), ..Default::default() };
         let request = api::RespondQueryTaskCompletedRequest {
             namespace: NAMESPACE.into(),
@@ -390,9 +390,9 @@ impl Client {
             query_result: Some(Payloads { payloads: vec![payload] }),
             ..Default::default()
         };
-        let answered =
+        let responded =
             self.call(request, async |mut client, request| client.respond_query_task_completed(request).await);
-        accept(answered.await.err());
+        accept(responded.await.err());
     }
 
     async fn act(&self) {
@@ -428,7 +428,7 @@ fn accept(error: Option<Status>) {
 }
 
 /// Whether an SDK would retry this error.
-fn is_passing(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     let is_broken = std::error::Error::source(status).is_some();
     is_broken || matches!(status.code(), Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded)
 }

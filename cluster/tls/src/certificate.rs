@@ -12,7 +12,7 @@ pub struct Names(Arc<[String]>);
 impl Names {
     /// Extracts the names of a certificate; empty if it cannot be parsed.
     #[must_use]
-    pub fn of(certificate: &CertificateDer<'_>) -> Self {
+    pub fn from_certificate(certificate: &CertificateDer<'_>) -> Self {
         let Ok((_, certificate)) = parse_x509_certificate(certificate) else { return Self::default() };
         let mut names = Vec::new();
         if let Ok(Some(others)) = certificate.subject_alternative_name() {
@@ -36,7 +36,7 @@ impl Names {
     /// Whether the certificate belongs to a cluster: one of its names is the cluster's name, or begins with it and a
     /// dot.
     #[must_use]
-    pub fn is_of_cluster(&self, cluster: &str) -> bool {
+    pub fn matches_cluster(&self, cluster: &str) -> bool {
         self.0.iter().any(|name| match name.strip_prefix(cluster) {
             Some(rest) => !cluster.is_empty() && (rest.is_empty() || rest.starts_with('.')),
             None => false,
@@ -69,7 +69,7 @@ mod tests {
     fn clusters_by_their_names() {
         let check = |names: &[&str], cluster, expected| {
             let names = Names::new(names.iter().map(|name| (*name).to_owned()));
-            assert_eq!(names.is_of_cluster(cluster), expected, "{names:?} {cluster}");
+            assert_eq!(names.matches_cluster(cluster), expected, "{names:?} {cluster}");
         };
         check(&["a"], "a", true);
         check(&["x", "a.example.com"], "a", true);
@@ -80,14 +80,14 @@ mod tests {
     }
 
     #[test]
-    fn names_and_the_end() {
+    fn names_and_expiry() {
         let mut params = rcgen::CertificateParams::new(["a.example".to_owned()]).expect("names");
         params.distinguished_name.push(rcgen::DnType::CommonName, "a");
         params.not_after = rcgen::date_time_ymd(2030, 1, 1);
         let made = params.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate");
-        assert_eq!(Names::of(made.der()), Names::new(["a.example", "a"].map(str::to_owned)));
+        assert_eq!(Names::from_certificate(made.der()), Names::new(["a.example", "a"].map(str::to_owned)));
         assert_eq!(not_after(made.der()), Some(1_893_456_000));
         let none = CertificateDer::from_slice(b"none");
-        assert_eq!((Names::of(&none), not_after(&none)), (Names::default(), None));
+        assert_eq!((Names::from_certificate(&none), not_after(&none)), (Names::default(), None));
     }
 }

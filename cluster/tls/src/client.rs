@@ -18,22 +18,22 @@ use tokio_rustls::TlsConnector;
 pub use tokio_rustls::client::TlsStream;
 
 use crate::{
-    live::{Current, Expiry, Live, Refreshed, Source},
-    material::{Texts, provider},
+    material::{PemTexts, provider},
+    reload::{Expiry, RefreshOutcome, Reloadable, Reloading, Source},
 };
 
 /// A TLS client. Clones share state.
 #[derive(Clone)]
-pub struct Client(Arc<Current<Caller>>);
+pub struct Client(Arc<Reloading<ClientSource>>);
 
 /// The settings from which a client is built.
-struct Caller {
+struct ClientSource {
     config: TlsClient,
     /// The ALPN protocol.
     protocol: &'static str,
 }
 
-struct Made {
+struct BuiltClient {
     config: Arc<ClientConfig>,
     name: Option<ServerName<'static>>,
 }
@@ -45,7 +45,7 @@ impl Client {
     ///
     /// Every problem, with its configuration key.
     pub fn load(config: &TlsClient) -> Result<Self, Vec<Problem>> {
-        Self::speaking("h2", config)
+        Self::with_protocol("h2", config)
     }
 
     /// Loads the certificates, for a web server that may not support HTTP/2.
@@ -54,7 +54,7 @@ impl Client {
     ///
     /// Every problem, with its configuration key.
     pub fn for_web(config: &TlsClient) -> Result<Self, Vec<Problem>> {
-        Self::speaking("http/1.1", config)
+        Self::with_protocol("http/1.1", config)
     }
 
     /// The rustls configuration for a library that makes its own connections. It has no ALPN protocol, and is never
@@ -70,9 +70,9 @@ impl Client {
         Ok(settings)
     }
 
-    fn speaking(protocol: &'static str, config: &TlsClient) -> Result<Self, Vec<Problem>> {
-        let caller = Caller { config: config.clone(), protocol };
-        Current::load(caller).map(|current| Self(Arc::new(current)))
+    fn with_protocol(protocol: &'static str, config: &TlsClient) -> Result<Self, Vec<Problem>> {
+        let source = ClientSource { config: config.clone(), protocol };
+        Reloading::load(source).map(|current| Self(Arc::new(current)))
     }
 
     /// Make a TLS connection to `host` over `stream`.
@@ -81,17 +81,17 @@ impl Client {
     ///
     /// Why the handshake failed; see [`crate::reason`].
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let made = self.0.get();
-        let name = match &made.name {
+        let built = self.0.get();
+        let name = match &built.name {
             Some(name) => name.clone(),
             None => name_of(host).map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, why))?,
         };
-        TlsConnector::from(made.config.clone()).connect(name, stream).await
+        TlsConnector::from(built.config.clone()).connect(name, stream).await
     }
 }
 
-impl Live for Client {
-    fn refresh(&self) -> Refreshed {
+impl Reloadable for Client {
+    fn refresh(&self) -> RefreshOutcome {
         self.0.refresh()
     }
 
@@ -123,9 +123,9 @@ impl Clients {
 
     /// The client for `host:port`, or `None` to connect without TLS. The most specific entry wins.
     #[must_use]
-    pub fn to(&self, address: &str) -> Option<&Client> {
+    pub fn for_address(&self, address: &str) -> Option<&Client> {
         let address = address.to_ascii_lowercase();
-        let host = bare(address.rsplit_once(':').map_or(&*address, |(host, _)| host));
+        let host = strip_brackets(address.rsplit_once(':').map_or(&*address, |(host, _)| host));
         let exact = self.0.get(&address).or_else(|| self.0.get(host));
         let domains = host.match_indices('.').map(|(dot, _)| format!("*{}", &host[dot..]));
         exact.or_else(|| domains.into_iter().find_map(|pattern| self.0.get(&pattern)))
@@ -137,25 +137,25 @@ impl Clients {
     }
 }
 
-impl Source for Caller {
-    type Made = Made;
+impl Source for ClientSource {
+    type Output = BuiltClient;
 
     fn pems(&self) -> Vec<&Pem> {
         let own = self.config.identity.iter().flat_map(|identity| [&identity.certificate, &identity.key]);
         own.chain(&self.config.authorities).collect()
     }
 
-    fn shown(&self) -> Vec<&Pem> {
+    fn presented(&self) -> Vec<&Pem> {
         self.config.identity.iter().map(|identity| &identity.certificate).collect()
     }
 
-    fn make(&self, texts: &Texts) -> Result<Made, Vec<Problem>> {
-        self.make_one(texts).map_err(|problem| vec![problem])
+    fn build(&self, texts: &PemTexts) -> Result<BuiltClient, Vec<Problem>> {
+        self.build_client(texts).map_err(|problem| vec![problem])
     }
 }
 
-impl Caller {
-    fn make_one(&self, texts: &Texts) -> Result<Made, Problem> {
+impl ClientSource {
+    fn build_client(&self, texts: &PemTexts) -> Result<BuiltClient, Problem> {
         let Self { config, protocol } = self;
         let problem = |text: String| Problem::new(&config.path, text);
         let name = config.server_name.as_deref().map(|name| {
@@ -165,7 +165,7 @@ impl Caller {
         let name = name.transpose()?;
         let vouched = match config.authorities.is_empty() {
             false => Some(texts.authorities(&config.authorities)?),
-            true if config.verify_host => Some(trusted_here().map_err(problem)?),
+            true if config.verify_host => Some(system_roots().map_err(problem)?),
             true => None,
         };
         let inner =
@@ -177,23 +177,23 @@ impl Caller {
             Some(inner) if config.verify_host => builder.with_webpki_verifier(inner),
             inner => {
                 let provider = provider();
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName { inner, provider }))
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(SkipNameVerifier { inner, provider }))
             }
         };
-        let mut made = match &config.identity {
+        let mut built = match &config.identity {
             None => builder.with_no_client_auth(),
             Some(identity) => {
                 let identity = texts.identity(identity)?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
         };
-        made.alpn_protocols = vec![protocol.as_bytes().to_vec()];
-        Ok(Made { config: Arc::new(made), name })
+        built.alpn_protocols = vec![protocol.as_bytes().to_vec()];
+        Ok(BuiltClient { config: Arc::new(built), name })
     }
 }
 
 /// The system's trusted CAs.
-fn trusted_here() -> Result<RootCertStore, String> {
+fn system_roots() -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if roots.is_empty() {
@@ -203,22 +203,23 @@ fn trusted_here() -> Result<RootCertStore, String> {
 }
 
 fn name_of(host: &str) -> Result<ServerName<'static>, String> {
-    ServerName::try_from(bare(host).to_owned()).map_err(|_| format!("{host:?} is not a valid name for a certificate"))
+    ServerName::try_from(strip_brackets(host).to_owned())
+        .map_err(|_| format!("{host:?} is not a valid name for a certificate"))
 }
 
 /// Removes the brackets of an IPv6 address.
-fn bare(host: &str) -> &str {
+fn strip_brackets(host: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 /// Skips host name verification. The CA is still verified, if one is configured.
 #[derive(Debug)]
-struct AnyName {
+struct SkipNameVerifier {
     inner: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for SkipNameVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -35,14 +35,14 @@ pub struct Caller {
 }
 
 /// A connection after its handshake.
-pub struct Secured {
+pub struct TlsConnection {
     stream: TlsStream<TcpStream>,
     /// The caller.
     pub caller: Caller,
 }
 
 /// A stream of connections that have completed their handshakes.
-pub struct Handshakes(mpsc::Receiver<Secured>);
+pub struct Handshakes(mpsc::Receiver<TlsConnection>);
 
 /// Background work.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -51,39 +51,39 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
 
 /// A callback for refused callers.
-pub type Refused = Arc<dyn Fn(SocketAddr, Reason) + Send + Sync>;
+pub type OnRefused = Arc<dyn Fn(SocketAddr, Reason) + Send + Sync>;
 
 impl Handshakes {
     /// Accept connections until this is dropped.
     #[must_use]
-    pub fn accept(listener: TcpListener, server: Server, spawn: Spawner, refused: Refused) -> Self {
-        let (done, shaken) = mpsc::channel(READY);
-        let accepting = Accepting { listener, server, spawn: spawn.clone(), refused, done };
+    pub fn accept(listener: TcpListener, server: Server, spawn: Spawner, refused: OnRefused) -> Self {
+        let (done, established) = mpsc::channel(MAX_READY_CONNECTIONS);
+        let accepting = AcceptLoop { listener, server, spawn: spawn.clone(), refused, done };
         spawn(Box::pin(accepting.run()));
-        Self(shaken)
+        Self(established)
     }
 }
 
 impl Stream for Handshakes {
-    type Item = io::Result<Secured>;
+    type Item = io::Result<TlsConnection>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.poll_recv(context).map(|secured| secured.map(Ok))
+        self.0.poll_recv(context).map(|connection| connection.map(Ok))
     }
 }
 
-struct Accepting {
+struct AcceptLoop {
     listener: TcpListener,
     server: Server,
     spawn: Spawner,
-    refused: Refused,
-    done: mpsc::Sender<Secured>,
+    refused: OnRefused,
+    done: mpsc::Sender<TlsConnection>,
 }
 
-impl Accepting {
+impl AcceptLoop {
     async fn run(self) {
         // Handshakes in progress, oldest first. Dropping a sender aborts its handshake.
-        let mut under_way = VecDeque::<oneshot::Sender<()>>::new();
+        let mut in_progress = VecDeque::<oneshot::Sender<()>>::new();
         loop {
             let accepted = select! {
                 biased;
@@ -92,29 +92,29 @@ impl Accepting {
             };
             let Ok((stream, address)) = accepted else {
                 // The caller is gone already, or there are too many connections. Keep listening in both cases.
-                sleep(PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
-            if under_way.len() == MOST {
-                under_way.retain(|handshake| !handshake.is_closed());
+            if in_progress.len() == MAX_HANDSHAKES {
+                in_progress.retain(|handshake| !handshake.is_closed());
             }
-            if under_way.len() == MOST {
+            if in_progress.len() == MAX_HANDSHAKES {
                 // A legitimate caller needs milliseconds, so the oldest handshake is the least likely to be legitimate.
-                under_way.pop_front();
+                in_progress.pop_front();
             }
-            let (sender, given_up) = oneshot::channel();
-            under_way.push_back(sender);
+            let (sender, aborted) = oneshot::channel();
+            in_progress.push_back(sender);
             let (server, refused, done) = (self.server.clone(), self.refused.clone(), self.done.clone());
             (self.spawn)(Box::pin(async move {
-                let shaken = select! {
+                let established = select! {
                     biased;
-                    shaken = shake(stream, &server, H2) => shaken,
-                    _ = given_up => return refused(address, Reason::Crowded),
+                    established = handshake(stream, &server, H2) => established,
+                    _ = aborted => return refused(address, Reason::Throttled),
                 };
-                match shaken {
+                match established {
                     Ok(stream) => {
                         // An error means that the receiver of connections is gone.
-                        let _ = done.send(Secured::new(stream, address)).await;
+                        let _ = done.send(TlsConnection::new(stream, address)).await;
                     }
                     Err(reason) => refused(address, reason),
                 }
@@ -123,39 +123,39 @@ impl Accepting {
     }
 }
 
-impl Secured {
+impl TlsConnection {
     /// Performs the handshake of one HTTP/1.1 connection.
     ///
     /// # Errors
     ///
     /// Why the caller is refused.
-    pub async fn by_http1(stream: TcpStream, address: SocketAddr, server: &Server) -> Result<Self, Reason> {
-        shake(stream, server, HTTP1).await.map(|stream| Self::new(stream, address))
+    pub async fn accept_http1(stream: TcpStream, address: SocketAddr, server: &Server) -> Result<Self, Reason> {
+        handshake(stream, server, HTTP1).await.map(|stream| Self::new(stream, address))
     }
 
     fn new(stream: TlsStream<TcpStream>, address: SocketAddr) -> Self {
-        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let caller = Caller { address, names: shown.map(Names::of) };
+        let presented = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let caller = Caller { address, names: presented.map(Names::from_certificate) };
         Self { stream, caller }
     }
 }
 
-async fn shake(stream: TcpStream, server: &Server, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Reason> {
+async fn handshake(stream: TcpStream, server: &Server, protocol: &[u8]) -> Result<TlsStream<TcpStream>, Reason> {
     // Without `TCP_NODELAY`, responses are delayed. This fails if the caller is gone, and then so does the handshake.
     let _ = stream.set_nodelay(true);
-    let shaken = async {
+    let established = async {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let mut face = ServerConfig::clone(&server.face(start.client_hello().server_name()));
-        face.alpn_protocols = vec![protocol.to_vec()];
-        start.into_stream(Arc::new(face)).await
+        let mut config = ServerConfig::clone(&server.server_config(start.client_hello().server_name()));
+        config.alpn_protocols = vec![protocol.to_vec()];
+        start.into_stream(Arc::new(config)).await
     };
-    match timeout(PATIENCE, shaken).await {
-        Ok(shaken) => shaken.map_err(|error: io::Error| reason(&error)),
-        Err(_) => Err(Reason::Slow),
+    match timeout(HANDSHAKE_TIMEOUT, established).await {
+        Ok(established) => established.map_err(|error: io::Error| reason(&error)),
+        Err(_) => Err(Reason::TimedOut),
     }
 }
 
-impl Connected for Secured {
+impl Connected for TlsConnection {
     type ConnectInfo = Caller;
 
     fn connect_info(&self) -> Caller {
@@ -163,13 +163,13 @@ impl Connected for Secured {
     }
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for TlsConnection {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(context, into)
     }
 }
 
-impl AsyncWrite for Secured {
+impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
@@ -200,13 +200,13 @@ const H2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// Maximum number of handshakes in progress.
-const MOST: usize = 512;
+const MAX_HANDSHAKES: usize = 512;
 
 /// Maximum number of connections waiting to be consumed.
-const READY: usize = 64;
+const MAX_READY_CONNECTIONS: usize = 64;
 
 /// The timeout of a handshake.
-const PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay after a failed accept.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -10,18 +10,18 @@
 mod certificate;
 mod client;
 mod handshakes;
-mod live;
+mod log_limiter;
 mod material;
-mod quiet;
 mod refusal;
+mod reload;
 mod server;
 
 pub use crate::{
     certificate::Names,
     client::{Client, Clients, TlsStream},
-    handshakes::{Caller, Handshakes, Refused, Secured, Spawner, Task},
-    live::{Expiry, Live, Refreshed},
-    quiet::Quiet,
+    handshakes::{Caller, Handshakes, OnRefused, Spawner, Task, TlsConnection},
+    log_limiter::LogLimiter,
     refusal::{Reason, reason},
+    reload::{Expiry, RefreshOutcome, Reloadable},
     server::Server,
 };

@@ -15,13 +15,13 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use crate::{certificate::not_after, live::Expiry};
+use crate::{certificate::not_after, reload::Expiry};
 
 /// The PEM texts that were read, by configuration key.
 #[derive(Debug, Default, Eq, PartialEq)]
-pub(crate) struct Texts(BTreeMap<String, Vec<u8>>);
+pub(crate) struct PemTexts(BTreeMap<String, Vec<u8>>);
 
-impl Texts {
+impl PemTexts {
     /// Reads all inputs.
     pub(crate) fn read<'a>(pems: impl IntoIterator<Item = &'a Pem>) -> Result<Self, Vec<Problem>> {
         let (mut texts, mut problems) = (BTreeMap::new(), Vec::new());
@@ -60,14 +60,14 @@ impl Texts {
 
     /// The expiry times of the certificates in `pems`.
     pub(crate) fn expiries<'a>(&self, pems: impl IntoIterator<Item = &'a Pem>) -> Vec<Expiry> {
-        let mut ends = Vec::new();
+        let mut expiries = Vec::new();
         for pem in pems {
             let certificates = self.certificates(pem).unwrap_or_default();
             if let Some(end) = certificates.iter().filter_map(not_after).min() {
-                ends.push(Expiry { path: pem.path.clone(), end });
+                expiries.push(Expiry { path: pem.path.clone(), not_after: end });
             }
         }
-        ends
+        expiries
     }
 
     fn certificates(&self, pem: &Pem) -> Result<Vec<CertificateDer<'static>>, Problem> {
@@ -99,16 +99,16 @@ fn read(source: &PemSource) -> Result<Vec<u8>, String> {
         PemSource::File(path) => path,
     };
     let mut text = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MOST + 1).read_to_end(&mut text));
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut text));
     match read {
-        Ok(_) if (text.len() as u64) <= MOST => {
-            config::unmarked(text).map_err(|problem| format!("{} {problem}", path.display()))
+        Ok(_) if (text.len() as u64) <= MAX_FILE_BYTES => {
+            config::strip_bom(text).map_err(|problem| format!("{} {problem}", path.display()))
         }
-        Ok(_) => Err(format!("{} is longer than {MOST} bytes", path.display())),
+        Ok(_) => Err(format!("{} is longer than {MAX_FILE_BYTES} bytes", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(format!("{} does not exist", path.display())),
         Err(error) => Err(format!("{} cannot be read: {error}", path.display())),
     }
 }
 
 /// Maximum size of a PEM file, in bytes.
-const MOST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;

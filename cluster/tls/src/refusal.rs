@@ -16,13 +16,13 @@ pub enum Reason {
     /// The peer presented no certificate, but one is required.
     NoCertificate,
     /// The peer does not trust the certificate that was presented to it.
-    NotBelieved(String),
+    RejectedByPeer(String),
     /// The peer does not speak TLS.
     NotTls,
     /// The handshake timed out.
-    Slow,
+    TimedOut,
     /// Too many handshakes were in progress.
-    Crowded,
+    Throttled,
     /// The peer closed the connection.
     HungUp,
     /// Any other error.
@@ -38,10 +38,10 @@ impl Reason {
             Self::Expired => "expired",
             Self::WrongName => "wrong_name",
             Self::NoCertificate => "no_certificate",
-            Self::NotBelieved(_) => "not_believed",
+            Self::RejectedByPeer(_) => "not_believed",
             Self::NotTls => "not_tls",
-            Self::Slow => "slow",
-            Self::Crowded => "crowded",
+            Self::TimedOut => "slow",
+            Self::Throttled => "crowded",
             Self::HungUp => "hung_up",
             Self::Other(_) => "other",
         }
@@ -55,10 +55,12 @@ impl fmt::Display for Reason {
             Self::Expired => "its certificate has expired or is not valid yet",
             Self::WrongName => "wrong name: its certificate is for another name",
             Self::NoCertificate => "it presented no certificate, and one is required",
-            Self::NotBelieved(why) => return write!(f, "it does not accept the certificate presented to it ({why})"),
+            Self::RejectedByPeer(why) => {
+                return write!(f, "it does not accept the certificate presented to it ({why})");
+            }
             Self::NotTls => "it does not speak TLS",
-            Self::Slow => "it did not finish the handshake in time",
-            Self::Crowded => "too many handshakes are in progress",
+            Self::TimedOut => "it did not finish the handshake in time",
+            Self::Throttled => "too many handshakes are in progress",
             Self::HungUp => "it hung up during the handshake",
             Self::Other(why) => return f.write_str(why),
         })
@@ -81,11 +83,11 @@ pub fn reason(error: &io::Error) -> Reason {
         },
         Some(Error::NoCertificatesPresented) => Reason::NoCertificate,
         Some(Error::AlertReceived(alert)) => match alert {
-            Alert::UnknownCA => Reason::NotBelieved("unknown CA".into()),
-            Alert::CertificateExpired => Reason::NotBelieved("expired".into()),
-            Alert::CertificateRequired => Reason::NotBelieved("a certificate is required".into()),
+            Alert::UnknownCA => Reason::RejectedByPeer("unknown CA".into()),
+            Alert::CertificateExpired => Reason::RejectedByPeer("expired".into()),
+            Alert::CertificateRequired => Reason::RejectedByPeer("a certificate is required".into()),
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate | Alert::DecryptError => {
-                Reason::NotBelieved("bad certificate".into())
+                Reason::RejectedByPeer("bad certificate".into())
             }
             alert => Reason::Other(format!("it sent the alert {alert:?}")),
         },

@@ -6,17 +6,17 @@ use config::{Pem, Problem, TlsServer};
 use rustls::{ServerConfig, server::WebPkiClientVerifier, sign::SingleCertAndKey};
 
 use crate::{
-    live::{Current, Expiry, Live, Refreshed, Source},
-    material::{Texts, provider},
+    material::{PemTexts, provider},
+    reload::{Expiry, RefreshOutcome, Reloadable, Reloading, Source},
 };
 
 /// A TLS server. Clones share state.
 #[derive(Clone)]
-pub struct Server(Arc<Current<TlsServer>>);
+pub struct Server(Arc<Reloading<TlsServer>>);
 
 /// The default configuration, and the overrides by requested server name (SNI).
-pub(crate) struct Faces {
-    usual: Arc<ServerConfig>,
+pub(crate) struct ServerConfigs {
+    default: Arc<ServerConfig>,
     by_name: BTreeMap<String, Arc<ServerConfig>>,
 }
 
@@ -27,19 +27,19 @@ impl Server {
     ///
     /// Every problem, with its configuration key.
     pub fn load(config: &TlsServer) -> Result<Self, Vec<Problem>> {
-        Current::load(config.clone()).map(|current| Self(Arc::new(current)))
+        Reloading::load(config.clone()).map(|current| Self(Arc::new(current)))
     }
 
     /// The configuration for clients that request this server name.
-    pub(crate) fn face(&self, name: Option<&str>) -> Arc<ServerConfig> {
-        let faces = self.0.get();
-        let chosen = name.and_then(|name| faces.by_name.get(&name.to_ascii_lowercase()));
-        chosen.unwrap_or(&faces.usual).clone()
+    pub(crate) fn server_config(&self, name: Option<&str>) -> Arc<ServerConfig> {
+        let configs = self.0.get();
+        let chosen = name.and_then(|name| configs.by_name.get(&name.to_ascii_lowercase()));
+        chosen.unwrap_or(&configs.default).clone()
     }
 }
 
-impl Live for Server {
-    fn refresh(&self) -> Refreshed {
+impl Reloadable for Server {
+    fn refresh(&self) -> RefreshOutcome {
         self.0.refresh()
     }
 
@@ -49,36 +49,36 @@ impl Live for Server {
 }
 
 impl Source for TlsServer {
-    type Made = Faces;
+    type Output = ServerConfigs;
 
     fn pems(&self) -> Vec<&Pem> {
         let own = [&self.identity.certificate, &self.identity.key].into_iter().chain(&self.client_authorities);
         own.chain(self.host_overrides.values().flat_map(Source::pems)).collect()
     }
 
-    fn shown(&self) -> Vec<&Pem> {
-        let others = self.host_overrides.values().flat_map(Source::shown);
+    fn presented(&self) -> Vec<&Pem> {
+        let others = self.host_overrides.values().flat_map(Source::presented);
         std::iter::once(&self.identity.certificate).chain(others).collect()
     }
 
-    fn make(&self, texts: &Texts) -> Result<Faces, Vec<Problem>> {
+    fn build(&self, texts: &PemTexts) -> Result<ServerConfigs, Vec<Problem>> {
         let mut problems = Vec::new();
-        let usual = face(self, texts).map_err(|problem| problems.push(problem));
+        let default = server_config(self, texts).map_err(|problem| problems.push(problem));
         let mut by_name = BTreeMap::new();
         for (name, server) in &self.host_overrides {
-            match face(server, texts) {
+            match server_config(server, texts) {
                 Ok(face) => _ = by_name.insert(name.clone(), face),
                 Err(problem) => problems.push(problem),
             }
         }
-        match usual {
-            Ok(usual) if problems.is_empty() => Ok(Faces { usual, by_name }),
+        match default {
+            Ok(default) if problems.is_empty() => Ok(ServerConfigs { default, by_name }),
             _ => Err(problems),
         }
     }
 }
 
-fn face(server: &TlsServer, texts: &Texts) -> Result<Arc<ServerConfig>, Problem> {
+fn server_config(server: &TlsServer, texts: &PemTexts) -> Result<Arc<ServerConfig>, Problem> {
     let identity = texts.identity(&server.identity)?;
     let problem = |path: &Pem, text: String| Problem::new(&path.path, text);
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();

@@ -13,7 +13,7 @@ use std::{
 use config::{Pem, PemSource, TlsClient, TlsIdentity, TlsServer};
 use futures_util::StreamExt;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
-use tls::{Client, Handshakes, Live, Reason, Refreshed, Server};
+use tls::{Client, Handshakes, Reason, RefreshOutcome, Reloadable, Server};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -43,7 +43,7 @@ impl Authority {
     }
 
     /// Issues a certificate for `name`, written to `file`.
-    fn vouch(&self, file: &str, name: &str, change: impl FnOnce(&mut CertificateParams)) -> TlsIdentity {
+    fn issue(&self, file: &str, name: &str, change: impl FnOnce(&mut CertificateParams)) -> TlsIdentity {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         change(&mut params);
         let key = KeyPair::generate().expect("a key");
@@ -81,21 +81,22 @@ fn client(authority: &Authority, identity: Option<TlsIdentity>) -> TlsClient {
 }
 
 /// A server that replies to every caller with the names in the caller's certificate.
-struct Port {
+struct TestServer {
     address: SocketAddr,
     refused: Arc<Mutex<Vec<Reason>>>,
 }
 
-impl Port {
+impl TestServer {
     async fn open(server: Server) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let refused = Arc::<Mutex<Vec<Reason>>>::default();
-        let heard = refused.clone();
-        let hear = Arc::new(move |_, reason| heard.lock().expect("whole").push(reason));
-        let mut shaken = Handshakes::accept(listener, server, Arc::new(|task| drop(tokio::spawn(task))), hear);
+        let recorded = refused.clone();
+        let on_refused = Arc::new(move |_, reason| recorded.lock().expect("whole").push(reason));
+        let mut connections =
+            Handshakes::accept(listener, server, Arc::new(|task| drop(tokio::spawn(task))), on_refused);
         tokio::spawn(async move {
-            while let Some(Ok(mut secured)) = shaken.next().await {
+            while let Some(Ok(mut secured)) = connections.next().await {
                 tokio::spawn(async move {
                     let names = secured.caller.names.clone().map_or("nobody".to_owned(), |names| names.list());
                     let mut byte = [0];
@@ -118,13 +119,13 @@ impl Port {
 
     /// Waits until the server has refused a caller for this reason.
     async fn refuses(&self, expected: Reason) {
-        let told = async {
+        let reported = async {
             while !self.refused.lock().expect("whole").contains(&expected) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let told = timeout(Duration::from_secs(60), told).await;
-        assert!(told.is_ok(), "{expected:?} is not among {:?}", self.refused.lock().expect("whole"));
+        let reported = timeout(Duration::from_secs(60), reported).await;
+        assert!(reported.is_ok(), "{expected:?} is not among {:?}", self.refused.lock().expect("whole"));
         self.refused.lock().expect("whole").clear();
     }
 }
@@ -149,16 +150,16 @@ fn load(client: &TlsClient) -> Client {
 async fn those_who_are_not_who_they_should_be_are_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let [ours, theirs] = ["ours", "theirs"].map(|name| Authority::new(folder.path(), name));
-    let shown = ours.vouch("server", "localhost", |_| ());
-    let port = Port::open(Server::load(&server(&shown, Some(&ours))).expect("it loads")).await;
+    let presented = ours.issue("server", "localhost", |_| ());
+    let port = TestServer::open(Server::load(&server(&presented, Some(&ours))).expect("it loads")).await;
 
-    let known = load(&client(&ours, Some(ours.vouch("known", "b.example", |_| ()))));
+    let known = load(&client(&ours, Some(ours.issue("known", "b.example", |_| ()))));
     let names = port.call(&known, "localhost").await.expect("all is well");
     assert_eq!(names, "b.example, rcgen self signed cert");
 
     // Failures detected on the client side.
     assert_eq!(port.call(&known, "other").await, Err(Reason::WrongName));
-    let blind = TlsClient { verify_host: false, ..client(&ours, Some(ours.vouch("blind", "b", |_| ()))) };
+    let blind = TlsClient { verify_host: false, ..client(&ours, Some(ours.issue("blind", "b", |_| ()))) };
     assert!(port.call(&load(&blind), "other").await.is_ok(), "no name is compared");
     let distrusting = load(&client(&theirs, None));
     assert_eq!(port.call(&distrusting, "localhost").await, Err(Reason::UnknownAuthority));
@@ -172,9 +173,9 @@ async fn those_who_are_not_who_they_should_be_are_refused() {
         port.refuses(expected).await;
     };
     check(None, Reason::NoCertificate).await;
-    check(Some(theirs.vouch("stranger", "b", |_| ())), Reason::UnknownAuthority).await;
+    check(Some(theirs.issue("stranger", "b", |_| ())), Reason::UnknownAuthority).await;
     let old = |params: &mut CertificateParams| params.not_after = date_time_ymd(2020, 1, 1);
-    check(Some(ours.vouch("old", "b", old)), Reason::Expired).await;
+    check(Some(ours.issue("old", "b", old)), Reason::Expired).await;
 
     let mut plain = TcpStream::connect(port.address).await.expect("it listens");
     plain.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("it reads");
@@ -185,19 +186,19 @@ async fn those_who_are_not_who_they_should_be_are_refused() {
 async fn an_old_server_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let ours = Authority::new(folder.path(), "ours");
-    let shown = ours.vouch("server", "localhost", |params| params.not_after = date_time_ymd(2020, 1, 1));
-    let port = Port::open(Server::load(&server(&shown, None)).expect("it loads")).await;
+    let presented = ours.issue("server", "localhost", |params| params.not_after = date_time_ymd(2020, 1, 1));
+    let port = TestServer::open(Server::load(&server(&presented, None)).expect("it loads")).await;
     assert_eq!(port.call(&load(&client(&ours, None)), "localhost").await, Err(Reason::Expired));
-    port.refuses(Reason::NotBelieved("expired".into())).await;
+    port.refuses(Reason::RejectedByPeer("expired".into())).await;
 }
 
 #[tokio::test]
 async fn a_server_has_several_names() {
     let folder = tempfile::tempdir().expect("a folder");
     let ours = Authority::new(folder.path(), "ours");
-    let mut config = server(&ours.vouch("usual", "localhost", |_| ()), None);
-    config.host_overrides.insert("b.example".into(), server(&ours.vouch("b", "b.example", |_| ()), Some(&ours)));
-    let port = Port::open(Server::load(&config).expect("it loads")).await;
+    let mut config = server(&ours.issue("usual", "localhost", |_| ()), None);
+    config.host_overrides.insert("b.example".into(), server(&ours.issue("b", "b.example", |_| ()), Some(&ours)));
+    let port = TestServer::open(Server::load(&config).expect("it loads")).await;
     let anybody = load(&client(&ours, None));
     assert_eq!(port.call(&anybody, "localhost").await, Ok("nobody".into()));
     assert!(port.call(&anybody, "B.example").await.is_err(), "there a certificate is required");
@@ -208,22 +209,22 @@ async fn a_server_has_several_names() {
 async fn certificates_change_and_connections_live_on() {
     let folder = tempfile::tempdir().expect("a folder");
     let [old, new] = ["old", "new"].map(|name| Authority::new(folder.path(), name));
-    let shown = old.vouch("server", "localhost", |_| ());
-    let served = Server::load(&server(&shown, None)).expect("it loads");
-    let port = Port::open(served.clone()).await;
+    let presented = old.issue("server", "localhost", |_| ());
+    let served = Server::load(&server(&presented, None)).expect("it loads");
+    let port = TestServer::open(served.clone()).await;
     let before = load(&client(&old, None));
     let stream = TcpStream::connect(port.address).await.expect("it listens");
     let mut open = before.connect("localhost", stream).await.expect("all is well");
-    assert_eq!(served.refresh(), Refreshed::Same);
+    assert_eq!(served.refresh(), RefreshOutcome::Unchanged);
 
     fs::write(folder.path().join("server.key"), "half of it").expect("write it");
-    let Refreshed::Kept(problems) = served.refresh() else { panic!("half of a pair is none") };
+    let RefreshOutcome::Failed(problems) = served.refresh() else { panic!("half of a pair is none") };
     assert_eq!(problems[0].path, "server.key");
     assert!(port.call(&before, "localhost").await.is_ok(), "what was used is used on");
 
-    let _ = new.vouch("server", "localhost", |params| params.not_after = date_time_ymd(2030, 1, 1));
-    assert_eq!(served.refresh(), Refreshed::New);
-    assert_eq!(served.expiries()[0].end, 1_893_456_000);
+    let _ = new.issue("server", "localhost", |params| params.not_after = date_time_ymd(2030, 1, 1));
+    assert_eq!(served.refresh(), RefreshOutcome::Reloaded);
+    assert_eq!(served.expiries()[0].not_after, 1_893_456_000);
     assert_eq!(port.call(&before, "localhost").await, Err(Reason::UnknownAuthority));
     assert!(port.call(&load(&client(&new, None)), "localhost").await.is_ok());
     assert_eq!(ask(&mut open).await.expect("it lives on"), "nobody");
@@ -231,34 +232,34 @@ async fn certificates_change_and_connections_live_on() {
 
 /// Many connections stay silent. A later caller is still served, and the silent ones are eventually closed.
 #[tokio::test]
-async fn nobody_holds_a_port() {
+async fn silent_callers_do_not_block_the_port() {
     let folder = tempfile::tempdir().expect("a folder");
     let ours = Authority::new(folder.path(), "ours");
-    let shown = ours.vouch("server", "localhost", |_| ());
-    let port = Port::open(Server::load(&server(&shown, None)).expect("it loads")).await;
+    let presented = ours.issue("server", "localhost", |_| ());
+    let port = TestServer::open(Server::load(&server(&presented, None)).expect("it loads")).await;
     let mut silent = Vec::new();
     for _ in 0..600 {
         silent.push(TcpStream::connect(port.address).await.expect("it listens"));
     }
     assert_eq!(port.call(&load(&client(&ours, None)), "localhost").await, Ok("nobody".into()));
-    port.refuses(Reason::Crowded).await;
+    port.refuses(Reason::Throttled).await;
     let mut byte = [0];
     let ended = timeout(Duration::from_secs(60), silent.last_mut().expect("many").read(&mut byte)).await;
     assert_eq!(ended.expect("it is not waited for forever").unwrap_or(0), 0);
 }
 
 #[test]
-fn mistakes_are_told_by_their_keys() {
+fn problems_are_reported_with_their_keys() {
     let folder = tempfile::tempdir().expect("a folder");
     let ours = Authority::new(folder.path(), "ours");
-    let good = ours.vouch("server", "localhost", |_| ());
-    let other = ours.vouch("other", "localhost", |_| ());
+    let good = ours.issue("server", "localhost", |_| ());
+    let other = ours.issue("other", "localhost", |_| ());
     fs::write(folder.path().join("empty"), "").expect("write it");
     let check = |certificate: &Pem, key: &Pem, expected: &str| {
         let identity = TlsIdentity { certificate: certificate.clone(), key: key.clone() };
         let problems = Server::load(&server(&identity, None)).map(drop).expect_err("refused");
-        let told = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
-        assert_eq!(told.replace(&format!("{}/", folder.path().display()), ""), expected);
+        let reported = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
+        assert_eq!(reported.replace(&format!("{}/", folder.path().display()), ""), expected);
     };
     check(&pem(folder.path(), "none"), &good.key, "none: none does not exist");
     check(&good.certificate, &other.key, "other.key: is not the key of server.pem");

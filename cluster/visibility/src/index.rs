@@ -5,7 +5,7 @@ use replicator::{
     io::VisibilityRecord,
 };
 use store::{
-    Answer, Unavailable,
+    StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
@@ -15,7 +15,7 @@ pub trait Index: Send + Sync + 'static {
     /// Writes entries durably. Each is for a different run. After a failure, any of them may have been written.
     ///
     /// An entry never replaces one that a later owner of its shard wrote.
-    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>>;
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> StoreFuture<'a, Result<(), Unavailable>>;
 
     /// Lists a page of runs.
     fn list<'a>(
@@ -24,13 +24,14 @@ pub trait Index: Send + Sync + 'static {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>>;
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>>;
 
     /// Counts the matching runs.
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>>;
+    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query)
+    -> StoreFuture<'a, Result<Count, VisibilityError>>;
 
     /// Closes the index. Nothing more is written.
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(async {})
     }
 }

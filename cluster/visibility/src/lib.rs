@@ -1,6 +1,6 @@
 //! Visibility records kept outside the cluster's store.
 //!
-//! [`Queued`] wraps a store. It turns the visibility writes of a transaction into tasks of the same transaction. A
+//! [`QueuedStore`] wraps a store. It turns the visibility writes of a transaction into tasks of the same transaction. A
 //! `pump` for each [`Index`] reads these tasks and writes them to the index, in order. No write of a workflow waits for
 //! an index.
 //!
@@ -22,6 +22,6 @@ mod queued;
 pub use crate::{
     index::{Entry, Index, Version},
     pump::Health,
-    queued::{Parts, Queued},
+    queued::{Parts, QueuedStore},
     sql::{Opener, SqlIndex},
 };

@@ -21,7 +21,7 @@ use crate::{
     change,
     index::{Entry, Index, Version},
     queue::{self, Queues},
-    sql::unread,
+    sql::load_error,
 };
 
 /// The health of an index.
@@ -46,7 +46,7 @@ pub(crate) struct Pump {
 }
 
 /// Tasks that were read from one queue.
-struct Read {
+struct TaskBatch {
     version: Version,
     /// Each entry with its task id and the time when it was written.
     entries: Vec<(i64, Timestamp, Entry)>,
@@ -60,30 +60,30 @@ impl Pump {
     pub(crate) async fn push(&self) -> Result<bool, Unavailable> {
         let Some(reader) = self.reader else { return Ok(false) };
         let unread = self.queues.unread(reader);
-        let limit = (ROUND / unread.len().max(1)).max(4);
-        let (mut reads, mut trouble) = (Vec::new(), None);
+        let limit = (TASKS_PER_ROUND / unread.len().max(1)).max(4);
+        let (mut reads, mut read_error) = (Vec::new(), None);
         for read in join_all(unread.into_iter().map(|(version, ids)| self.read(version, ids, limit))).await {
             // A shard that cannot be read does not block the others.
-            reads.extend(read.map_err(|cause| trouble = Some(cause)));
+            reads.extend(read.map_err(|cause| read_error = Some(cause)));
         }
         let all: Vec<_> = reads.iter().flat_map(|read| &read.entries).collect();
         self.health().behind_since = all.iter().map(|(_, written, _)| *written).min();
         let newest: BTreeMap<_, _> = all.into_iter().map(|(.., entry)| (&entry.run, entry)).collect();
         self.write(newest.into_values().cloned().collect()).await?;
         let has_more = reads.iter().any(|read| read.has_more);
-        for Read { version, entries, end, .. } in reads {
+        for TaskBatch { version, entries, end, .. } in reads {
             self.queues.advance(reader, version, entries.into_iter().map(|(id, ..)| id).collect(), end);
         }
-        trouble.filter(|_| !has_more).map_or(Ok(has_more), Err)
+        read_error.filter(|_| !has_more).map_or(Ok(has_more), Err)
     }
 
-    async fn read(&self, version: Version, ids: Range<i64>, limit: usize) -> Result<Read, Unavailable> {
+    async fn read(&self, version: Version, ids: Range<i64>, limit: usize) -> Result<TaskBatch, Unavailable> {
         let load = Load::Tasks { category: Category::Visibility, after: Some(queue::key(ids.start - 1)), limit };
         let tasks = match self.queues.recent(version, ids.clone(), limit) {
             Some(tasks) => tasks,
             None => match self.queues.store.load(version.shard, load).await {
                 Loaded::Tasks(tasks) => tasks,
-                other => return Err(unread(other)),
+                other => return Err(load_error(other)),
             },
         };
         let end = tasks.get(limit - 1).map_or(ids.end, |last| ids.end.min(last.key.id.0 + 1));
@@ -95,7 +95,7 @@ impl Pump {
             let record = change.record.map(|record| change::from_wire(task.run.clone(), record));
             entries.push((task.key.id.0, Timestamp(change.written), Entry { run: task.run, record, version }));
         }
-        Ok(Read { version, entries, end, has_more: end < ids.end })
+        Ok(TaskBatch { version, entries, end, has_more: end < ids.end })
     }
 
     pub(crate) async fn write(&self, entries: Vec<Entry>) -> Result<(), Unavailable> {
@@ -108,7 +108,7 @@ impl Pump {
         } else {
             // Another process may have acquired a shard and written newer entries.
             let shards: BTreeMap<_, _> = entries.iter().map(|entry| (entry.version.shard, entry.version)).collect();
-            self.queues.confirm(shards.into_values().collect()).await;
+            self.queues.confirm_ownership(shards.into_values().collect()).await;
         }
         written
     }
@@ -119,4 +119,4 @@ impl Pump {
 }
 
 /// Number of tasks per round.
-const ROUND: usize = 1000;
+const TASKS_PER_ROUND: usize = 1000;

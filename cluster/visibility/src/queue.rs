@@ -16,7 +16,7 @@ use replicator::{
 };
 use store::Store;
 
-use crate::{index::Version, sql::nothing};
+use crate::{index::Version, sql::empty_transaction};
 
 /// The queues of the shards that this process has acquired.
 pub(crate) struct Queues {
@@ -55,18 +55,18 @@ impl Recent {
     }
 
     fn add(&mut self, task: HistoryTask) {
-        self.bytes += weight(&task);
+        self.bytes += estimated_size(&task);
         self.tasks.insert(task.key.id.0, task);
     }
 
     fn forget_below(&mut self, id: i64) {
         while let Some(oldest) = self.tasks.first_entry().filter(|oldest| *oldest.key() < id) {
-            self.bytes -= weight(&oldest.remove());
+            self.bytes -= estimated_size(&oldest.remove());
         }
     }
 }
 
-fn weight(task: &HistoryTask) -> usize {
+fn estimated_size(task: &HistoryTask) -> usize {
     size_of::<HistoryTask>() + if let TaskKind::Visibility(change) = &task.kind { change.len() } else { 0 }
 }
 
@@ -78,7 +78,7 @@ impl Queue {
 }
 
 /// The task ids of an in-flight transaction.
-pub(crate) struct Writing<'a> {
+pub(crate) struct IdReservation<'a> {
     queues: &'a Queues,
     shard: ShardId,
     range: RangeId,
@@ -87,13 +87,13 @@ pub(crate) struct Writing<'a> {
     pub(crate) durable: Option<Vec<HistoryTask>>,
 }
 
-impl Drop for Writing<'_> {
+impl Drop for IdReservation<'_> {
     fn drop(&mut self) {
         self.queues.with(self.shard, self.range, |queue| {
             queue.writing.remove(&self.first);
             let is_known = self.durable.is_some();
             self.durable.take().into_iter().flatten().for_each(|task| queue.recent.add(task));
-            if !is_known || RECENT_BYTES < queue.recent.bytes {
+            if !is_known || MAX_RECENT_BYTES < queue.recent.bytes {
                 queue.recent = Recent::empty(queue.next_id);
             }
         });
@@ -110,7 +110,7 @@ impl Queues {
     }
 
     /// Registers an acquired shard. Its queue is read from the beginning.
-    pub(crate) fn taken(&self, shard: ShardId, range: RangeId) {
+    pub(crate) fn on_acquired(&self, shard: ShardId, range: RangeId) {
         let mut shards = self.lock();
         if shards.get(&shard).is_none_or(|queue| queue.range < range) {
             let (first, cursors) = (range.0 << 32, vec![0; self.readers]);
@@ -130,12 +130,12 @@ impl Queues {
     }
 
     /// Allocates task ids. Returns `None` if the shard is not ours under this range.
-    pub(crate) fn draw(&self, shard: ShardId, range: RangeId, count: usize) -> Option<Writing<'_>> {
+    pub(crate) fn reserve_ids(&self, shard: ShardId, range: RangeId, count: usize) -> Option<IdReservation<'_>> {
         self.with(shard, range, |queue| {
             let first = queue.next_id;
             queue.next_id += count as i64;
             queue.writing.insert(first);
-            Writing { queues: self, shard, range, first, durable: None }
+            IdReservation { queues: self, shard, range, first, durable: None }
         })
     }
 
@@ -154,16 +154,16 @@ impl Queues {
     }
 
     /// The first tasks with these ids, if all of them are cached.
-    pub(crate) fn recent(&self, of: Version, ids: Range<i64>, limit: usize) -> Option<Vec<HistoryTask>> {
-        self.with(of.shard, of.range, |Queue { recent, .. }| {
+    pub(crate) fn recent(&self, version: Version, ids: Range<i64>, limit: usize) -> Option<Vec<HistoryTask>> {
+        self.with(version.shard, version.range, |Queue { recent, .. }| {
             (recent.from <= ids.start)
                 .then(|| recent.tasks.range(ids).take(limit).map(|(_, task)| task.clone()).collect())
         })?
     }
 
     /// Records that a reader has these tasks, and with them all below `end`.
-    pub(crate) fn advance(&self, reader: usize, of: Version, ids: Vec<i64>, end: i64) {
-        self.with(of.shard, of.range, |queue| {
+    pub(crate) fn advance(&self, reader: usize, version: Version, ids: Vec<i64>, end: i64) {
+        self.with(version.shard, version.range, |queue| {
             queue.cursors[reader] = end;
             queue.recent.forget_below(queue.cursors.iter().copied().fold(end, i64::min));
             queue.done.extend(ids.into_iter().filter(|id| queue.cursors.iter().all(|cursor| id < cursor)));
@@ -171,26 +171,27 @@ impl Queues {
     }
 
     /// Whether every reader has every task.
-    pub(crate) fn is_read(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.lock().values().all(|queue| queue.cursors.iter().all(|cursor| *cursor == queue.next_id))
     }
 
     /// Deletes tasks that all readers have. Returns whether more are waiting.
     pub(crate) async fn clean(&self) -> bool {
         let done = |(shard, queue): (&ShardId, &Queue)| {
-            (*shard, queue.range, queue.done.iter().copied().take(TOGETHER).collect())
+            (*shard, queue.range, queue.done.iter().copied().take(DELETE_BATCH_SIZE).collect())
         };
         let all: Vec<(_, _, Vec<i64>)> =
             self.lock().iter().filter(|(_, queue)| !queue.done.is_empty()).map(done).collect();
         let cleaned = all.into_iter().map(|(shard, range, ids)| async move {
             let is_deleted = self.delete(shard, range, &ids).await;
-            is_deleted && self.with(shard, range, |queue| queue.done.drain(..ids.len()).len()) == Some(TOGETHER)
+            is_deleted
+                && self.with(shard, range, |queue| queue.done.drain(..ids.len()).len()) == Some(DELETE_BATCH_SIZE)
         });
         join_all(cleaned).await.contains(&true)
     }
 
     /// Returns those of these shards that are confirmed to be still ours.
-    pub(crate) async fn confirm(&self, versions: Vec<Version>) -> BTreeSet<ShardId> {
+    pub(crate) async fn confirm_ownership(&self, versions: Vec<Version>) -> BTreeSet<ShardId> {
         let ours = versions
             .into_iter()
             .map(|Version { shard, range, .. }| async move { self.delete(shard, range, &[]).await.then_some(shard) });
@@ -200,7 +201,7 @@ impl Queues {
     /// Returns whether the tasks were deleted. If another process owns the shard, its queue is dropped.
     async fn delete(&self, shard: ShardId, range: RangeId, ids: &[i64]) -> bool {
         let completed = ids.iter().map(|id| (Category::Visibility, key(*id))).collect();
-        let outcome = self.store.commit(Transaction { completed, ..nothing(shard, range) }).await;
+        let outcome = self.store.commit(Transaction { completed, ..empty_transaction(shard, range) }).await;
         let mut shards = self.lock();
         if outcome == Ok(CommitOutcome::ShardOwnershipLost)
             && shards.get(&shard).is_some_and(|queue| queue.range == range)
@@ -220,7 +221,7 @@ impl Queues {
 }
 
 /// Maximum bytes of cached tasks per shard.
-const RECENT_BYTES: usize = 64 << 10;
+const MAX_RECENT_BYTES: usize = 64 << 10;
 
 /// Maximum number of tasks that one transaction deletes.
-const TOGETHER: usize = 2000;
+const DELETE_BATCH_SIZE: usize = 2000;

@@ -16,7 +16,7 @@ use replicator::{
     version::FailoverVersion,
 };
 use store::{
-    Answer, Spawner, Store, Unavailable,
+    Spawner, Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use tokio::time::sleep;
@@ -27,10 +27,10 @@ use crate::{
     pump::{Health, Pump},
     queue::{self, Queues},
     rebuild::Rebuilder,
-    sql::Beside,
+    sql::InStoreIndex,
 };
 
-/// The components of a [`Queued`].
+/// The components of a [`QueuedStore`].
 pub struct Parts {
     /// The cluster's store.
     pub store: Arc<dyn Store>,
@@ -44,7 +44,7 @@ pub struct Parts {
 }
 
 /// Keeps the contract of a store, except that a write appears in visibility queries a moment later.
-pub struct Queued {
+pub struct QueuedStore {
     store: Arc<dyn Store>,
     queues: Arc<Queues>,
     pumps: Vec<Arc<Pump>>,
@@ -52,7 +52,7 @@ pub struct Queued {
     work: AbortHandle,
 }
 
-impl Queued {
+impl QueuedStore {
     /// Starts the pumps on `spawner`.
     ///
     /// # Panics
@@ -65,7 +65,7 @@ impl Queued {
         let queues = Arc::new(Queues::new(store.clone(), readers.len()));
         let pumps = indexes.into_iter().map(|(name, index)| {
             let reader = index.as_ref().and_then(|_| readers.next());
-            let index = index.unwrap_or_else(|| Arc::new(Beside(store.clone())));
+            let index = index.unwrap_or_else(|| Arc::new(InStoreIndex(store.clone())));
             Arc::new(Pump { name, index, queues: queues.clone(), reader, health: Mutex::default() })
         });
         let pumps: Vec<_> = pumps.collect();
@@ -83,30 +83,30 @@ impl Queued {
     /// Whether every index has everything that was written.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        self.queues.is_read()
+        self.queues.is_caught_up()
     }
 }
 
 async fn drive(pump: Arc<Pump>, mut rebuilder: Rebuilder) {
-    let mut rest = LINGER;
+    let mut delay = LINGER;
     loop {
         let (pushed, rebuilt) = (pump.push().await, rebuilder.step(&pump).await);
         match pushed.and_then(|has_more| Ok(rebuilt? || has_more)) {
             Ok(true) => continue,
-            Ok(false) => rest = LINGER,
+            Ok(false) => delay = LINGER,
             Err(cause) => {
                 tracing::warn!(index = pump.name, %cause, "the visibility store is falling behind");
                 pump.health().failures += 1;
-                rest = LONGEST_REST.min(rest * 2);
+                delay = MAX_BACKOFF.min(delay * 2);
             }
         }
-        sleep(rest).await;
+        sleep(delay).await;
     }
 }
 
 async fn clean(queues: Arc<Queues>) {
     loop {
-        sleep(CLEAN).await;
+        sleep(CLEANUP_INTERVAL).await;
         while queues.clean().await {}
     }
 }
@@ -115,20 +115,20 @@ async fn clean(queues: Arc<Queues>) {
 const LINGER: Duration = Duration::from_millis(100);
 
 /// Maximum backoff for a failing index.
-const LONGEST_REST: Duration = Duration::from_secs(3);
+const MAX_BACKOFF: Duration = Duration::from_secs(3);
 
 /// How often tasks are deleted.
-const CLEAN: Duration = Duration::from_secs(1);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Store for Queued {
+impl Store for QueuedStore {
     store::forward!(store);
 
-    fn commit(&self, mut transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
-        let shown = transaction
+    fn commit(&self, mut transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
+        let upserts = transaction
             .visibility
             .iter()
             .map(|VisibilityWrite::Put(record)| (record.run.clone(), Some(change::to_wire(*record.clone()))));
-        let changes: Vec<_> = shown.chain(transaction.removed().map(|run| (run.clone(), None))).collect();
+        let changes: Vec<_> = upserts.chain(transaction.removed().map(|run| (run.clone(), None))).collect();
         if changes.is_empty() {
             return self.store.commit(transaction);
         }
@@ -139,27 +139,28 @@ impl Store for Queued {
                 .retain(|VisibilityWrite::Put(record)| transaction.runs.iter().all(|write| write.run != record.run));
         }
         Box::pin(async move {
-            let Some(mut writing) = self.queues.draw(transaction.shard, transaction.range, changes.len()) else {
+            let Some(mut reservation) = self.queues.reserve_ids(transaction.shard, transaction.range, changes.len())
+            else {
                 return Ok(CommitOutcome::ShardOwnershipLost);
             };
             let own = transaction.tasks.len();
-            for ((run, record), id) in changes.into_iter().zip(writing.first..) {
+            for ((run, record), id) in changes.into_iter().zip(reservation.first..) {
                 let kind = TaskKind::Visibility(Change { written: (self.clock)().0, record }.encode_to_vec().into());
                 transaction.tasks.push(HistoryTask { key: queue::key(id), run, version: FailoverVersion::EMPTY, kind });
             }
             let tasks = transaction.tasks[own..].to_vec();
             // After an unknown outcome the shard is reacquired, and its queue is read from the beginning.
             let outcome = self.store.commit(transaction).await;
-            writing.durable = (outcome == Ok(CommitOutcome::Committed)).then_some(tasks);
+            reservation.durable = (outcome == Ok(CommitOutcome::Committed)).then_some(tasks);
             outcome
         })
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
         Box::pin(async move {
             let loaded = self.store.load(shard, load).await;
             if let Loaded::Shard { range, .. } = loaded {
-                self.queues.taken(shard, range);
+                self.queues.on_acquired(shard, range);
             }
             loaded
         })
@@ -171,15 +172,19 @@ impl Store for Queued {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         self.pumps[0].index.list(namespace, query, size, token)
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         self.pumps[0].index.count(namespace, query)
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         self.work.abort();
         Box::pin(async {
             self.store.close().await;

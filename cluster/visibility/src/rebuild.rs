@@ -55,7 +55,7 @@ async fn change(store: &dyn Store, edit: impl Fn(&mut Rebuild)) -> Result<Rebuil
 /// One pump's share of a rebuild.
 pub(crate) struct Rebuilder {
     shard_count: u32,
-    next_look: Instant,
+    next_check: Instant,
     pass: Option<Pass>,
 }
 
@@ -70,20 +70,20 @@ struct Pass {
 
 enum Stage {
     /// Scanning the store's runs, after this one.
-    Stored(Option<RunKey>),
+    ScanStore(Option<RunKey>),
     /// Scanning the index's runs, from this token on.
-    Listed(Bytes),
+    ScanIndex(Bytes),
 }
 
 impl Rebuilder {
     pub(crate) fn new(shard_count: u32) -> Self {
-        Self { shard_count, next_look: Instant::now() + LOOK, pass: None }
+        Self { shard_count, next_check: Instant::now() + CHECK_INTERVAL, pass: None }
     }
 
     /// Processes one page, if there is any work. Returns whether there is more.
     pub(crate) async fn step(&mut self, pump: &Pump) -> Result<bool, Unavailable> {
-        if self.pass.is_none() && self.next_look <= Instant::now() {
-            self.next_look = Instant::now() + LOOK;
+        if self.pass.is_none() && self.next_check <= Instant::now() {
+            self.next_check = Instant::now() + CHECK_INTERVAL;
             self.pass = Pass::begin(pump).await?;
         }
         let Some(pass) = &mut self.pass else { return Ok(false) };
@@ -112,7 +112,7 @@ impl Pass {
         let mut rebuild = describe(&*pump.queues.store).await?;
         let shards =
             rebuild.indexes.remove(&pump.name).unwrap_or_default().shard_ids.into_iter().map(ShardId).collect();
-        let mut pass = Self { number: rebuild.number, shards, namespaces: Vec::new(), stage: Stage::Stored(None) };
+        let mut pass = Self { number: rebuild.number, shards, namespaces: Vec::new(), stage: Stage::ScanStore(None) };
         pass.shards = pass.owned(pump).await;
         if pass.shards.is_empty() {
             return Ok(None);
@@ -124,7 +124,7 @@ impl Pass {
 
     async fn owned(&self, pump: &Pump) -> BTreeSet<ShardId> {
         let versions = pump.queues.versions().into_values().filter(|version| self.shards.contains(&version.shard));
-        pump.queues.confirm(versions.collect()).await
+        pump.queues.confirm_ownership(versions.collect()).await
     }
 
     /// Returns the numbers of runs written and removed.
@@ -133,30 +133,32 @@ impl Pass {
         let (store, versions) = (&*pump.queues.store, pump.queues.versions());
         self.shards.retain(|shard| versions.contains_key(shard));
         let (runs, next): (Vec<RunKey>, _) = match &self.stage {
-            Stage::Stored(after) => {
-                let runs =
-                    store.scan(namespace, after.as_ref().map(|run| (&run.workflow.workflow, run.run)), PAGE).await?;
+            Stage::ScanStore(after) => {
+                let runs = store
+                    .scan(namespace, after.as_ref().map(|run| (&run.workflow.workflow, run.run)), PAGE_SIZE)
+                    .await?;
                 let runs = runs
                     .into_iter()
                     .map(|run| RunKey { workflow: WorkflowKey { namespace, workflow: run.workflow }, run: run.run });
                 let runs: Vec<_> = runs.collect();
-                let next =
-                    runs.get(PAGE - 1).map_or(Stage::Listed(Bytes::new()), |last| Stage::Stored(Some(last.clone())));
+                let next = runs
+                    .get(PAGE_SIZE - 1)
+                    .map_or(Stage::ScanIndex(Bytes::new()), |last| Stage::ScanStore(Some(last.clone())));
                 (runs, Some(next))
             }
-            Stage::Listed(token) => {
-                let page = pump.index.list(namespace, &Query::default(), PAGE, token).await;
+            Stage::ScanIndex(token) => {
+                let page = pump.index.list(namespace, &Query::default(), PAGE_SIZE, token).await;
                 let page = page.map_err(|error| Unavailable(error.to_string()))?;
                 (
                     page.records.into_iter().map(|record| record.run).collect(),
-                    (!page.next.is_empty()).then_some(Stage::Listed(page.next)),
+                    (!page.next.is_empty()).then_some(Stage::ScanIndex(page.next)),
                 )
             }
         };
         let runs = runs.into_iter().map(|run| (shard_of(namespace, &run.workflow.workflow, shard_count), run));
         let runs: Vec<_> = runs.filter(|(shard, _)| self.shards.contains(shard)).collect();
         let found = try_join_all(runs.iter().map(|(shard, run)| sql::read(store, *shard, run))).await?;
-        let removes = matches!(self.stage, Stage::Listed(_));
+        let removes = matches!(self.stage, Stage::ScanIndex(_));
         let entries = runs.into_iter().zip(found).filter(|(_, found)| found.is_none() == removes);
         let entries: Vec<_> = entries
             .map(|((shard, run), found)| Entry { run, record: found.unzip().1, version: versions[&shard] })
@@ -165,13 +167,13 @@ impl Pass {
         pump.write(entries).await?;
         self.stage = next.unwrap_or_else(|| {
             self.namespaces.pop();
-            Stage::Stored(None)
+            Stage::ScanStore(None)
         });
         Ok(if removes { (0, count) } else { (count, 0) })
     }
 }
 
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 
 /// How often a pump checks whether a rebuild was requested.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);

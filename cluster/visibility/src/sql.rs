@@ -16,7 +16,7 @@ use replicator::{
     workflow::MutableState,
 };
 use store::{
-    Answer, Failed, Store, Unavailable,
+    Failed, Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use tokio::sync::{Mutex, OnceCell};
@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, OnceCell};
 use crate::index::{Entry, Index};
 
 /// Opens a database.
-pub type Opener = Box<dyn Fn() -> Answer<'static, Result<Arc<dyn Store>, Failed>> + Send + Sync>;
+pub type Opener = Box<dyn Fn() -> StoreFuture<'static, Result<Arc<dyn Store>, Failed>> + Send + Sync>;
 
 /// A separate visibility database. It has the schema of a store, and an empty run for each record. So filters are the
 /// same SQL, and its own range ids fence out former owners.
@@ -56,7 +56,7 @@ impl SqlIndex {
 }
 
 impl Index for SqlIndex {
-    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> StoreFuture<'a, Result<(), Unavailable>> {
         Box::pin(async move {
             let store = self.store().await?;
             let mut kept = self.ranges.lock().await;
@@ -64,7 +64,7 @@ impl Index for SqlIndex {
             let mut ranges = std::mem::take(&mut *kept);
             let owner = |entry: &Entry| (entry.version.shard, entry.version.range);
             let new: BTreeSet<_> = entries.iter().map(owner).filter(|owner| !ranges.contains_key(owner)).collect();
-            let taken = try_join_all(new.iter().map(|(shard, range)| take(store, *shard, *range))).await?;
+            let taken = try_join_all(new.iter().map(|(shard, range)| acquire_shard(store, *shard, *range))).await?;
             ranges.extend(new.into_iter().zip(taken));
             try_join_all(entries.iter().map(|entry| put(store, ranges[&owner(entry)], entry))).await?;
             *kept = ranges;
@@ -78,17 +78,21 @@ impl Index for SqlIndex {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         Box::pin(async move {
             self.store().await.map_err(VisibilityError::Unavailable)?.list(namespace, query, size, token).await
         })
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         Box::pin(async move { self.store().await.map_err(VisibilityError::Unavailable)?.count(namespace, query).await })
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(async {
             if let Some(store) = self.store.get() {
                 store.close().await;
@@ -99,10 +103,10 @@ impl Index for SqlIndex {
 
 /// Acquires a shard of the index. The shard's record holds the range id that its last writer had in the cluster's
 /// store.
-async fn take(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<RangeId, Unavailable> {
-    let (range, last) = match store.load(shard, Load::AcquireShard { leaps: false }).await {
+async fn acquire_shard(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<RangeId, Unavailable> {
+    let (range, last) = match store.load(shard, Load::AcquireShard { skip_ahead: false }).await {
         Loaded::Shard { range, state, .. } => (range, state),
-        other => return Err(unread(other)),
+        other => return Err(load_error(other)),
     };
     let ours = Bytes::copy_from_slice(&owned.0.to_be_bytes());
     if ours < last {
@@ -110,34 +114,34 @@ async fn take(store: &dyn Store, shard: ShardId, owned: RangeId) -> Result<Range
             "a later owner of shard {shard}, or another cluster, has written to the visibility database"
         )));
     }
-    committed(store.commit(Transaction { shard_state: Some(ours), ..nothing(shard, range) }).await?)?;
+    committed(store.commit(Transaction { shard_state: Some(ours), ..empty_transaction(shard, range) }).await?)?;
     Ok(range)
 }
 
 /// Writes an entry. Whether the run exists is unknown, so the likelier case is tried first.
 async fn put(store: &dyn Store, range: RangeId, entry: &Entry) -> Result<(), Unavailable> {
     const ONE: RecordVersion = RecordVersion(1);
-    let attempt = |is_there: bool| {
+    let attempt = |exists: bool| {
         let change = match entry.record {
             Some(_) => unchanged(ONE, Bytes::new()),
             None => RunChange::Delete { branches: Vec::new() },
         };
-        let runs = vec![RunWrite { run: entry.run.clone(), expected: is_there.then_some(ONE), change }];
+        let runs = vec![RunWrite { run: entry.run.clone(), expected: exists.then_some(ONE), change }];
         let visibility = entry.record.iter().map(|record| VisibilityWrite::Put(record.clone().into())).collect();
-        store.commit(Transaction { runs, visibility, ..nothing(entry.version.shard, range) })
+        store.commit(Transaction { runs, visibility, ..empty_transaction(entry.version.shard, range) })
     };
-    let is_there = entry.record.as_ref().is_none_or(|record| record.close_time.is_some());
-    match attempt(is_there).await? {
-        CommitOutcome::ConditionFailed => committed(attempt(!is_there).await?),
+    let exists = entry.record.as_ref().is_none_or(|record| record.close_time.is_some());
+    match attempt(exists).await? {
+        CommitOutcome::ConditionFailed => committed(attempt(!exists).await?),
         outcome => committed(outcome),
     }
 }
 
 /// The visibility records in the cluster's own store. Transactions write them directly, so only a rebuild writes
 /// through this.
-pub(crate) struct Beside(pub(crate) Arc<dyn Store>);
+pub(crate) struct InStoreIndex(pub(crate) Arc<dyn Store>);
 
-impl Beside {
+impl InStoreIndex {
     /// Writes the current record of a run, on condition that the run has not changed.
     async fn renew(&self, entry: &Entry) -> Result<(), Unavailable> {
         let Entry { run, version, .. } = entry;
@@ -148,7 +152,11 @@ impl Beside {
                 change: unchanged(stored.record, stored.state),
             }];
             let visibility = vec![VisibilityWrite::Put(record.into())];
-            match self.0.commit(Transaction { runs, visibility, ..nothing(version.shard, version.range) }).await? {
+            match self
+                .0
+                .commit(Transaction { runs, visibility, ..empty_transaction(version.shard, version.range) })
+                .await?
+            {
                 CommitOutcome::ConditionFailed => {}
                 outcome => return committed(outcome),
             }
@@ -157,8 +165,8 @@ impl Beside {
     }
 }
 
-impl Index for Beside {
-    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+impl Index for InStoreIndex {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> StoreFuture<'a, Result<(), Unavailable>> {
         Box::pin(async { try_join_all(entries.iter().map(|entry| self.renew(entry))).await.map(drop) })
     }
 
@@ -168,11 +176,15 @@ impl Index for Beside {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         self.0.list(namespace, query, size, token)
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         self.0.count(namespace, query)
     }
 }
@@ -186,18 +198,18 @@ pub(crate) async fn read(
     let stored = match store.load(shard, Load::Run(run.clone())).await {
         Loaded::Run(Some(stored)) => stored,
         Loaded::Run(None) => return Ok(None),
-        other => return Err(unread(other)),
+        other => return Err(load_error(other)),
     };
     let state = MutableState::decode(stored.clone()).map_err(|why| Unavailable(format!("run {}: {why}", run.run)))?;
     let VisibilityWrite::Put(record) = state.visibility();
     Ok(Some((stored, *record)))
 }
 
-pub(crate) fn nothing(shard: ShardId, range: RangeId) -> Transaction {
-    Transaction::of(TransactionId(0), shard, range)
+pub(crate) fn empty_transaction(shard: ShardId, range: RangeId) -> Transaction {
+    Transaction::new(TransactionId(0), shard, range)
 }
 
-pub(crate) fn unread(loaded: Loaded) -> Unavailable {
+pub(crate) fn load_error(loaded: Loaded) -> Unavailable {
     match loaded {
         Loaded::Failed(why) => Unavailable(why),
         _ => Unavailable("the store returned an unexpected result".into()),

@@ -126,7 +126,7 @@ impl<T> Receiver<T> {
     ///
     /// [`Closed`].
     pub async fn changed(&mut self) -> Result<(), Closed> {
-        self.shared.newer(&mut self.seen).await
+        self.shared.wait_for_change(&mut self.seen).await
     }
 
     /// Waits for a value that satisfies a predicate.
@@ -134,27 +134,27 @@ impl<T> Receiver<T> {
     /// # Errors
     ///
     /// [`Closed`], if the final value does not satisfy it.
-    pub async fn wait_for(&mut self, is_wanted: impl Fn(&T) -> bool) -> Result<Ref<'_, T>, Closed> {
+    pub async fn wait_for(&mut self, predicate: impl Fn(&T) -> bool) -> Result<Ref<'_, T>, Closed> {
         let Self { shared, seen } = self;
         loop {
             {
                 let state = shared.read();
                 *seen = state.version;
-                if is_wanted(&state.value) {
+                if predicate(&state.value) {
                     return Ok(Ref(state));
                 }
             }
-            shared.newer(seen).await?;
+            shared.wait_for_change(seen).await?;
         }
     }
 }
 
 impl<T> Shared<T> {
-    async fn newer(&self, seen: &mut u64) -> Result<(), Closed> {
+    async fn wait_for_change(&self, seen: &mut u64) -> Result<(), Closed> {
         loop {
-            let mut told = std::pin::pin!(self.changed.notified());
+            let mut notified = std::pin::pin!(self.changed.notified());
             // Changes from here on wake this task.
-            told.as_mut().enable();
+            notified.as_mut().enable();
             let is_closed = self.is_closed.load(Ordering::Acquire);
             let version = self.read().version;
             if *seen != version {
@@ -164,7 +164,7 @@ impl<T> Shared<T> {
             if is_closed {
                 return Err(Closed);
             }
-            told.await;
+            notified.await;
         }
     }
 
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_said_last_is_heard_though_nobody_speaks_any_more() {
+    async fn the_last_value_is_received_after_the_sender_is_dropped() {
         let (sender, mut receiver) = channel(1);
         let mut other = receiver.clone();
         sender.send_replace(2);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_first_is_woken_first() {
+    async fn waiters_wake_in_order() {
         let sender = Sender::new(0);
         let order = Mutex::new(Vec::new());
         let waiters = (0..50).map(|number| {
@@ -246,11 +246,11 @@ mod tests {
                 order.lock().expect("nobody panics").push(number);
             }
         });
-        let told = async {
+        let send = async {
             tokio::task::yield_now().await;
             sender.send_replace(1);
         };
-        tokio::join!(join_all(waiters), told);
+        tokio::join!(join_all(waiters), send);
         assert_eq!(order.into_inner().expect("nobody panics"), (0..50).collect::<Vec<_>>());
     }
 }

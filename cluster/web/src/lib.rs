@@ -35,7 +35,7 @@ impl Client {
             connector = connector.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
         let mut builder = legacy::Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
         Ok(Self(builder.build(connector.enable_http1().wrap_connector(plain))))
     }
 
@@ -44,24 +44,24 @@ impl Client {
     /// # Errors
     ///
     /// Why there is no response. The server may have acted on the request.
-    pub async fn send(&self, request: Request<Bytes>, patience: Duration) -> Result<Response<Bytes>, String> {
+    pub async fn send(&self, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, String> {
         let has_body = request.method() != http::Method::HEAD;
-        let answer = async {
+        let response = async {
             let (head, body) =
                 self.0.request(request.map(Full::new)).await.map_err(|error| cause(&error))?.into_parts();
             let announced =
                 head.headers.get(http::header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
             // The response to HEAD has the length of an object, but no body.
-            if announced.is_some_and(|announced: usize| LARGEST < announced) && has_body {
+            if announced.is_some_and(|announced: usize| MAX_RESPONSE_BYTES < announced) && has_body {
                 return Err(TOO_LARGE.to_owned());
             }
-            let body = Limited::new(body, LARGEST).collect().await;
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
             let body =
                 body.map_err(|error| if error.is::<LengthLimitError>() { TOO_LARGE.into() } else { cause(&*error) })?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
-        let late = |_| Err(format!("no response within {} s", patience.as_secs()));
-        tokio::time::timeout(patience, answer).await.unwrap_or_else(late)
+        let late = |_| Err(format!("no response within {} s", timeout.as_secs()));
+        tokio::time::timeout(timeout, response).await.unwrap_or_else(late)
     }
 }
 
@@ -76,7 +76,7 @@ pub const TOO_LARGE: &str = "the answer has more than 128 MiB";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// S3 closes idle connections after 20 seconds.
-const IDLE: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum size of a response, in bytes.
-const LARGEST: usize = 128 << 20;
+const MAX_RESPONSE_BYTES: usize = 128 << 20;

@@ -7,27 +7,27 @@ use super::RunClock;
 /// The run with the highest clock is current. If there is no current run, the decision depends on what happened to the
 /// last one.
 #[must_use]
-pub fn place(change: Change, clock: RunClock, current: Option<Current>) -> Placement {
+pub fn place(change: RunUpdate, clock: RunClock, current: Option<CurrentRun>) -> Placement {
     let Some(current) = current else {
         return match change {
-            Change::Created { has_successor: true } => Placement::Past,
-            Change::Updated { survives_deletion: false } => Placement::Zombie,
-            Change::Created { .. } | Change::Updated { .. } | Change::Successor => Placement::BecomesCurrent,
+            RunUpdate::Created { has_successor: true } => Placement::Predecessor,
+            RunUpdate::Updated { survives_deletion: false } => Placement::Zombie,
+            RunUpdate::Created { .. } | RunUpdate::Updated { .. } | RunUpdate::Successor => Placement::BecomesCurrent,
         };
     };
     match change {
         _ if current.is_target => Placement::StaysCurrent,
-        Change::Successor if current.is_closed_remotely => Placement::BecomesCurrent,
-        Change::Successor => Placement::Zombie,
-        Change::Created { .. } | Change::Updated { .. } if clock <= current.clock => Placement::Zombie,
-        Change::Created { .. } | Change::Updated { .. } if current.is_open => Placement::SuppressesCurrent,
-        Change::Created { .. } | Change::Updated { .. } => Placement::BecomesCurrent,
+        RunUpdate::Successor if current.is_closed_remotely => Placement::BecomesCurrent,
+        RunUpdate::Successor => Placement::Zombie,
+        RunUpdate::Created { .. } | RunUpdate::Updated { .. } if clock <= current.clock => Placement::Zombie,
+        RunUpdate::Created { .. } | RunUpdate::Updated { .. } if current.is_open => Placement::SuppressesCurrent,
+        RunUpdate::Created { .. } | RunUpdate::Updated { .. } => Placement::BecomesCurrent,
     }
 }
 
 /// What happened to the run that is being placed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Change {
+pub enum RunUpdate {
     /// The run is new to this cluster.
     Created {
         /// Whether the run is closed and names a next run. If the workflow has no current run, that next run was
@@ -47,7 +47,7 @@ pub enum Change {
 
 /// The workflow's current run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Current {
+pub struct CurrentRun {
     /// The clock used for comparison.
     pub clock: RunClock,
     /// Whether it is the run that is being placed.
@@ -70,7 +70,7 @@ pub enum Placement {
     /// It is not current. If it is open, it is a zombie.
     Zombie,
     /// It is an earlier run of a chain whose last run does not exist here.
-    Past,
+    Predecessor,
 }
 
 #[cfg(test)]
@@ -78,10 +78,10 @@ mod tests {
     use super::{Placement::*, *};
     use crate::{ids::TaskId, version::FailoverVersion};
 
-    const NEW: Change = Change::Created { has_successor: false };
-    const CONTINUED: Change = Change::Created { has_successor: true };
-    const UPDATED: Change = Change::Updated { survives_deletion: false };
-    const SURVIVOR: Change = Change::Updated { survives_deletion: true };
+    const NEW: RunUpdate = RunUpdate::Created { has_successor: false };
+    const CONTINUED: RunUpdate = RunUpdate::Created { has_successor: true };
+    const UPDATED: RunUpdate = RunUpdate::Updated { survives_deletion: false };
+    const SURVIVOR: RunUpdate = RunUpdate::Updated { survives_deletion: true };
 
     #[test]
     fn the_run_with_the_highest_clock_is_current() {
@@ -107,24 +107,24 @@ mod tests {
     }
 
     #[test]
-    fn without_a_current_run_only_the_last_of_a_chain_takes_the_place() {
+    fn without_a_current_run_only_the_last_run_of_a_chain_becomes_current() {
         check(NEW, "5@1", "none", BecomesCurrent);
-        check(CONTINUED, "5@1", "none", Past);
+        check(CONTINUED, "5@1", "none", Predecessor);
         check(UPDATED, "5@1", "none", Zombie);
         check(SURVIVOR, "5@1", "none", BecomesCurrent);
     }
 
     #[test]
     fn a_successor_replaces_only_a_run_that_closed_remotely() {
-        check(Change::Successor, "5@1", "none", BecomesCurrent);
-        check(Change::Successor, "5@1", "closed-remotely 9@2", BecomesCurrent);
-        check(Change::Successor, "9@2", "closed 5@1", Zombie);
-        check(Change::Successor, "9@2", "open 5@1", Zombie);
+        check(RunUpdate::Successor, "5@1", "none", BecomesCurrent);
+        check(RunUpdate::Successor, "5@1", "closed-remotely 9@2", BecomesCurrent);
+        check(RunUpdate::Successor, "9@2", "closed 5@1", Zombie);
+        check(RunUpdate::Successor, "9@2", "open 5@1", Zombie);
     }
 
     #[track_caller]
-    fn check(change: Change, run: &str, current: &str, expected: Placement) {
-        let parsed = current.split_once(' ').map(|(state, at)| Current {
+    fn check(change: RunUpdate, run: &str, current: &str, expected: Placement) {
+        let parsed = current.split_once(' ').map(|(state, at)| CurrentRun {
             clock: clock(at),
             is_target: state == "itself",
             is_open: matches!(state, "itself" | "open"),

@@ -40,7 +40,7 @@ pub enum Preparation {
 
 /// Why batches can never be applied.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Unfit {
+pub enum PrepareError {
     /// The incoming branch has no common ancestor with any local branch.
     Unrelated,
     /// A batch starts at or before the LCA and ends after it, so the two clusters batched the events differently.
@@ -52,7 +52,7 @@ pub enum Unfit {
 
 /// The event ids and version of a batch, without its contents.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Span {
+pub struct BatchSpan {
     /// First event.
     pub first: EventId,
     /// Last event.
@@ -61,7 +61,7 @@ pub struct Span {
     pub version: FailoverVersion,
 }
 
-impl From<&HistoryBatch> for Span {
+impl From<&HistoryBatch> for BatchSpan {
     fn from(batch: &HistoryBatch) -> Self {
         Self { first: batch.first(), last: batch.last(), version: batch.version() }
     }
@@ -71,38 +71,38 @@ impl From<&HistoryBatch> for Span {
 ///
 /// # Errors
 ///
-/// [`Unfit`] if the batches fit nowhere.
+/// [`PrepareError`] if the batches fit nowhere.
 pub fn prepare(
-    known: &VersionHistories,
+    local: &VersionHistories,
     incoming: &VersionHistory,
-    batches: impl Iterator<Item = Span> + Clone,
-) -> Result<Preparation, Unfit> {
-    let (branch, shared) = known.lowest_common_ancestor(incoming).ok_or(Unfit::Unrelated)?;
+    batches: impl Iterator<Item = BatchSpan> + Clone,
+) -> Result<Preparation, PrepareError> {
+    let (branch, lca) = local.lowest_common_ancestor(incoming).ok_or(PrepareError::Unrelated)?;
     // The LCA only compares versions. Branches that share a version must also share everything before it.
-    let up_to = |versions: &VersionHistory| versions.contains(shared).then(|| versions.truncated(shared));
-    if up_to(&known.all()[branch].versions).is_none_or(|ours| Some(ours) != up_to(incoming)) {
-        return Err(Unfit::SameVersion);
+    let up_to = |versions: &VersionHistory| versions.contains(lca).then(|| versions.truncated(lca));
+    if up_to(&local.all()[branch].versions).is_none_or(|ours| Some(ours) != up_to(incoming)) {
+        return Err(PrepareError::SameVersion);
     }
-    let skip = batches.clone().take_while(|batch| batch.last <= shared.event_id).count();
+    let skip = batches.clone().take_while(|batch| batch.last <= lca.event_id).count();
     let Some(last) = batches.clone().last() else { return Ok(Preparation::Duplicate) };
     let Some(next) = batches.clone().nth(skip) else { return Ok(Preparation::Duplicate) };
-    if next.first <= shared.event_id {
-        return Err(Unfit::Overlap);
+    if next.first <= lca.event_id {
+        return Err(PrepareError::Overlap);
     }
-    if next.first > shared.event_id.next() && !planted(Defect::GapIsPassedOver) {
+    if next.first > lca.event_id.next() && !planted(Defect::GapIsPassedOver) {
         let before = VersionHistoryItem { event_id: next.first, version: next.version };
-        return Ok(Preparation::Gap { after: shared, before });
+        return Ok(Preparation::Gap { after: lca, before });
     }
-    let appends = known.all()[branch].versions.last() == shared;
-    let is_current = appends && branch == known.current_index();
+    let appends = local.all()[branch].versions.last() == lca;
+    let is_current = appends && branch == local.current_index();
     // A non-current branch that ends with the current branch's version would be a second branch with that version.
-    if !is_current && last.version == known.current().versions.last().version {
-        return Err(Unfit::SameVersion);
+    if !is_current && last.version == local.current().versions.last().version {
+        return Err(PrepareError::SameVersion);
     }
     Ok(if appends {
         Preparation::Append { branch, skip }
     } else {
-        Preparation::Fork { from: branch, after: shared, skip }
+        Preparation::Fork { from: branch, after: lca, skip }
     })
 }
 
@@ -124,7 +124,7 @@ mod tests {
     };
 
     #[test]
-    fn what_follows_a_branch_is_appended() {
+    fn batches_that_continue_a_branch_are_appended() {
         check("3@1", "5@1", "4-5@1", "append 0");
         check("3@1", "3@1 5@2", "4-4@2 5-5@2", "append 0");
         check("3@1 5@2 | 3@1 6@3", "3@1 8@2", "6-8@2", "append 0");
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_here_is_a_duplicate() {
+    fn stored_batches_are_duplicates() {
         check("5@1", "5@1", "4-5@1", "duplicate");
         check("5@1", "3@1", "1-3@1", "duplicate");
         check("3@1 5@2 | 3@1 6@3", "3@1 5@2", "4-5@2", "duplicate");
@@ -140,20 +140,20 @@ mod tests {
     }
 
     #[test]
-    fn batches_that_are_here_are_skipped() {
+    fn leading_stored_batches_are_skipped() {
         check("3@1", "5@1", "2-2@1 3-3@1 4-5@1", "append 0 skip 2");
         check("5@1", "3@1 6@2", "3-3@1 4-4@2 5-6@2", "fork 0 at 3@1 skip 1");
     }
 
     #[test]
-    fn of_missing_events_exactly_the_gap_is_named() {
+    fn a_gap_covers_exactly_the_missing_events() {
         check("3@1", "9@1", "7-9@1", "gap 3@1 to 7@1");
         check("5@1", "3@1 9@2", "6-9@2", "gap 3@1 to 6@2");
         check("3@1 5@2 | 3@1 6@3", "3@1 9@2", "8-9@2", "gap 5@2 to 8@2");
     }
 
     #[test]
-    fn what_diverged_forks_where_it_did() {
+    fn diverged_batches_fork_at_the_lca() {
         check("5@1", "3@1 4@2", "4-4@2", "fork 0 at 3@1");
         check("3@1 5@2 7@12 | 3@1 6@3", "3@1 4@2 5@13", "5-5@13", "fork 0 at 4@2");
         check("2@1 4@2", "2@1 3@2 4@3", "4-4@3", "fork 0 at 3@2");
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_elsewhere_or_belongs_elsewhere_is_refused() {
+    fn overlapping_and_unrelated_batches_are_refused() {
         check("5@1", "3@1 7@2", "3-4@2", "Overlap");
         check("5@1", "5@2", "1-5@2", "Unrelated");
     }
@@ -185,16 +185,16 @@ mod tests {
         let span = |text: &str| {
             let (first, last) = text.split_once('-').unwrap();
             let end = item(last);
-            Span { first: EventId(first.parse().unwrap()), last: end.event_id, version: end.version }
+            BatchSpan { first: EventId(first.parse().unwrap()), last: end.event_id, version: end.version }
         };
-        let batches: Vec<Span> = batches.split_whitespace().map(span).collect();
+        let batches: Vec<BatchSpan> = batches.split_whitespace().map(span).collect();
         let skipped = |skip: usize| if skip == 0 { String::new() } else { format!(" skip {skip}") };
         let found = match prepare(&known, &branch(incoming), batches.into_iter()) {
             Ok(Preparation::Append { branch, skip }) => format!("append {branch}{}", skipped(skip)),
             Ok(Preparation::Fork { from, after, skip }) => format!("fork {from} at {after}{}", skipped(skip)),
             Ok(Preparation::Duplicate) => "duplicate".to_string(),
             Ok(Preparation::Gap { after, before }) => format!("gap {after} to {before}"),
-            Err(unfit) => format!("{unfit:?}"),
+            Err(error) => format!("{error:?}"),
         };
         assert_eq!(found, expected);
     }

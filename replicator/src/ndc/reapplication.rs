@@ -12,10 +12,10 @@ use proto::temporal::api::{common::v1::Link, history::v1::WorkflowExecutionSigna
 
 use crate::{
     defects::{Defect, planted},
-    divergence::{Fate, Origin, Outcome},
+    divergence::{InputOutcome, InputResolution, Origin},
     history::{
-        HistoryBatch, Stretch,
-        event::{self, Attributes, HistoryEvent, TieNews, event_type, next_run},
+        EventRange, HistoryBatch,
+        event::{self, Attributes, ExternalEvent, HistoryEvent, event_type, next_run},
     },
     ids::{EventId, RunId},
     namespace::ClosedRuns,
@@ -26,7 +26,7 @@ use crate::{
         chains::reset,
         conflicts::{
             failover,
-            reapplied::{again, is_input},
+            reapplied::{is_input, reapplied_attributes},
         },
         request::{self, terminate},
         state::execution::Phase,
@@ -36,9 +36,9 @@ use crate::{
 
 /// The result of reapplying a run's pending inputs.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reapplied {
+pub enum ReapplyOutcome {
     /// Nothing is pending: the task is stale.
-    Nothing,
+    NothingPending,
     /// Another cluster is active; the task stays queued.
     NotActive,
     /// A read is required first. Nothing was changed.
@@ -48,145 +48,150 @@ pub enum Reapplied {
     /// All pending inputs were processed.
     Done {
         /// The run to which the inputs were reapplied.
-        into: Option<RunId>,
+        target: Option<RunId>,
         /// Number of inputs reapplied.
-        given: usize,
+        reapplied: usize,
         /// Number of inputs that the run already had.
-        known: usize,
+        duplicates: usize,
         /// Number of inputs that can no longer be reapplied: the workflow is closed, and its namespace is not
         /// configured to reset closed runs.
-        lost: usize,
+        discarded: usize,
     },
 }
 
 /// An event range whose inputs are pending reapplication.
-struct Debt {
+struct PendingRange {
     branch: usize,
-    stretch: Stretch,
+    range: EventRange,
 }
 
 /// Reapply a run's pending inputs to the workflow's current run.
-pub fn pay(draft: &mut Draft<'_>, debtor: RunId) -> Reapplied {
+pub fn reapply(draft: &mut Draft<'_>, source: RunId) -> ReapplyOutcome {
     if planted(Defect::DebtIsForgotten) {
-        return Reapplied::Nothing;
+        return ReapplyOutcome::NothingPending;
     }
-    let Some(run) = draft.runs.get(&debtor) else { return Reapplied::Nothing };
+    let Some(run) = draft.runs.get(&source) else { return ReapplyOutcome::NothingPending };
     let histories = &run.state.histories;
-    let owed: Vec<Debt> = run
+    let pending: Vec<PendingRange> = run
         .state
         .local
-        .owed
-        .owed(histories)
+        .pending_reapplications
+        .ranges(histories)
         .map(|(branch, first, end)| {
-            let stretch = Stretch { branch: histories.all()[branch].branch.clone(), first, end };
-            Debt { branch, stretch }
+            let range = EventRange { branch: histories.all()[branch].branch.clone(), first, end };
+            PendingRange { branch, range }
         })
         .collect();
-    if owed.is_empty() {
-        return Reapplied::Nothing;
+    if pending.is_empty() {
+        return ReapplyOutcome::NothingPending;
     }
     let current = *draft.current;
     let active = current.map_or_else(|| draft.require_active(), |current| draft.require_active_for(current));
     if active.is_err() {
-        return Reapplied::NotActive;
+        return ReapplyOutcome::NotActive;
     }
-    if let Some(missing) = owed.iter().find(|debt| !draft.read.contains_key(&debt.stretch)) {
-        return Reapplied::Needs(Need::Stretch(missing.stretch.clone()));
+    if let Some(missing) = pending.iter().find(|entry| !draft.loaded_ranges.contains_key(&entry.range)) {
+        return ReapplyOutcome::Needs(Need::Events(missing.range.clone()));
     }
-    let predecessors = match predecessors(draft, debtor, current) {
+    let predecessors = match find_predecessors(draft, source, current) {
         Ok(predecessors) => predecessors,
-        Err(need) => return Reapplied::Needs(need),
+        Err(need) => return ReapplyOutcome::Needs(need),
     };
-    doubt_children(draft, &owed, current);
-    let inputs = inputs(draft, &owed, current);
-    let had_effect = with_effect(draft, debtor, &inputs, &predecessors);
-    match begin_again(draft, debtor, &inputs, &had_effect) {
-        Again::No => {}
-        Again::Needs(stretch) => return Reapplied::Needs(Need::Stretch(stretch)),
-        Again::AfterWrite => return Reapplied::AfterWrite,
+    recheck_closed_children(draft, &pending, current);
+    let inputs = collect_inputs(draft, &pending, current);
+    let had_effect = inputs_that_took_effect(draft, source, &inputs, &predecessors);
+    match reset_if_closed(draft, source, &inputs, &had_effect) {
+        ResetOutcome::Proceed => {}
+        ResetOutcome::NeedsEvents(range) => return ReapplyOutcome::Needs(Need::Events(range)),
+        ResetOutcome::AfterWrite => return ReapplyOutcome::AfterWrite,
     }
     // The run that the inputs were intended for. A reset may just have replaced it.
-    let meant = current;
+    let intended_run = current;
     let current = *draft.current;
-    let (mut given, mut known, mut lost) = (0, 0, 0);
+    let (mut reapplied, mut duplicates, mut discarded) = (0, 0, 0);
     for event in &inputs {
-        let fate = give(draft, debtor, meant, event, &had_effect);
-        match fate {
-            Fate::Given => given += 1,
-            Fate::Known => known += 1,
-            Fate::Over | Fate::NotMeant => lost += 1,
+        let outcome = reapply_input(draft, source, intended_run, event, &had_effect);
+        match outcome {
+            InputOutcome::Reapplied => reapplied += 1,
+            InputOutcome::Known => duplicates += 1,
+            InputOutcome::WorkflowClosed | InputOutcome::NotApplicable => discarded += 1,
         }
-        let run = draft.runs.get_mut(&debtor).expect("reapplication removes no run");
+        let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
         let origin = run.state.origin(event);
-        run.state.note_fate(origin, Outcome { fate, into: current });
+        run.state.record_input_outcome(origin, InputResolution { outcome, into: current });
     }
-    let has_heard = current.is_some_and(|current| give_nexus(draft, debtor, &owed, current));
-    if let Some(current) = current.filter(|_| given > 0 || has_heard) {
+    let nexus_changed = current.is_some_and(|current| reapply_nexus(draft, source, &pending, current));
+    if let Some(current) = current.filter(|_| reapplied > 0 || nexus_changed) {
         request::enforce_limit(draft, current);
         request::release_callers(draft, current);
     }
-    let run = draft.runs.get_mut(&debtor).expect("reapplication removes no run");
-    for debt in owed {
-        run.state.local.owed.pay(debt.branch, debt.stretch.end.previous());
+    let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
+    for entry in pending {
+        run.state.local.pending_reapplications.set_reapplied_through(entry.branch, entry.range.end.previous());
     }
     run.changes.changed = true;
-    run.changes.uncounted |= given == 0 || current != Some(debtor);
-    Reapplied::Done { into: current, given, known, lost }
+    run.changes.is_bookkeeping |= reapplied == 0 || current != Some(source);
+    ReapplyOutcome::Done { target: current, reapplied, duplicates, discarded }
 }
 
-/// Whether reapplication can proceed after [`begin_again`], or needs a read or a write first.
-enum Again {
-    No,
-    Needs(Stretch),
+/// Whether reapplication can proceed after [`reset_if_closed`], or needs a read or a write first.
+enum ResetOutcome {
+    Proceed,
+    NeedsEvents(EventRange),
     AfterWrite,
 }
 
 /// Reset the current run if it is closed, the namespace is configured for that, and there are inputs to reapply.
-fn begin_again(draft: &mut Draft<'_>, debtor: RunId, inputs: &[HistoryEvent], had_effect: &BTreeSet<Origin>) -> Again {
-    let Some(current) = *draft.current else { return Again::No };
+fn reset_if_closed(
+    draft: &mut Draft<'_>,
+    source: RunId,
+    inputs: &[HistoryEvent],
+    had_effect: &BTreeSet<Origin>,
+) -> ResetOutcome {
+    let Some(current) = *draft.current else { return ResetOutcome::Proceed };
     if draft.namespace.closed_runs() != ClosedRuns::Reset {
-        return Again::No;
+        return ResetOutcome::Proceed;
     }
-    let run = &draft.runs[&debtor];
+    let run = &draft.runs[&source];
     let origins = inputs.iter().map(|event| (run.state.origin(event), event));
     let origins: Vec<_> = origins.filter(|(origin, _)| !had_effect.contains(origin)).collect();
-    let outlived = is_outlived(draft, debtor, Some(current));
-    let Some(transition) = draft.transition(current) else { return Again::No };
+    let is_superseded = started_earlier(draft, source, Some(current));
+    let Some(transition) = draft.transition(current) else { return ResetOutcome::Proceed };
     let state = &transition.run.state;
     // Do not reset a run only to terminate it.
     let is_missing = |(origin, event): &(Origin, &HistoryEvent)| {
-        let is_meant = is_message(event) || !outlived && is_cancel(event);
-        is_meant && !is_known(&transition, *origin, event)
+        let is_applicable = is_message(event) || !is_superseded && is_cancel(event);
+        is_applicable && !is_duplicate(&transition, *origin, event)
     };
-    let finish = state.workflow_task.last_completed;
-    if state.execution.close().is_none() || finish == EventId::NONE || !origins.iter().any(is_missing) {
-        return Again::No;
+    let finish_event = state.workflow_task.last_completed;
+    if state.execution.close().is_none() || finish_event == EventId::NONE || !origins.iter().any(is_missing) {
+        return ResetOutcome::Proceed;
     }
     let changes = &transition.run.changes;
     if !changes.batches.is_empty() || !changes.events.is_empty() {
-        return Again::AfterWrite;
+        return ResetOutcome::AfterWrite;
     }
-    let stretch = reset::stretch(transition.run);
-    if !draft.read.contains_key(&stretch) {
-        return Again::Needs(stretch);
+    let range = reset::required_range(transition.run);
+    if !draft.loaded_ranges.contains_key(&range) {
+        return ResetOutcome::NeedsEvents(range);
     }
     let id = draft.entropy.run_id_at(draft.now);
-    let order = reset::Order { base: current, finish, reason: BEGUN_AGAIN, request_id: "" };
+    let order = reset::ResetParams { base: current, finish_event, reason: RESET_REASON, request_id: "" };
     // A run that cannot be reset stays closed, and its discarded inputs are reported.
     if reset::reset(draft, order, id).is_ok() {
-        reset::give_messages(draft, id, &[(current, stretch)], finish, |event| {
-            is_message(event) || is_of_operation(event)
+        reset::reapply_events(draft, id, &[(current, range)], finish_event, |event| {
+            is_message(event) || is_nexus_operation_event(event)
         });
     }
-    Again::No
+    ResetOutcome::Proceed
 }
 
 fn is_message(event: &HistoryEvent) -> bool {
     event.attributes.as_ref().is_some_and(event::is_message)
 }
 
-fn is_of_operation(event: &HistoryEvent) -> bool {
-    event.attributes.as_ref().and_then(event::of_operation).is_some()
+fn is_nexus_operation_event(event: &HistoryEvent) -> bool {
+    event.attributes.as_ref().and_then(event::operation_event).is_some()
 }
 
 fn is_cancel(event: &HistoryEvent) -> bool {
@@ -194,19 +199,19 @@ fn is_cancel(event: &HistoryEvent) -> bool {
 }
 
 /// Whether run `by` started later than the run in which the inputs were written.
-fn is_outlived(draft: &Draft<'_>, debtor: RunId, by: Option<RunId>) -> bool {
-    let starts = [Some(debtor), by].map(|run| draft.runs.get(&run?).map(|run| RunClock::of_start(&run.state)));
+fn started_earlier(draft: &Draft<'_>, source: RunId, by: Option<RunId>) -> bool {
+    let starts = [Some(source), by].map(|run| draft.runs.get(&run?).map(|run| RunClock::at_start(&run.state)));
     starts[0] < starts[1]
 }
 
 /// A child reports its close only once. If only a losing branch recorded it, the current run must recheck the child.
-fn doubt_children(draft: &mut Draft<'_>, owed: &[Debt], current: Option<RunId>) {
+fn recheck_closed_children(draft: &mut Draft<'_>, pending: &[PendingRange], current: Option<RunId>) {
     let Some(run) = current.and_then(|current| draft.runs.get_mut(&current)) else { return };
-    let stretches = owed.iter().filter_map(|debt| draft.read.get(&debt.stretch));
-    let events = stretches.flatten().flat_map(|batch| batch.events());
-    for (initiated, news) in events.filter_map(|event| event::of_tie(event.attributes.as_ref()?)) {
-        if news == TieNews::ChildClosed {
-            run.doubt_child(initiated);
+    let ranges = pending.iter().filter_map(|entry| draft.loaded_ranges.get(&entry.range));
+    let events = ranges.flatten().flat_map(|batch| batch.events());
+    for (initiated, kind) in events.filter_map(|event| event::external_event(event.attributes.as_ref()?)) {
+        if kind == ExternalEvent::ChildClosed {
+            run.recheck_child(initiated);
         }
     }
 }
@@ -214,29 +219,29 @@ fn doubt_children(draft: &mut Draft<'_>, owed: &[Debt], current: Option<RunId>) 
 /// Reapply Nexus events and callbacks. A handler calls back only once, so if only a losing branch recorded the
 /// callback, the current run takes it from there. The winner also takes over the completion callbacks of a run that
 /// lost. Returns whether the current run changed.
-fn give_nexus(draft: &mut Draft<'_>, debtor: RunId, owed: &[Debt], current: RunId) -> bool {
-    let read = draft.read;
-    let loser = draft.runs.get(&debtor).filter(|run| run.state.local.owed.lost);
+fn reapply_nexus(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange], current: RunId) -> bool {
+    let read = draft.loaded_ranges;
+    let loser = draft.runs.get(&source).filter(|run| run.state.local.pending_reapplications.run_lost);
     let callbacks = loser.map(|run| run.state.callbacks.waiting()).unwrap_or_default();
     let Some(mut transition) = draft.transition(current) else { return false };
-    let mut has_heard = transition.take_over_callbacks(callbacks);
-    let events = owed.iter().filter_map(|debt| read.get(&debt.stretch)).flatten().flat_map(|batch| batch.events());
+    let mut nexus_changed = transition.take_over_callbacks(callbacks);
+    let events = pending.iter().filter_map(|entry| read.get(&entry.range)).flatten().flat_map(|batch| batch.events());
     for event in events.filter(|_| !planted(Defect::CompletionIsLeftBehind)) {
-        has_heard |= transition.hear_again(event);
+        nexus_changed |= transition.reapply_operation_event(event);
     }
-    has_heard
+    nexus_changed
 }
 
 /// The inputs in the pending ranges, in the order in which they were written. A branch that the current run succeeds is
 /// skipped, because its inputs took effect there.
-fn inputs(draft: &Draft<'_>, owed: &[Debt], current: Option<RunId>) -> Vec<HistoryEvent> {
-    let leads_on = |batches: &&Vec<HistoryBatch>| {
+fn collect_inputs(draft: &Draft<'_>, pending: &[PendingRange], current: Option<RunId>) -> Vec<HistoryEvent> {
+    let starts_current_run = |batches: &&Vec<HistoryBatch>| {
         let end = batches.last().and_then(|batch| batch.events().last()).and_then(|event| event.attributes.as_ref());
         let next = end.and_then(next_run).and_then(|run| RunId::parse(run).ok());
         next.is_some() && next == current
     };
-    let stretches = owed.iter().filter_map(|debt| draft.read.get(&debt.stretch));
-    let batches = stretches.filter(|batches| !leads_on(batches)).flatten();
+    let ranges = pending.iter().filter_map(|entry| draft.loaded_ranges.get(&entry.range));
+    let batches = ranges.filter(|batches| !starts_current_run(batches)).flatten();
     let events = batches.flat_map(|batch| batch.events().iter());
     let mut inputs: Vec<HistoryEvent> =
         events.filter(|event| event.attributes.as_ref().is_some_and(is_input)).cloned().collect();
@@ -245,61 +250,65 @@ fn inputs(draft: &Draft<'_>, owed: &[Debt], current: Option<RunId>) -> Vec<Histo
     inputs
 }
 
-/// Reapply one input to the current run, unless that run or a predecessor already has it. `meant`: the run that was
+/// Reapply one input to the current run, unless that run or a predecessor already has it. `intended_run`: the run that was
 /// current before any reset.
-fn give(
+fn reapply_input(
     draft: &mut Draft<'_>,
-    debtor: RunId,
-    meant: Option<RunId>,
+    source: RunId,
+    intended_run: Option<RunId>,
     event: &HistoryEvent,
     had_effect: &BTreeSet<Origin>,
-) -> Fate {
-    let Some(current) = *draft.current else { return Fate::Over };
-    let origin = draft.runs[&debtor].state.origin(event);
+) -> InputOutcome {
+    let Some(current) = *draft.current else { return InputOutcome::WorkflowClosed };
+    let origin = draft.runs[&source].state.origin(event);
     let (namespace, workflow) = (draft.namespace.name.clone(), draft.key.workflow.clone());
     // A cancellation or termination applies to the run of that time, not to one started later. A signal or an update
     // applies to both.
-    let is_outlived = !is_message(event) && is_outlived(draft, debtor, meant);
-    let Some(mut transition) = draft.transition(current) else { return Fate::Over };
-    if had_effect.contains(&origin) || is_known(&transition, origin, event) {
-        return Fate::Known;
+    let is_superseded = !is_message(event) && started_earlier(draft, source, intended_run);
+    let Some(mut transition) = draft.transition(current) else { return InputOutcome::WorkflowClosed };
+    if had_effect.contains(&origin) || is_duplicate(&transition, origin, event) {
+        return InputOutcome::Known;
     }
-    if is_outlived {
-        return Fate::NotMeant;
+    if is_superseded {
+        return InputOutcome::NotApplicable;
     }
     if transition.run.state.execution.phase != Phase::Running {
-        return Fate::Over;
+        return InputOutcome::WorkflowClosed;
     }
     failover::on_version_change(&mut transition);
-    let Some(attributes) = event.attributes.clone() else { return Fate::Over };
+    let Some(attributes) = event.attributes.clone() else { return InputOutcome::WorkflowClosed };
     let kind = event_type(&attributes).unwrap_or_default();
     let mut links: Vec<Link> = event.links.clone();
-    if Origin::named_by(event).is_none() {
+    if Origin::from_links(event).is_none() {
         links.push(origin.link(&namespace, workflow.as_str(), kind));
     }
     let meta = EventMeta { user_metadata: event.user_metadata.clone(), links };
     match attributes {
         Attributes::WorkflowExecutionTerminatedEventAttributes(a) => {
-            let order =
-                terminate::Order { reason: a.reason, details: a.details, identity: a.identity, links: meta.links };
+            let order = terminate::Termination {
+                reason: a.reason,
+                details: a.details,
+                identity: a.identity,
+                links: meta.links,
+            };
             terminate::terminate(&mut transition, order);
         }
         Attributes::WorkflowExecutionCancelRequestedEventAttributes(_) => {
-            transition.receive(attributes, meta);
+            transition.record_or_buffer(attributes, meta);
             if !transition.is_buffering() {
-                transition.schedule_workflow_task_now();
+                transition.schedule_workflow_task_ignoring_backoff();
             }
         }
-        attributes => transition.receive(again(attributes), meta),
+        attributes => transition.record_or_buffer(reapplied_attributes(attributes), meta),
     }
-    Fate::Given
+    InputOutcome::Reapplied
 }
 
 /// The runs that led to the current run. Their inputs have already taken effect.
-type Predecessors = Vec<(RunId, By)>;
+type Predecessors = Vec<(RunId, ClosingBranch)>;
 
 /// The branch of a predecessor that started the next run.
-enum By {
+enum ClosingBranch {
     /// The current branch.
     Current,
     /// A non-current branch that ends with this version. If there are several, it is unknown which.
@@ -308,11 +317,12 @@ enum By {
 
 /// The retained runs that the current run continues, plus the source run unless it lost to another run. If it lost, its
 /// reset base runs may count instead.
-fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
-    let is_lost = draft.runs.get(&debtor).is_none_or(|run| run.state.local.owed.lost);
-    let mut predecessors = if is_lost { bases_that_went_on(draft, debtor)? } else { [(debtor, By::Current)].into() };
+fn find_predecessors(draft: &Draft<'_>, source: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
+    let is_lost = draft.runs.get(&source).is_none_or(|run| run.state.local.pending_reapplications.run_lost);
+    let mut predecessors =
+        if is_lost { continued_base_runs(draft, source)? } else { [(source, ClosingBranch::Current)].into() };
     let mut later = current;
-    for _ in 0..LONGEST_LOOK_BACK {
+    for _ in 0..MAX_PREDECESSORS {
         let Some(run) = later.and_then(|run| draft.runs.get(&run)) else { break };
         let start = &run.state.execution.start;
         let Ok(before) = RunId::parse(&start.attributes.continued_execution_run_id) else { break };
@@ -324,10 +334,13 @@ fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Res
             return Err(Need::Run(before));
         };
         // The earlier run names the run that it started. A reset of that run has a different id.
-        let begun = run.state.lineage.writer(run.state.run.run, EventId::FIRST);
-        let is_by_current = state.execution.close().and_then(|close| close.next_run) == Some(begun);
+        let started_run = run.state.lineage.original_run(run.state.run.run, EventId::FIRST);
+        let closed_on_current_branch = state.execution.close().and_then(|close| close.next_run) == Some(started_run);
         // A run closes in the transaction that starts the next run, so both events have the same version.
-        predecessors.push((before, if is_by_current { By::Current } else { By::Other(start.version) }));
+        predecessors.push((
+            before,
+            if closed_on_current_branch { ClosingBranch::Current } else { ClosingBranch::Other(start.version) },
+        ));
         later = Some(before);
     }
     Ok(predecessors)
@@ -335,17 +348,17 @@ fn predecessors(draft: &Draft<'_>, debtor: RunId, current: Option<RunId>) -> Res
 
 /// The base runs of a losing reset that another cluster continued under a higher version. That cluster knew their
 /// inputs: it either consumed them or excluded them in a reset of its own.
-fn bases_that_went_on(draft: &Draft<'_>, debtor: RunId) -> Result<Predecessors, Need> {
+fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors, Need> {
     let mut bases = Predecessors::new();
-    let Some(run) = draft.runs.get(&debtor).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
+    let Some(run) = draft.runs.get(&source).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
         return Ok(bases);
     };
-    let (began, _) = run.state.began_under();
-    let ids = run.state.lineage.resets().iter().rev().take(LONGEST_LOOK_BACK).map(|reset| reset.base);
+    let (start_version, _) = run.state.start_clock();
+    let ids = run.state.lineage.resets().iter().rev().take(MAX_PREDECESSORS).map(|reset| reset.base);
     for id in ids.filter(|id| !draft.absent.contains(id)) {
         let base = &draft.runs.get(&id).ok_or(Need::Run(id))?.state;
-        if began < base.last_write_version() && !base.local.owed.lost {
-            bases.push((id, By::Current));
+        if start_version < base.last_write_version() && !base.local.pending_reapplications.run_lost {
+            bases.push((id, ClosingBranch::Current));
         }
     }
     Ok(bases)
@@ -353,35 +366,35 @@ fn bases_that_went_on(draft: &Draft<'_>, debtor: RunId) -> Result<Predecessors, 
 
 /// The inputs that already took effect in a predecessor of the current run. An input that was itself reapplied is also
 /// looked up by the position of the event that it became.
-fn with_effect(
+fn inputs_that_took_effect(
     draft: &Draft<'_>,
-    debtor: RunId,
+    source: RunId,
     inputs: &[HistoryEvent],
-    predecessors: &[(RunId, By)],
+    predecessors: &[(RunId, ClosingBranch)],
 ) -> BTreeSet<Origin> {
-    let Some(state) = draft.runs.get(&debtor).map(|run| &run.state) else { return BTreeSet::new() };
-    let places = |event: &HistoryEvent| {
-        let writer = state.lineage.writer(debtor, EventId(event.event_id));
-        [Origin::of(writer, event), Origin::place(writer, event)]
+    let Some(state) = draft.runs.get(&source).map(|run| &run.state) else { return BTreeSet::new() };
+    let origins = |event: &HistoryEvent| {
+        let writer = state.lineage.original_run(source, EventId(event.event_id));
+        [Origin::of(writer, event), Origin::position(writer, event)]
     };
     let had_effect =
-        inputs.iter().map(places).filter(|places| places.iter().any(|at| had_effect(draft, predecessors, *at)));
+        inputs.iter().map(origins).filter(|origins| origins.iter().any(|at| took_effect(draft, predecessors, *at)));
     had_effect.map(|[origin, _]| origin).collect()
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.
-fn had_effect(draft: &Draft<'_>, predecessors: &[(RunId, By)], origin: Origin) -> bool {
+fn took_effect(draft: &Draft<'_>, predecessors: &[(RunId, ClosingBranch)], origin: Origin) -> bool {
     let mut runs = predecessors.iter().filter_map(|(run, by)| Some((&draft.runs.get(run)?.state, by)));
-    let has_input = |(state, by): (&MutableState, &By)| match by {
-        By::Current => state.has_input(origin),
-        By::Other(version) => state.had_input_before(origin, *version),
+    let has_input = |(state, by): (&MutableState, &ClosingBranch)| match by {
+        ClosingBranch::Current => state.has_input(origin),
+        ClosingBranch::Other(version) => state.had_input_on_losing_branch(origin, *version),
     };
     runs.any(has_input) && !planted(Defect::InputIsGivenTwice)
 }
 
 /// Whether the run already has the input: as an event on its own branch, through an earlier reapplication, or because
 /// the caller retried it with the same request id.
-fn is_known(transition: &Transition<'_>, origin: Origin, event: &HistoryEvent) -> bool {
+fn is_duplicate(transition: &Transition<'_>, origin: Origin, event: &HistoryEvent) -> bool {
     if planted(Defect::InputIsGivenTwice) {
         return false;
     }
@@ -390,20 +403,20 @@ fn is_known(transition: &Transition<'_>, origin: Origin, event: &HistoryEvent) -
         Some(Attributes::WorkflowExecutionSignaledEventAttributes(WorkflowExecutionSignaledEventAttributes {
             request_id,
             ..
-        })) => transition.signal_request_known(request_id),
+        })) => transition.has_signal_request(request_id),
         Some(Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)) => transition.cancel_requested(),
         Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options)) => {
             request::is_attached(state, &options.attached_request_id)
         }
-        Some(attributes) => event::brings_update(attributes).is_some_and(|id| transition.update_known(id)),
+        Some(attributes) => event::delivered_update_id(attributes).is_some_and(|id| transition.has_update(id)),
         None => false,
     };
-    let waits = || state.local.buffered.iter().any(|waiting| Origin::named_by(waiting) == Some(origin));
-    is_same_request || state.has_input(origin) || waits()
+    let is_buffered = || state.local.buffered.iter().any(|waiting| Origin::from_links(waiting) == Some(origin));
+    is_same_request || state.has_input(origin) || is_buffered()
 }
 
 /// Maximum number of predecessors searched for an input. Older runs have usually been removed.
-const LONGEST_LOOK_BACK: usize = 16;
+const MAX_PREDECESSORS: usize = 16;
 
 /// Reset reason for a closed workflow that is reopened to reapply inputs.
-const BEGUN_AGAIN: &str = "inputs came from a cluster in which the workflow was active, too";
+const RESET_REASON: &str = "inputs came from a cluster in which the workflow was active, too";

@@ -7,11 +7,11 @@ use alloc::{
     vec::Vec,
 };
 
-use super::preparation::{Preparation, Span, Unfit, prepare};
+use super::preparation::{BatchSpan, Preparation, PrepareError, prepare};
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    history::{HistoryBatch, Stretch, Stretches, event},
+    history::{EventRange, HistoryBatch, LoadedRanges, event},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
     workflow::{conflicts::reapplied::is_input, transaction::draft::Run},
@@ -35,14 +35,14 @@ pub enum Resolution {
         skip: usize,
     },
     /// The batches belong to a non-current branch, which stays non-current.
-    Backfill(Place),
+    Backfill(TargetBranch),
     /// The batches belong to a branch with a higher version, which becomes current.
-    Switch(Place),
+    Switch(TargetBranch),
 }
 
 /// The non-current branch that receives the batches, and which of them it lacks.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Place {
+pub struct TargetBranch {
     /// Index of the branch, or of the branch to fork.
     pub branch: usize,
     /// If a fork is needed, the LCA after which it starts.
@@ -58,20 +58,21 @@ pub struct Place {
 /// The reason why the batches can never be applied.
 pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -> Result<Resolution, String> {
     let histories = &run.state.histories;
-    let place = match prepare(histories, versions, batches.iter().map(Span::from)) {
+    let target = match prepare(histories, versions, batches.iter().map(BatchSpan::from)) {
         Ok(Preparation::Duplicate) => return Ok(Resolution::Duplicate),
         Ok(Preparation::Gap { after, before }) => return Ok(Resolution::Gap { after, before }),
         Ok(Preparation::Append { branch, skip }) if branch == histories.current_index() => {
             return Ok(Resolution::Extend { skip });
         }
-        Ok(Preparation::Append { branch, skip }) => Place { branch, fork: None, skip },
-        Ok(Preparation::Fork { from, after, skip }) => Place { branch: from, fork: Some(after), skip },
-        Err(unfit) => return Err(unfit.to_string()),
+        Ok(Preparation::Append { branch, skip }) => TargetBranch { branch, fork: None, skip },
+        Ok(Preparation::Fork { from, after, skip }) => TargetBranch { branch: from, fork: Some(after), skip },
+        Err(error) => return Err(error.to_string()),
     };
-    let told = batches.last().map(HistoryBatch::version);
-    let ours = histories.current().versions.last().version;
-    let wins = told.is_some_and(|told| (told > ours) != planted(Defect::LowerBranchWins));
-    Ok(if wins { Resolution::Switch(place) } else { Resolution::Backfill(place) })
+    let incoming_version = batches.last().map(HistoryBatch::version);
+    let current_version = histories.current().versions.last().version;
+    let wins = incoming_version
+        .is_some_and(|incoming_version| (incoming_version > current_version) != planted(Defect::LowerBranchWins));
+    Ok(if wins { Resolution::Switch(target) } else { Resolution::Backfill(target) })
 }
 
 /// Apply batches to the current branch.
@@ -81,26 +82,33 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
 /// The reason why the batches cannot be applied. The run is then partially modified.
 pub fn extend(run: &mut Run, batches: &[HistoryBatch]) -> Result<(), String> {
     for batch in batches {
-        run.follow(batch.clone()).map_err(|error| format!("{error}"))?;
+        run.apply_replicated(batch.clone()).map_err(|error| format!("{error}"))?;
     }
     Ok(())
 }
 
 /// Append batches to a non-current branch. No mutable state is kept for such a branch, so the events are stored but not
 /// applied. `read` must contain the range returned by [`tail`].
-pub fn backfill(run: &mut Run, place: &Place, batches: &[HistoryBatch], read: &Stretches, entropy: &mut Entropy) {
-    let index = open(run, place, entropy);
-    if place.fork.is_some() {
-        let behind = tail(run, place).and_then(|tail| read.get(&tail)).map(Vec::as_slice).unwrap_or_default();
-        run.state.local.contents.fork(place.branch, index, behind);
+pub fn backfill(
+    run: &mut Run,
+    target: &TargetBranch,
+    batches: &[HistoryBatch],
+    read: &LoadedRanges,
+    entropy: &mut Entropy,
+) {
+    let index = get_or_fork_branch(run, target, entropy);
+    if target.fork.is_some() {
+        let after_fork =
+            range_after_fork(run, target).and_then(|tail| read.get(&tail)).map(Vec::as_slice).unwrap_or_default();
+        run.state.local.branch_checksums.fork(target.branch, index, after_fork);
     }
-    for batch in batches.iter().skip(place.skip) {
+    for batch in batches.iter().skip(target.skip) {
         let item = VersionHistoryItem { event_id: batch.last(), version: batch.version() };
         let before = run.state.histories.all()[index].versions.last().event_id;
-        let owed = &mut run.state.local.owed;
+        let pending = &mut run.state.local.pending_reapplications;
         // A batch without inputs needs no reapplication. Record that here, so that the batch need not be read back.
-        if owed.paid().get(index) == Some(&before) && !holds_input(batch) {
-            owed.pay(index, batch.last());
+        if pending.reapplied_through().get(index) == Some(&before) && !contains_input(batch) {
+            pending.set_reapplied_through(index, batch.last());
         }
         run.state.histories.append_to(index, item);
         run.changes.backfill.push((index, batch.clone()));
@@ -111,23 +119,23 @@ pub fn backfill(run: &mut Run, place: &Place, batches: &[HistoryBatch], read: &S
 
 /// The stored events that [`backfill`] needs: everything after the fork point on the forked branch.
 #[must_use]
-pub fn tail(run: &Run, place: &Place) -> Option<Stretch> {
-    let history = &run.state.histories.all()[place.branch];
-    let (first, end) = (place.fork?.event_id.next(), history.versions.last().event_id.next());
-    (first < end).then(|| Stretch { branch: history.branch.clone(), first, end })
+pub fn range_after_fork(run: &Run, target: &TargetBranch) -> Option<EventRange> {
+    let history = &run.state.histories.all()[target.branch];
+    let (first, end) = (target.fork?.event_id.next(), history.versions.last().event_id.next());
+    (first < end).then(|| EventRange { branch: history.branch.clone(), first, end })
 }
 
-fn holds_input(batch: &HistoryBatch) -> bool {
+fn contains_input(batch: &HistoryBatch) -> bool {
     let mut all = batch.events().iter().filter_map(|event| event.attributes.as_ref());
-    all.any(|attributes| is_input(attributes) || event::of_operation(attributes).is_some())
+    all.any(|attributes| is_input(attributes) || event::operation_event(attributes).is_some())
 }
 
-/// The stored events that [`switch`] needs to rebuild the mutable state: the whole branch so far.
+/// The stored events that [`switch_branch`] needs to rebuild the mutable state: the whole branch so far.
 #[must_use]
-pub fn base(run: &Run, place: &Place) -> Stretch {
-    let history = &run.state.histories.all()[place.branch];
-    let last = place.fork.unwrap_or_else(|| history.versions.last());
-    Stretch { branch: history.branch.clone(), first: EventId::FIRST, end: last.event_id.next() }
+pub fn rebuild_range(run: &Run, target: &TargetBranch) -> EventRange {
+    let history = &run.state.histories.all()[target.branch];
+    let last = target.fork.unwrap_or_else(|| history.versions.last());
+    EventRange { branch: history.branch.clone(), first: EventId::FIRST, end: last.event_id.next() }
 }
 
 /// Make a branch current, rebuild the mutable state from it, and apply the batches. `read` must contain the range
@@ -136,31 +144,31 @@ pub fn base(run: &Run, place: &Place) -> Stretch {
 /// # Errors
 ///
 /// The reason why the batches cannot be applied. The run is then partially modified.
-pub fn switch(
+pub fn switch_branch(
     run: &mut Run,
-    place: &Place,
+    target: &TargetBranch,
     batches: &[HistoryBatch],
-    read: &Stretches,
+    read: &LoadedRanges,
     is_followed: bool,
     entropy: &mut Entropy,
 ) -> Result<(), String> {
-    let base = read.get(&base(run, place)).ok_or("the events of the branch were not read")?;
-    let index = open(run, place, entropy);
-    run.state.local.contents.make(index, base);
-    run.switch(index, base, is_followed)?;
-    extend(run, batches.get(place.skip..).unwrap_or_default())
+    let base = read.get(&rebuild_range(run, target)).ok_or("the events of the branch were not read")?;
+    let index = get_or_fork_branch(run, target, entropy);
+    run.state.local.branch_checksums.recompute(index, base);
+    run.rebuild_from_branch(index, base, is_followed)?;
+    extend(run, batches.get(target.skip..).unwrap_or_default())
 }
 
 /// Returns the index of the target branch, forking it if needed. A new fork has nothing to reapply before the fork
 /// point.
-fn open(run: &mut Run, place: &Place, entropy: &mut Entropy) -> usize {
-    let Some(after) = place.fork else { return place.branch };
-    let index = run.state.histories.fork(place.branch, after, entropy);
-    run.state.local.owed.pay(index, after.event_id);
+fn get_or_fork_branch(run: &mut Run, target: &TargetBranch, entropy: &mut Entropy) -> usize {
+    let Some(after) = target.fork else { return target.branch };
+    let index = run.state.histories.fork(target.branch, after, entropy);
+    run.state.local.pending_reapplications.set_reapplied_through(index, after.event_id);
     index
 }
 
-impl core::fmt::Display for Unfit {
+impl core::fmt::Display for PrepareError {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str(match self {
             Self::Unrelated => "the run has another history here from its first event on",

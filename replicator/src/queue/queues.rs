@@ -24,7 +24,7 @@ pub struct Queues {
     /// Timers that have been popped and are not completed.
     fired: BTreeMap<TaskKey, HistoryTask>,
     /// The tasks in the three maps above that are not persisted.
-    unwritten: BTreeMap<WorkflowKey, Vec<HistoryTask>>,
+    speculative: BTreeMap<WorkflowKey, Vec<HistoryTask>>,
 }
 
 impl Queues {
@@ -56,16 +56,16 @@ impl Queues {
     }
 
     /// Replaces the set of a workflow's tasks that exist only in memory.
-    pub fn set_unwritten(&mut self, workflow: &WorkflowKey, tasks: Vec<HistoryTask>) {
-        let before = self.unwritten.remove(workflow).unwrap_or_default();
-        for task in before.iter().filter(|task| !tasks.contains(task)) {
+    pub fn set_speculative(&mut self, workflow: &WorkflowKey, tasks: Vec<HistoryTask>) {
+        let previous = self.speculative.remove(workflow).unwrap_or_default();
+        for task in previous.iter().filter(|task| !tasks.contains(task)) {
             self.remove(task.kind.category(), task.key);
         }
-        for task in tasks.iter().filter(|task| !before.contains(task)) {
+        for task in tasks.iter().filter(|task| !previous.contains(task)) {
             self.add(task.clone());
         }
         if !tasks.is_empty() {
-            self.unwritten.insert(workflow.clone(), tasks);
+            self.speculative.insert(workflow.clone(), tasks);
         }
     }
 
@@ -75,7 +75,7 @@ impl Queues {
         self.timers.first_key_value().map(|(key, _)| key.fire_time)
     }
 
-    /// Pops a timer that is due. The timer is retained until it is removed, or until [`Queues::again`] makes it due
+    /// Pops a timer that is due. The timer is retained until it is removed, or until [`Queues::requeue_timer`] makes it due
     /// again.
     pub fn pop_due(&mut self, now: Timestamp) -> Option<HistoryTask> {
         let (key, task) = self.timers.first_entry().filter(|due| due.key().fire_time <= now)?.remove_entry();
@@ -90,7 +90,7 @@ impl Queues {
     }
 
     /// Makes a popped timer due again, because a write failed or the namespace was not active here.
-    pub fn again(&mut self, key: TaskKey) {
+    pub fn requeue_timer(&mut self, key: TaskKey) {
         if let Some(task) = self.fired.remove(&key) {
             self.timers.insert(key, task);
         }
@@ -99,13 +99,13 @@ impl Queues {
     /// Returns the namespace's transfer tasks and its popped, uncompleted timers, which a promoted cluster reprocesses.
     /// Timers that are not due yet fire on their own.
     #[must_use]
-    pub fn of_namespace(&self, namespace: NamespaceId) -> Vec<HistoryTask> {
+    pub fn tasks_to_reprocess(&self, namespace: NamespaceId) -> Vec<HistoryTask> {
         let all = self.transfer.values().chain(self.fired.values());
         all.filter(|task| task.run.workflow.namespace == namespace).cloned().collect()
     }
 
     /// Returns the namespace's runs that have a started workflow task, found by its start-to-close timer.
-    pub fn with_a_worker(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
+    pub fn runs_with_started_task(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
         let is_timeout = move |task: &&HistoryTask| {
             task.run.workflow.namespace == namespace
                 && matches!(task.kind, TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { .. }))
@@ -131,9 +131,9 @@ impl Queues {
     }
 
     /// Drops the persisted tasks, which are about to be reloaded.
-    pub fn forget_stored(&mut self) {
-        for (workflow, tasks) in core::mem::take(self).unwritten {
-            self.set_unwritten(&workflow, tasks);
+    pub fn clear_stored(&mut self) {
+        for (workflow, tasks) in core::mem::take(self).speculative {
+            self.set_speculative(&workflow, tasks);
         }
     }
 
@@ -165,11 +165,11 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_handed_out_in_vain_comes_again() {
+    fn a_requeued_timer_is_due_again() {
         let mut queues = Queues::default();
         queues.add(timer(10, 1));
         assert_eq!(due(&mut queues, 20), vec![1]);
-        queues.again(timer(10, 1).key);
+        queues.requeue_timer(timer(10, 1).key);
         assert_eq!(due(&mut queues, 20), vec![1]);
         queues.remove(Category::Timer, timer(10, 1).key);
         assert!(queues.is_empty());

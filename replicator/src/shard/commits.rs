@@ -4,8 +4,8 @@ use alloc::{boxed::Box, vec::Vec};
 
 use super::{
     Shard,
-    in_flight::InFlight,
-    timers::{RECORD_AFTER, RETRY, Timer},
+    in_flight::InFlightWrite,
+    timers::{RECORD_WRITE_DELAY, RETRY_DELAY, Timer},
     work::Work,
 };
 use crate::{
@@ -17,13 +17,13 @@ use crate::{
 
 impl Shard {
     /// Handles a durable write: releases the outputs that waited for it.
-    pub(super) fn on_committed(&mut self, now: Timestamp, id: TransactionId, flight: InFlight) {
-        self.note_proof(now);
-        for (category, key) in &flight.completed {
+    pub(super) fn on_committed(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
+        self.postpone_ownership_check(now);
+        for (category, key) in &in_flight.completed {
             self.queues.remove(*category, *key);
         }
-        let mut at_once = Vec::new();
-        for task in flight.tasks {
+        let mut immediate = Vec::new();
+        for task in in_flight.tasks {
             match &task.kind {
                 TaskKind::Quarantined(_) => self.on_quarantined(task),
                 TaskKind::Tombstone(_) => {
@@ -31,65 +31,65 @@ impl Shard {
                     self.send_late_removal(&task.run);
                 }
                 TaskKind::Transfer(kind) => {
-                    let is_ours = matches!(kind, TransferTask::Reapply | TransferTask::Delete);
+                    let is_internal = matches!(kind, TransferTask::Reapply | TransferTask::Delete);
                     // The namespace may have become active here while the write was in flight.
-                    if is_ours || flight.is_unoffered {
-                        at_once.push(task.clone());
+                    if is_internal || in_flight.is_undispatched {
+                        immediate.push(task.clone());
                     }
                     self.queues.add(task);
                 }
                 _ => self.queues.add(task),
             }
         }
-        for row in flight.rows {
+        for row in in_flight.replication_tasks {
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
-                self.timers.set_if_unset(Timer::Record, now + RECORD_AFTER);
+                self.timers.set_if_unset(Timer::Record, now + RECORD_WRITE_DELAY);
             }
         }
         self.storage.on_committed(id);
-        self.on_drain_proved(&flight.drained);
-        self.receiver.on_gaps_stored(flight.record.unwrap_or_default());
-        self.on_applied(now, &flight.applied);
-        self.on_seeded(now, &flight.seeded);
-        if let Some((key, last)) = flight.removed {
-            self.on_removed_written(key, last, true);
+        self.on_drain_proved(&in_flight.drained);
+        self.receiver.on_gaps_stored(in_flight.record_gaps.unwrap_or_default());
+        self.on_applied(now, &in_flight.applied);
+        self.on_runs_resynced(now, &in_flight.resynced_runs);
+        if let Some((key, last)) = in_flight.last_removal {
+            self.on_removals_written(key, last, true);
         }
-        if let Some(key) = flight.workflow {
+        if let Some(key) = in_flight.workflow {
             self.workflows.on_committed(&key, id);
-            self.look_at_buffer(&key);
+            self.check_buffer_flushed(&key);
             let is_active = self.is_active(key.namespace);
             let is_due = |task: &HistoryTask| is_active || task.kind == TaskKind::Transfer(TransferTask::Delete);
-            for task in at_once.into_iter().filter(is_due) {
-                if !self.is_reapplied_later(now, &task) {
-                    self.park_quietly(&key, Work::Task(Box::new(task)));
+            for task in immediate.into_iter().filter(is_due) {
+                if !self.defer_reapplication(now, &task) {
+                    self.park_work(&key, Work::Task(Box::new(task)));
                 }
             }
             self.advance(now, &key);
             self.workflows.on_written(&key);
         }
-        for (category, key) in flight.completed {
+        for (category, key) in in_flight.completed {
             match category {
-                Category::Quarantine => self.on_released(now, key),
+                Category::Quarantine => self.on_quarantine_released(now, key),
                 Category::Tombstone => self.tombstones.remove(key),
                 _ => {}
             }
         }
-        self.settle();
-        self.pump_soon(now);
+        self.announce_quiesced();
+        self.schedule_send(now);
         // The committed state can be evicted.
         self.evict_some();
-        if self.storage.is_exhausted() {
+        if self.storage.needs_new_range() {
             // A new range provides new task ids. No write is in flight that renewing the range could fence.
-            self.renew();
+            self.renew_range();
         }
     }
 
     /// Handles a failed write condition: the cached state is stale, so it is reloaded and the work is decided again.
-    pub(super) fn on_condition_failed(&mut self, now: Timestamp, id: TransactionId, flight: InFlight) {
-        self.report(Report::ConditionFailed { workflow: flight.workflow.clone() });
-        let key = flight.workflow.clone();
-        self.reject(now, id, flight);
+    pub(super) fn on_condition_failed(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
+        self.report(Report::ConditionFailed { workflow: in_flight.workflow.clone() });
+        let key = in_flight.workflow.clone();
+        self.on_write_failed(now, id, in_flight);
         if let Some(key) = key {
             self.workflows.invalidate(&key);
             self.advance(now, &key);
@@ -97,71 +97,71 @@ impl Shard {
     }
 
     /// Handles an unavailable store. Requests fail with a retryable error; all other work is retried internally.
-    pub(super) fn on_store_unavailable(&mut self, now: Timestamp, id: TransactionId, flight: InFlight) {
-        let key = flight.workflow.clone();
+    pub(super) fn on_store_unavailable(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
+        let key = in_flight.workflow.clone();
         if key.is_none() {
-            self.timers.set_if_unset(Timer::Record, now + RETRY);
+            self.timers.set_if_unset(Timer::Record, now + RETRY_DELAY);
         }
-        self.reject(now, id, flight);
+        self.on_write_failed(now, id, in_flight);
         if let Some(key) = &key {
             self.workflows.invalidate(key);
         }
         if let Some(key) = key.filter(|_| !planted(Defect::RetriesAreForgotten)) {
-            self.queue_unwritten(&key);
-            self.try_again(now, &key);
+            self.sync_speculative_tasks(&key);
+            self.schedule_retry(now, &key);
         }
     }
 
     /// Handles a write that failed or whose outcome is unknown: fails its requests and requeues its other work.
-    pub(super) fn reject(&mut self, now: Timestamp, id: TransactionId, mut flight: InFlight) {
-        for output in self.storage.on_rejected(id) {
+    pub(super) fn on_write_failed(&mut self, now: Timestamp, id: TransactionId, mut in_flight: InFlightWrite) {
+        for output in self.storage.on_write_failed(id) {
             if planted(Defect::FailedWriteIsAcknowledged) {
-                self.storage.say(output);
+                self.storage.emit(output);
             } else if let Output::Reply(request, _) = output {
                 let failure = Failure::Unavailable("the outcome of the write is unknown; try again".into());
-                self.storage.refuse(request, failure);
+                self.storage.fail_request(request, failure);
             } else if let Output::Call(call, _) = output {
                 self.outbound.end_call(&call);
-                flight.works.push(Work::Call(call.run));
+                in_flight.work_to_retry.push(Work::CheckOutbound(call.run));
             } else if let Output::Outbound(request, _) = output {
                 self.outbound.end_request(&request);
-                flight.works.push(Work::Call(request.run));
+                in_flight.work_to_retry.push(Work::CheckOutbound(request.run));
             }
         }
-        self.on_drain_not_proved(&flight.drained);
-        if let Some((key, last)) = flight.removed.take() {
-            self.on_removed_written(key, last, false);
-            self.timers.set_if_unset(Timer::Send, now + RETRY);
+        self.on_drain_proof_failed(&in_flight.drained);
+        if let Some((key, last)) = in_flight.last_removal.take() {
+            self.on_removals_written(key, last, false);
+            self.timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
         }
-        self.on_not_dropped(&flight.completed);
-        self.keep_tombstones(&flight.completed);
-        if let Some(gaps) = flight.record.take() {
-            self.receiver.keep_gaps(gaps);
-            self.sender.doubt_deletion();
-            self.timers.set_if_unset(Timer::Record, now + RETRY);
+        self.on_quarantine_removal_failed(&in_flight.completed);
+        self.on_tombstone_removal_failed(&in_flight.completed);
+        if let Some(gaps) = in_flight.record_gaps.take() {
+            self.receiver.requeue_gaps(gaps);
+            self.sender.on_truncation_failed();
+            self.timers.set_if_unset(Timer::Record, now + RETRY_DELAY);
         }
-        if let Some(refused) = flight.refused.take() {
-            self.on_not_quarantined(now, &flight.tasks, refused);
+        if let Some(rejected) = in_flight.quarantined.take() {
+            self.on_quarantine_write_failed(now, &in_flight.tasks, rejected);
         }
-        if flight.workflow.as_ref().is_some_and(|key| self.failover.has_replies_at(key)) {
-            flight.works.push(Work::Look);
+        if in_flight.workflow.as_ref().is_some_and(|key| self.failover.has_replies_awaiting_flush(key)) {
+            in_flight.work_to_retry.push(Work::CheckBuffer);
         }
-        let Some(key) = flight.workflow else { return };
-        for request in self.workflows.on_rejected(&key, flight.works) {
-            self.storage.refuse(request, read_again());
+        let Some(key) = in_flight.workflow else { return };
+        for request in self.workflows.on_write_failed(&key, in_flight.work_to_retry) {
+            self.storage.fail_request(request, reloading_failure());
         }
     }
 
     /// Fails the callers that wait on in-memory workflow state, which is about to be dropped.
-    pub(super) fn refuse_callers(&mut self) {
-        for request in self.workflows.forget_callers() {
-            self.storage.refuse(request, read_again());
+    pub(super) fn fail_waiting_callers(&mut self) {
+        for request in self.workflows.take_callers() {
+            self.storage.fail_request(request, reloading_failure());
         }
     }
 }
 
 /// The error for a request whose in-memory state was dropped. It either had no effect, or its outcome is in the
 /// history.
-fn read_again() -> Failure {
+fn reloading_failure() -> Failure {
     Failure::Unavailable("the workflow is being reloaded; try again".into())
 }

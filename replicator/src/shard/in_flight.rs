@@ -2,57 +2,57 @@
 
 use alloc::vec::Vec;
 
-use super::work::{Refused, Work};
+use super::work::{RejectedTask, Work};
 use crate::{
     ids::{NamespaceId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, StreamKey},
-    stream::seeds::Place,
+    stream::resync::ResyncCursor,
     task::{Category, HistoryTask, TaskKey},
 };
 
 /// A write in flight.
 #[derive(Debug, Default)]
-pub(super) struct InFlight {
+pub(super) struct InFlightWrite {
     /// The slot that waits for the write, if it is a workflow's.
     pub(super) workflow: Option<WorkflowKey>,
     /// A lower bound on the task ids that the write allocates.
-    pub(super) lowest: TaskId,
+    pub(super) min_task_id: TaskId,
     /// Tasks that enter the queues once the write is durable.
     pub(super) tasks: Vec<HistoryTask>,
     /// Whether the namespace was active elsewhere at decision time, so that the tasks were not dispatched to matching.
-    pub(super) is_unoffered: bool,
+    pub(super) is_undispatched: bool,
     /// Tasks that the write removes from the queues.
     pub(super) completed: Vec<(Category, TaskKey)>,
     /// Replication tasks that the write adds.
-    pub(super) rows: Vec<BacklogTask>,
+    pub(super) replication_tasks: Vec<BacklogTask>,
     /// Peers' tasks that the write applies.
     pub(super) applied: Vec<(StreamKey, TaskId)>,
     /// The work to decide again if the write fails. Requests are not included: they get an error reply.
-    pub(super) works: Vec<Work>,
+    pub(super) work_to_retry: Vec<Work>,
     /// Runs for which the write adds the tasks of a peer's resync.
-    pub(super) seeded: Vec<(StreamKey, RunKey)>,
+    pub(super) resynced_runs: Vec<(StreamKey, RunKey)>,
     /// Set if the write includes the shard record: the watermarks of peers that announced a gap. They take effect once
     /// the record is durable.
-    pub(super) record: Option<Vec<(StreamKey, TaskId)>>,
+    pub(super) record_gaps: Option<Vec<(StreamKey, TaskId)>>,
     /// A peer's task that the write quarantines.
-    pub(super) refused: Option<Refused>,
+    pub(super) quarantined: Option<RejectedTask>,
     /// The stream to which the write replicates removed runs, and the last of those runs.
-    pub(super) removed: Option<(StreamKey, Place)>,
+    pub(super) last_removal: Option<(StreamKey, ResyncCursor)>,
     /// The pauses that the write proves drained, by proving that this host still owns the shard.
-    pub(super) drained: Vec<Drain>,
+    pub(super) drained: Vec<PauseId>,
 }
 
-impl InFlight {
+impl InFlightWrite {
     /// A write that allocates no replication task ids, and so does not hold back the replication queue.
-    pub(super) fn without_ids() -> Self {
-        Self { lowest: TaskId(i64::MAX), ..Self::default() }
+    pub(super) fn without_task_ids() -> Self {
+        Self { min_task_id: TaskId(i64::MAX), ..Self::default() }
     }
 }
 
 /// Identifies one pause of a namespace.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Drain {
+pub(super) struct PauseId {
     pub(super) namespace: NamespaceId,
     /// The number of the pause within the shard.
-    pub(super) pause: u64,
+    pub(super) number: u64,
 }

@@ -9,13 +9,13 @@ use proto::meridian::persistence::v1::ShardRecord;
 
 use super::{
     Shard,
-    in_flight::InFlight,
-    storage::Wanted,
-    timers::{RETRY, Timer},
+    in_flight::InFlightWrite,
+    storage::ReadPurpose,
+    timers::{RETRY_DELAY, Timer},
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{Life, TaskId},
+    ids::{StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     namespace::Namespace,
     task::{Category, HistoryTask, TaskKey},
@@ -29,76 +29,77 @@ impl Shard {
     }
 
     /// Acquires the shard, optionally skipping ahead to a range far above all earlier ones.
-    fn acquire_range(&mut self, leaps: bool) {
+    fn acquire_range(&mut self, skip_ahead: bool) {
         self.timers.clear(Timer::Acquire);
-        self.storage.acquire(leaps);
+        self.storage.acquire(skip_ahead);
     }
 
     /// Releases the shard: nothing more is decided. Writes in flight still get their replies. Once there are none
     /// ([`Self::is_writing`]), another host may acquire the shard. Work that is still parked has not been processed.
     pub fn release(&mut self) {
-        self.storage.leave();
+        self.storage.begin_release();
         self.timers.clear(Timer::Acquire);
     }
 
     /// Drops the in-memory state and reacquires the shard. Called when other hosts have considered this one dead, so
     /// that one of them may have owned the shard meanwhile.
-    pub fn doubt(&mut self, now: Timestamp) {
-        if self.storage.is_kept() {
-            self.lose(now, CommitOutcome::Unknown);
+    pub fn reacquire(&mut self, now: Timestamp) {
+        if self.storage.is_retained() {
+            self.on_ownership_lost(now, CommitOutcome::Unknown);
         }
     }
 
     /// Handles the result of acquiring the shard.
-    pub(super) fn on_shard_loaded(&mut self, now: Timestamp, leaps: bool, loaded: Loaded) {
-        let Loaded::Shard { range, state, life } = loaded else {
-            self.timers.set(Timer::Acquire, now + RETRY);
+    pub(super) fn on_shard_loaded(&mut self, now: Timestamp, skip_ahead: bool, loaded: Loaded) {
+        let Loaded::Shard { range, state, store_incarnation } = loaded else {
+            self.timers.set(Timer::Acquire, now + RETRY_DELAY);
             return;
         };
         // An unreadable record is treated as missing: peers are sent tasks that they may already have.
         let record = ShardRecord::decode(state).unwrap_or_default();
-        let written_in = life_of(&record);
-        let is_restored = written_in.is_some_and(|written| written != life) && !planted(Defect::RestoredIsTrusted);
-        if is_restored && !leaps {
+        let written_in = store_incarnation_of(&record);
+        let is_restored =
+            written_in.is_some_and(|written| written != store_incarnation) && !planted(Defect::RestoredIsTrusted);
+        if is_restored && !skip_ahead {
             return self.acquire_range(true);
         }
         self.storage.become_owned(range);
-        if written_in != Some(life) {
+        if written_in != Some(store_incarnation) {
             self.timers.set(Timer::Record, now);
         }
-        self.life = Some(life);
+        self.store_incarnation = Some(store_incarnation);
         self.failover.restore(&record);
         if is_restored {
             // The in-memory state belongs to the previous store incarnation.
-            self.receiver.forget_stored();
-            self.sender.forget_queue();
-            self.is_record_read = false;
+            self.receiver.clear_stored();
+            self.sender.clear_queue();
+            self.is_record_loaded = false;
         }
         // After the first load, the in-memory state is newer than the record.
-        let is_first = !core::mem::replace(&mut self.is_record_read, true);
-        self.sender.restore(&record, self.storage.drawn_end(), is_first);
+        let is_first = !core::mem::replace(&mut self.is_record_loaded, true);
+        self.sender.restore(&record, self.storage.next_task_id(), is_first);
         if is_first {
             self.receiver.restore(&record);
         }
         if is_restored {
-            self.recover(now);
+            self.begin_recovery(now);
         }
-        self.read_queue(Category::Transfer, None);
+        self.load_queue(Category::Transfer, None);
     }
 
-    fn read_queue(&mut self, category: Category, after: Option<TaskKey>) {
-        self.storage.read(Wanted::Queue(category), Load::Tasks { category, after, limit: PAGE });
+    fn load_queue(&mut self, category: Category, after: Option<TaskKey>) {
+        self.storage.begin_read(ReadPurpose::Queue(category), Load::Tasks { category, after, limit: PAGE_SIZE });
     }
 
     /// Handles a loaded page of a queue.
     pub(super) fn on_queue_loaded(&mut self, now: Timestamp, category: Category, loaded: Loaded) {
         let Loaded::Tasks(tasks) = loaded else {
             // Without its queues the shard does not know which tasks are pending, so acquire it again.
-            self.timers.set(Timer::Acquire, now + RETRY);
+            self.timers.set(Timer::Acquire, now + RETRY_DELAY);
             self.storage.disown();
             return;
         };
-        let last = tasks.last().map(|task: &HistoryTask| task.key).filter(|_| tasks.len() >= PAGE);
+        let last = tasks.last().map(|task: &HistoryTask| task.key).filter(|_| tasks.len() >= PAGE_SIZE);
         for task in tasks {
             match category {
                 Category::Quarantine => self.restore_quarantined(now, task),
@@ -108,48 +109,48 @@ impl Shard {
             }
         }
         match (last, category) {
-            (Some(last), _) => self.read_queue(category, Some(last)),
-            (None, Category::Transfer) => self.read_queue(Category::Timer, None),
-            (None, Category::Timer) => self.read_queue(Category::Quarantine, None),
-            (None, Category::Quarantine) => self.read_queue(Category::Tombstone, None),
+            (Some(last), _) => self.load_queue(category, Some(last)),
+            (None, Category::Transfer) => self.load_queue(Category::Timer, None),
+            (None, Category::Timer) => self.load_queue(Category::Quarantine, None),
+            (None, Category::Quarantine) => self.load_queue(Category::Tombstone, None),
             (None, _) => self.become_ready(now),
         }
     }
 
     fn become_ready(&mut self, now: Timestamp) {
-        self.queues_read = true;
-        self.note_proof(now);
+        self.queues_loaded = true;
+        self.postpone_ownership_check(now);
         if let Some(range) = self.storage.range() {
             self.report(Report::Ready { range, tasks: self.queues.len() });
         }
         // Peers' tasks that could not be written to quarantine yet must precede the tasks that arrive from here on.
-        self.retry_due(now);
+        self.retry_due_quarantined(now);
         let namespaces: Vec<Namespace> = self.namespaces.values().cloned().collect();
         for namespace in namespaces {
-            self.note_members(now, namespace.id);
+            self.update_memberships(now, namespace.id);
             if !namespace.is_active_in(self.topology.current()) {
-                self.leave(now, &namespace);
+                self.begin_quiescing(now, &namespace);
             } else if self.failover.is_paused(namespace.id) {
                 // A pause may have begun before the queues were loaded, and they show which runs have a started
                 // workflow task.
-                self.write_buffered(now, namespace.id);
+                self.flush_buffers(now, namespace.id);
             }
-            self.offer_all(now, namespace.id);
+            self.reprocess_tasks(now, namespace.id);
         }
         // A stream may have opened before the record showed which clusters had left.
-        self.remind_of_rejoined();
-        for key in self.workflows.parked() {
+        self.remind_rejoined_peers();
+        for key in self.workflows.with_parked_work() {
             self.advance(now, &key);
         }
-        self.pump_all();
-        self.want_seeds(now);
-        self.walk_all();
+        self.send_to_all_peers();
+        self.request_resyncs(now);
+        self.advance_resyncs();
     }
 
     /// Postpones the next ownership check, because a write has just proved ownership.
-    pub(super) fn note_proof(&mut self, now: Timestamp) {
-        if self.has_rivals {
-            self.timers.set(Timer::OwnershipCheck, now + PROOF);
+    pub(super) fn postpone_ownership_check(&mut self, now: Timestamp) {
+        if self.is_multi_host {
+            self.timers.set(Timer::OwnershipCheck, now + OWNERSHIP_CHECK_INTERVAL);
         }
     }
 
@@ -157,53 +158,58 @@ impl Shard {
     ///
     /// Requests whose write has an unknown outcome get an error that says so; their callers learn the outcome by
     /// retrying. Parked work waits until the shard is reacquired.
-    pub(super) fn lose(&mut self, now: Timestamp, outcome: CommitOutcome) {
+    pub(super) fn on_ownership_lost(&mut self, now: Timestamp, outcome: CommitOutcome) {
         self.report(Report::OwnershipLost { outcome });
-        for (id, flight) in self.storage.take_writes() {
-            self.reject(now, id, flight);
+        for (id, in_flight) in self.storage.take_writes() {
+            self.on_write_failed(now, id, in_flight);
         }
-        self.storage.forget_reads();
-        self.refuse_callers();
-        self.workflows.unload();
+        self.storage.abandon_reads();
+        self.fail_waiting_callers();
+        self.workflows.unload_all();
         self.queues.clear();
         self.quarantine.clear();
         self.tombstones.clear();
         self.outbound.clear();
-        self.queues_read = false;
-        self.failover.forget_marks();
+        self.queues_loaded = false;
+        self.failover.reset_watermarks();
         self.sender.rewind();
-        self.sender.forget_reads();
+        self.sender.abandon_reads();
         self.acquire();
     }
 
     /// Reacquires the shard to get a range with new task ids.
-    pub(super) fn renew(&mut self) {
-        self.storage.forget_reads();
-        self.workflows.forget_reads();
-        self.sender.forget_reads();
+    pub(super) fn renew_range(&mut self) {
+        self.storage.abandon_reads();
+        self.workflows.abandon_reads();
+        self.sender.abandon_reads();
         assert!(self.storage.range().is_some(), "only the shard's owner renews its range");
-        self.queues.forget_stored();
+        self.queues.clear_stored();
         self.quarantine.clear();
         self.tombstones.clear();
-        self.queues_read = false;
+        self.queues_loaded = false;
         self.acquire();
     }
 
     /// If the shard record is dirty, returns it with the last replication task that can be deleted. Only one record
     /// write is in flight at a time: writes may commit in any order, so the older record could overwrite the newer.
-    pub(super) fn take_record(&mut self, now: Timestamp) -> Option<(Bytes, Option<TaskId>)> {
-        if self.timers.get(Timer::Record).is_none() || self.storage.writes().any(|flight| flight.record.is_some()) {
+    pub(super) fn take_dirty_record(&mut self, now: Timestamp) -> Option<(Bytes, Option<TaskId>)> {
+        if self.timers.get(Timer::Record).is_none()
+            || self.storage.writes_in_flight().any(|in_flight| in_flight.record_gaps.is_some())
+        {
             return None;
         }
         self.timers.clear(Timer::Record);
         let replicated = self.truncate_queue(now);
         let mut record = ShardRecord {
-            life: self.life.map(|life| Bytes::copy_from_slice(life.as_bytes())).unwrap_or_default(),
+            life: self
+                .store_incarnation
+                .map(|store_incarnation| Bytes::copy_from_slice(store_incarnation.as_bytes()))
+                .unwrap_or_default(),
             ..ShardRecord::default()
         };
-        self.sender.store(&mut record);
-        self.receiver.store(&mut record);
-        self.failover.store(&mut record);
+        self.sender.save(&mut record);
+        self.receiver.save(&mut record);
+        self.failover.save(&mut record);
         self.timers.clear(Timer::StoreAcks);
         Some((record.encode_to_vec().into(), replicated))
     }
@@ -213,21 +219,21 @@ impl Shard {
         if self.storage.range().is_none() {
             return;
         }
-        let Some((state, replicated)) = self.take_record(now) else { return };
-        let Some(transaction) = self.storage.transaction() else { return };
-        let record = Some(self.receiver.take_gaps());
-        let flight = InFlight { record, ..InFlight::without_ids() };
-        self.storage.write(Transaction { replicated, shard_state: Some(state), ..transaction }, flight);
+        let Some((state, replicated)) = self.take_dirty_record(now) else { return };
+        let Some(transaction) = self.storage.new_transaction() else { return };
+        let record_gaps = Some(self.receiver.take_gaps());
+        let in_flight = InFlightWrite { record_gaps, ..InFlightWrite::without_task_ids() };
+        self.storage.begin_write(Transaction { replicated, shard_state: Some(state), ..transaction }, in_flight);
     }
 }
 
 /// The store incarnation in which the record was written, if it names one.
-fn life_of(record: &ShardRecord) -> Option<Life> {
-    record.life.as_ref().try_into().ok().map(Life::from_bytes)
+fn store_incarnation_of(record: &ShardRecord) -> Option<StoreIncarnation> {
+    record.life.as_ref().try_into().ok().map(StoreIncarnation::from_bytes)
 }
 
 /// Tasks per read of a queue.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
 /// A shard that has written nothing for this long writes its record, to check that it is still the owner.
-const PROOF: Duration = Duration::from_secs(5);
+const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -37,7 +37,7 @@ mod tasks;
 mod timeouts;
 
 pub use shard::Shard;
-pub use status::{Cache, Confirmation, Exposure, Standing};
+pub use status::{CacheStats, ConfirmationStatus, PeerReplicationStatus, Unreplicated};
 
 #[cfg(test)]
 mod tests;

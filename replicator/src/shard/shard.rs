@@ -10,8 +10,8 @@ use super::{
     quarantine::Quarantine,
     receiver::Receiver,
     sender::Sender,
-    status::Cache,
-    storage::{Storage, Wanted},
+    status::CacheStats,
+    storage::{ReadPurpose, Storage},
     timers::Timers,
     tombstones::Tombstones,
     work::Work,
@@ -20,7 +20,7 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    ids::{ClusterId, Life, NamespaceId, ShardId, WorkflowKey},
+    ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation, WorkflowKey},
     io::{
         CommitOutcome, Failure, LoadId, Loaded, Output, Report, Request, RequestId, StreamEvent, StreamKey, StreamRole,
         TransactionId,
@@ -41,7 +41,7 @@ use crate::{
 ///
 /// - `handle_*` methods take inputs: a request, the result of a read or write, a frame, a changed namespace, the
 ///   passing of time;
-/// - `acquire`, `release`, `doubt` and `offer_again` are commands of the shard's driver;
+/// - `acquire`, `release`, `doubt` and `redispatch_tasks` are commands of the shard's driver;
 /// - `poll_output` and `poll_timeout` return what the shard needs done: after every input the driver drains all
 ///   outputs, and then reads the timeout;
 /// - methods that are named with a noun only read.
@@ -70,7 +70,7 @@ pub struct Shard {
     /// Transfer and timer tasks.
     pub(super) queues: Queues,
     /// Whether the queues have been fully loaded from the store.
-    pub(super) queues_read: bool,
+    pub(super) queues_loaded: bool,
     /// Requests of runs to other workflows, to Nexus handlers and to the archives.
     pub(super) outbound: Outbound,
     /// Replication to peers.
@@ -86,11 +86,11 @@ pub struct Shard {
     /// The deadlines that no component keeps itself.
     pub(super) timers: Timers,
     /// Whether the shard record has been loaded at least once.
-    pub(super) is_record_read: bool,
+    pub(super) is_record_loaded: bool,
     /// The store incarnation, once it has been loaded.
-    pub(super) life: Option<Life>,
+    pub(super) store_incarnation: Option<StoreIncarnation>,
     /// Whether other hosts may acquire the shard without notice.
-    pub(super) has_rivals: bool,
+    pub(super) is_multi_host: bool,
 }
 
 impl Shard {
@@ -108,7 +108,7 @@ impl Shard {
             routings: Arc::default(),
             workflows: Workflows::new(),
             queues: Queues::default(),
-            queues_read: false,
+            queues_loaded: false,
             outbound: Outbound::default(),
             sender: Sender::default(),
             receiver: Receiver::default(),
@@ -116,16 +116,16 @@ impl Shard {
             tombstones: Tombstones::default(),
             failover: Failover::default(),
             timers: Timers::default(),
-            is_record_read: false,
-            life: None,
-            has_rivals: false,
+            is_record_loaded: false,
+            store_incarnation: None,
+            is_multi_host: false,
         }
     }
 
     /// Limits how much of the replication queue is retained for a disconnected peer.
     #[must_use]
     pub fn with_backlog_limit(mut self, limit: BacklogLimit) -> Self {
-        self.sender.limit_backlog(limit);
+        self.sender.set_backlog_limit(limit);
         self
     }
 
@@ -133,133 +133,137 @@ impl Shard {
     /// periodically. Otherwise it would not learn that it had lost ownership, nor of the tasks that the new owner
     /// schedules.
     #[must_use]
-    pub fn with_rivals(self) -> Self {
-        Self { has_rivals: true, ..self }
+    pub fn with_multiple_hosts(self) -> Self {
+        Self { is_multi_host: true, ..self }
     }
 
     /// Sets the size limits of runs. They apply from a run's next change, and only to this cluster's own decisions.
-    pub fn limit_runs(&mut self, limits: Arc<Limits>) {
+    pub fn set_run_limits(&mut self, limits: Arc<Limits>) {
         self.limits = limits;
     }
 
     /// Limits the workflow cache, in bytes. Workflows with pending work stay regardless.
-    pub fn limit_cache(&mut self, bytes: usize) {
-        self.workflows.limit(bytes);
+    pub fn set_cache_limit(&mut self, bytes: usize) {
+        self.workflows.set_limit(bytes);
     }
 
     /// Limits the memory that the newest replication tasks use, in bytes. Older ones are read from the store on demand.
-    pub fn limit_tail(&mut self, bytes: usize) {
-        self.sender.limit_memory(bytes);
+    pub fn set_tail_limit(&mut self, bytes: usize) {
+        self.sender.set_memory_limit(bytes);
     }
 
     /// Sets the Nexus endpoints that runs may call.
-    pub fn know_endpoints(&mut self, endpoints: Arc<Endpoints>) {
+    pub fn set_endpoints(&mut self, endpoints: Arc<Endpoints>) {
         self.endpoints = endpoints;
     }
 
     /// Sets the worker deployments of the namespaces.
-    pub fn know_routings(&mut self, routings: Arc<Routings>) {
+    pub fn set_routings(&mut self, routings: Arc<Routings>) {
         self.routings = routings;
     }
 
     /// Evicts workflows until the cache is within its limit. A turn evicts only a few.
-    pub fn trim(&mut self) {
+    pub fn trim_cache(&mut self) {
         self.evict(usize::MAX);
     }
 
     /// The statistics of the workflow cache.
     #[must_use]
-    pub fn cache(&self) -> Cache {
-        Cache { workflows: self.workflows.len(), bytes: self.workflows.weight(), evicted: self.workflows.evicted() }
+    pub fn cache_stats(&self) -> CacheStats {
+        CacheStats {
+            workflows: self.workflows.len(),
+            bytes: self.workflows.estimated_size(),
+            evicted: self.workflows.evicted(),
+        }
     }
 
     /// Dispatches all tasks that wait for workers again, because matching has lost some of them.
-    pub fn offer_again(&mut self, now: Timestamp) {
+    pub fn redispatch_tasks(&mut self, now: Timestamp) {
         if self.is_ready() {
             let namespaces: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
-            namespaces.into_iter().for_each(|id| self.offer_all(now, id));
+            namespaces.into_iter().for_each(|id| self.reprocess_tasks(now, id));
         }
     }
 
     /// Handles a caller's request. The reply is emitted once the write that it acknowledges is durable.
     pub fn handle_request(&mut self, now: Timestamp, id: RequestId, request: Request) {
-        self.failover.note_time(now);
+        self.failover.set_time(now);
         let key = request.workflow.clone();
         if !self.namespaces.contains_key(&key.namespace) {
             let failure = Failure::Unavailable("the namespace is not known to the shard yet".into());
-            self.storage.refuse(id, failure);
+            self.storage.fail_request(id, failure);
             return;
         }
         if self.failover.is_recovering(key.namespace) {
             let failure = Failure::Unavailable("the store was restored from a backup and is catching up".into());
-            self.storage.refuse(id, failure);
+            self.storage.fail_request(id, failure);
             return;
         }
-        if self.workflows.parked_at(&key) >= MAX_PARKED && !request.call.is_of_worker() {
+        if self.workflows.parked_count(&key) >= MAX_PARKED && !request.call.is_from_worker() {
             let failure = Failure::ResourceExhausted {
                 message: "Workflow is busy.".into(),
                 cause: ResourceExhaustedCause::BusyWorkflow.into(),
             };
-            self.storage.refuse(id, failure);
+            self.storage.fail_request(id, failure);
             return;
         }
-        if request.call.promises() {
-            self.failover.expect_reply(id, &key);
+        if request.call.acknowledges_write() {
+            self.failover.track_request(id, &key);
         }
-        self.park(now, key, Work::Request(id, Box::new(request)));
+        self.park_and_advance(now, key, Work::Request(id, Box::new(request)));
     }
 
     /// Handles a caller that has stopped waiting. A query or a poll for an update is dropped and gets no reply. Any
     /// other request is still executed.
-    pub fn handle_gone(&mut self, key: &WorkflowKey, id: RequestId) {
-        self.failover.forget_caller(id);
-        if self.workflows.forget_caller(key, id) {
+    pub fn handle_caller_gone(&mut self, key: &WorkflowKey, id: RequestId) {
+        self.failover.untrack_request(id);
+        if self.workflows.detach_caller(key, id) {
             self.evict_some();
         }
     }
 
     /// Handles the result of a read.
     pub fn handle_loaded(&mut self, now: Timestamp, id: LoadId, loaded: Loaded) {
-        self.failover.note_time(now);
-        if let Some(leaps) = self.storage.was_to_acquire(id) {
-            return self.on_shard_loaded(now, leaps, loaded);
+        self.failover.set_time(now);
+        if let Some(skip_ahead) = self.storage.pending_acquire(id) {
+            return self.on_shard_loaded(now, skip_ahead, loaded);
         }
         // The result of a read that was issued before the shard was lost is ignored.
         match self.storage.take_read(id) {
             None => {}
-            Some(Wanted::Slot(key)) => {
+            Some(ReadPurpose::Slot(key)) => {
                 self.on_slot_loaded(now, id, &key, loaded);
                 // A failover may have been waiting only for this read, if no write follows it.
-                self.look_at_handovers();
-                if self.failover.is_settling(key.namespace) {
-                    self.settle();
-                    self.pump_soon(now);
+                self.check_handovers();
+                if self.failover.is_quiescing(key.namespace) {
+                    self.announce_quiesced();
+                    self.schedule_send(now);
                 }
             }
-            Some(Wanted::Queue(category)) => self.on_queue_loaded(now, category, loaded),
-            Some(Wanted::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
-            Some(Wanted::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
-            Some(Wanted::PeerHistory(key, run)) => self.on_fetched(now, &key, run, loaded),
+            Some(ReadPurpose::Queue(category)) => self.on_queue_loaded(now, category, loaded),
+            Some(ReadPurpose::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
+            Some(ReadPurpose::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
+            Some(ReadPurpose::PeerHistory(key, run)) => self.on_fetched(now, &key, run, loaded),
         }
     }
 
     /// Handles the outcome of a write.
     pub fn handle_commit(&mut self, now: Timestamp, id: TransactionId, outcome: CommitOutcome) {
-        self.failover.note_time(now);
+        self.failover.set_time(now);
         // Writes that were in flight when the shard was lost have already been failed.
-        let Some(flight) = self.storage.take_write(id) else { return };
+        let Some(in_flight) = self.storage.take_write(id) else { return };
         match outcome {
-            CommitOutcome::Unknown if planted(Defect::DoubtIsSuccess) => self.on_committed(now, id, flight),
-            CommitOutcome::Unknown if planted(Defect::DoubtIsNotFenced) => self.on_condition_failed(now, id, flight),
-            CommitOutcome::Committed => self.on_committed(now, id, flight),
-            CommitOutcome::ConditionFailed => self.on_condition_failed(now, id, flight),
-            CommitOutcome::Unavailable => self.on_store_unavailable(now, id, flight),
+            CommitOutcome::Unknown if planted(Defect::DoubtIsSuccess) => self.on_committed(now, id, in_flight),
+            CommitOutcome::Unknown if planted(Defect::DoubtIsNotFenced) => self.on_condition_failed(now, id, in_flight),
+            CommitOutcome::Committed => self.on_committed(now, id, in_flight),
+            CommitOutcome::ConditionFailed => self.on_condition_failed(now, id, in_flight),
+            CommitOutcome::Unavailable => self.on_store_unavailable(now, id, in_flight),
             CommitOutcome::ShardOwnershipLost | CommitOutcome::Unknown => {
-                self.storage.put_back(id, flight);
-                self.lose(now, outcome);
+                self.storage.put_back_write(id, in_flight);
+                self.on_ownership_lost(now, outcome);
             }
         }
-        self.look_at_handovers();
+        self.check_handovers();
     }
 
     /// Handles an event of a replication stream.
@@ -272,28 +276,28 @@ impl Shard {
 
     /// Handles a change of the set of clusters. Nothing keeps waiting for a cluster that was removed.
     pub fn handle_topology(&mut self, now: Timestamp, topology: Topology) {
-        self.note_gone(now, &topology);
+        self.record_removed_clusters(now, &topology);
         self.sender.retain(&topology);
         self.receiver.retain(&topology);
         self.topology = topology;
-        self.want_seeds(now);
+        self.request_resyncs(now);
     }
 
     /// Handles a new or changed namespace.
     pub fn handle_namespace(&mut self, now: Timestamp, namespace: Namespace) {
         let id = namespace.id;
-        let before = self.namespaces.insert(id, namespace.clone());
-        let may_go_on = self.note_pause(now, &namespace);
-        self.note_partner(&namespace);
-        self.note_active(now, before.as_ref(), &namespace);
-        if may_go_on {
-            self.advance_all(now, id);
+        let previous = self.namespaces.insert(id, namespace.clone());
+        let is_resumed = self.update_pause(now, &namespace);
+        self.update_sync_replica(&namespace);
+        self.update_active_cluster(now, previous.as_ref(), &namespace);
+        if is_resumed {
+            self.advance_namespace(now, id);
         }
-        self.note_members(now, id);
-        self.remind_of_rejoined();
-        self.pump_all();
-        self.want_seeds(now);
-        self.walk_all();
+        self.update_memberships(now, id);
+        self.remind_rejoined_peers();
+        self.send_to_all_peers();
+        self.request_resyncs(now);
+        self.advance_resyncs();
     }
 
     /// Returns the next output. The driver drains all outputs after every input.
@@ -315,18 +319,18 @@ impl Shard {
     /// Whether the shard can make decisions: it is owned, and its queues are loaded.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.storage.is_owned() && self.queues_read
+        self.storage.is_owned() && self.queues_loaded
     }
 
     /// Whether any write is in flight.
     #[must_use]
     pub fn is_writing(&self) -> bool {
-        self.storage.writes().next().is_some()
+        self.storage.writes_in_flight().next().is_some()
     }
 
     /// Emits a report for operators' metrics and logs.
     pub(super) fn report(&mut self, report: Report) {
-        self.storage.say(Output::Report(Box::new(report)));
+        self.storage.emit(Output::Report(Box::new(report)));
     }
 
     /// Whether this cluster is the namespace's active cluster.

@@ -10,7 +10,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
     io::{BacklogTask, Limit},
-    stream::Heard,
+    stream::PeerContact,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::ClusterName,
@@ -18,7 +18,7 @@ use crate::{
 
 /// The statistics of a shard's workflow cache.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Cache {
+pub struct CacheStats {
     /// The number of cached workflows.
     pub workflows: usize,
     /// Their estimated size in bytes.
@@ -29,7 +29,7 @@ pub struct Cache {
 
 /// The status of a shard's replication to one peer.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Standing {
+pub struct PeerReplicationStatus {
     /// The peer.
     pub peer: ClusterId,
     /// Whether every stream to the peer is open.
@@ -37,43 +37,43 @@ pub struct Standing {
     /// The peer has every task that is meant for it, up to and including this one.
     pub acked: TaskId,
     /// Set if the peer's backlog extends beyond the in-memory tasks: tasks up to and including this one are not counted
-    /// in `exposures`.
-    pub stored: Option<TaskId>,
+    /// in `unreplicated`.
+    pub uncounted_through: Option<TaskId>,
     /// The shard's next task id; 0 while the shard has no range.
-    pub next: TaskId,
+    pub next_task_id: TaskId,
     /// What the peer lacks, by namespace, whether or not it is a member of the namespace.
-    pub exposures: BTreeMap<NamespaceId, Exposure>,
+    pub unreplicated: BTreeMap<NamespaceId, Unreplicated>,
     /// Whether the peer was disconnected for longer than tasks are retained for it. Deleted tasks are not counted in
-    /// `exposures`.
+    /// `unreplicated`.
     pub has_gap: bool,
     /// The namespaces that are being resynced to the peer. How much of them it lacks is unknown.
-    pub seeding: BTreeSet<NamespaceId>,
+    pub resyncing: BTreeSet<NamespaceId>,
     /// The limit that is throttling replication to the peer, and since when.
-    pub held_back: Option<(Limit, Timestamp)>,
+    pub throttled: Option<(Limit, Timestamp)>,
     /// What this shard has received from the peer; `None` if nothing since this host acquired the shard.
-    pub heard: Option<Heard>,
+    pub received: Option<PeerContact>,
     /// The namespaces that are suspended after a restore of this store, until the peer has sent what the backup lacks.
-    pub awaited: BTreeSet<NamespaceId>,
+    pub recovering: BTreeSet<NamespaceId>,
 }
 
-impl Standing {
-    /// Whether `exposures` counts every task that the peer lacks.
+impl PeerReplicationStatus {
+    /// Whether `unreplicated` counts every task that the peer lacks.
     #[must_use]
-    pub fn is_counted(&self) -> bool {
-        (self.has_range() || planted(Defect::LostShardKnowsAll)) && self.stored.is_none() && !self.has_gap
+    pub fn is_fully_counted(&self) -> bool {
+        (self.has_range() || planted(Defect::LostShardKnowsAll)) && self.uncounted_through.is_none() && !self.has_gap
     }
 
     /// Whether the shard has a range. Without one it is waiting for its store, and does not know what was written
     /// there.
     #[must_use]
     pub fn has_range(&self) -> bool {
-        self.next != TaskId(0)
+        self.next_task_id != TaskId(0)
     }
 }
 
 /// Data that was acknowledged to callers and that a peer does not have.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Exposure {
+pub struct Unreplicated {
     /// The number of replication tasks.
     pub tasks: u64,
     /// The number of events.
@@ -86,16 +86,16 @@ pub struct Exposure {
     pub since: Option<Timestamp>,
 }
 
-impl Exposure {
+impl Unreplicated {
     /// Counts an unreplicated task.
     pub fn add(&mut self, row: &BacklogTask) {
         let TaskKind::Replication(kind) = &row.task.kind else { return };
         let written = match kind {
-            ReplicationTask::History(stretch) => {
-                let batches = [Some(&stretch.batch), stretch.new_run.as_ref().map(|(_, batch)| batch)];
+            ReplicationTask::History(history) => {
+                let batches = [Some(&history.batch), history.new_run.as_ref().map(|(_, batch)| batch)];
                 let events = batches.into_iter().flatten().map(|batch| batch.next.0.abs_diff(batch.first.0));
                 self.events += events.sum::<u64>();
-                stretch.written
+                history.written
             }
             // Attempts and deletions have no events.
             ReplicationTask::SyncActivity { written, .. } | ReplicationTask::Deletion { written, .. } => *written,
@@ -118,13 +118,13 @@ impl Exposure {
 
 /// The synchronous replication status of a namespace in one shard.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Confirmation {
+pub struct ConfirmationStatus {
     /// The cluster for which replies are held.
-    pub partner: Option<ClusterName>,
+    pub sync_replica: Option<ClusterName>,
     /// Whether that cluster has every write that was ever acknowledged to a caller.
-    pub is_complete: bool,
+    pub is_in_sync: bool,
     /// How long the oldest held reply has been waiting.
-    pub waits: Duration,
+    pub oldest_wait: Duration,
     /// The clusters that have everything that had been written at the previous poll.
-    pub near: Vec<ClusterName>,
+    pub caught_up: Vec<ClusterName>,
 }

@@ -16,35 +16,35 @@ impl Shard {
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
         while let Some(task) = self.queues.pop_due(now) {
             if task.kind == TaskKind::Timer(TimerTask::Archive) {
-                self.archive(now, task.run.workflow.namespace, task.key);
+                self.on_archival_due(now, task.run.workflow.namespace, task.key);
             } else if self.is_active(task.run.workflow.namespace) || is_local(&task.kind) {
-                self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+                self.park_and_advance(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
             }
         }
     }
 
     /// Reprocesses every pending task of a namespace. Tasks for workers are dispatched to matching, and timers fire
     /// that became due while the namespace was active elsewhere.
-    pub(super) fn offer_all(&mut self, now: Timestamp, id: NamespaceId) {
-        for task in self.queues.of_namespace(id) {
-            self.offer(now, task);
+    pub(super) fn reprocess_tasks(&mut self, now: Timestamp, id: NamespaceId) {
+        for task in self.queues.tasks_to_reprocess(id) {
+            self.reprocess_task(now, task);
         }
         self.fire_timers(now);
     }
 
     /// Reprocesses one pending task.
-    pub(super) fn offer(&mut self, now: Timestamp, task: HistoryTask) {
+    pub(super) fn reprocess_task(&mut self, now: Timestamp, task: HistoryTask) {
         let namespace = task.run.workflow.namespace;
         match task.kind {
-            TaskKind::Transfer(_) if self.is_reapplied_later(now, &task) => {}
+            TaskKind::Transfer(_) if self.defer_reapplication(now, &task) => {}
             TaskKind::Transfer(_) => {
                 let is_deletion = task.kind == TaskKind::Transfer(TransferTask::Delete);
                 if is_deletion || self.is_active(namespace) {
-                    self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+                    self.park_and_advance(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
                 }
             }
             TaskKind::Timer(_) if planted(Defect::MissedTimersAreForgotten) => {}
-            TaskKind::Timer(_) => self.queues.again(task.key),
+            TaskKind::Timer(_) => self.queues.requeue_timer(task.key),
             TaskKind::Replication(_)
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged

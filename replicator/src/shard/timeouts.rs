@@ -2,7 +2,7 @@
 
 use super::{
     Shard,
-    timers::{RETRY, Timer},
+    timers::{RETRY_DELAY, Timer},
 };
 use crate::time::Timestamp;
 
@@ -11,18 +11,18 @@ impl Shard {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         if !self.storage.is_owned() {
-            return self.due(Timer::Acquire);
+            return self.deadline(Timer::Acquire);
         }
         // The shard checks these once its queues are loaded.
-        let can_wait = |timer: &Timer| !self.queues_read && matches!(timer, Timer::Quarantine | Timer::Tombstones);
-        Timer::ALL.iter().filter(|timer| !can_wait(timer)).filter_map(|timer| self.due(*timer)).min()
+        let can_wait = |timer: &Timer| !self.queues_loaded && matches!(timer, Timer::Quarantine | Timer::Tombstones);
+        Timer::ALL.iter().filter(|timer| !can_wait(timer)).filter_map(|timer| self.deadline(*timer)).min()
     }
 
     /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Timestamp) {
-        self.failover.note_time(now);
+        self.failover.set_time(now);
         for &timer in Timer::ALL {
-            if self.due(timer).is_some_and(|due| due <= now) {
+            if self.deadline(timer).is_some_and(|due| due <= now) {
                 self.fire(now, timer);
             }
             if timer == Timer::Acquire && !self.storage.is_owned() {
@@ -32,7 +32,7 @@ impl Shard {
     }
 
     /// A component's deadline is derived from its state, so the two cannot disagree.
-    fn due(&self, timer: Timer) -> Option<Timestamp> {
+    fn deadline(&self, timer: Timer) -> Option<Timestamp> {
         match timer {
             Timer::Tasks => self.queues.next_due(),
             Timer::Failover => self.failover.next_due(),
@@ -41,7 +41,7 @@ impl Shard {
             Timer::Tombstones => self.tombstones.next_due(),
             Timer::WorkflowRetry => self.workflows.next_due(),
             // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.
-            Timer::Ack => self.timers.get(timer).filter(|_| self.queues_read),
+            Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded),
             Timer::Acquire
             | Timer::Reapply
             | Timer::Recovery
@@ -63,29 +63,29 @@ impl Shard {
             Timer::Acquire => self.acquire(),
             Timer::Tasks => self.fire_timers(now),
             Timer::Failover => {
-                self.open_overdue_gates(now);
-                self.end_overdue_pauses(now);
-                self.end_overdue_confirmations(now);
+                self.open_expired_gates(now);
+                self.expire_pauses(now);
+                self.expire_held_replies(now);
             }
-            Timer::Quarantine => self.retry_due(now),
+            Timer::Quarantine => self.retry_due_quarantined(now),
             Timer::Outbound => self.retry_outbound(now),
-            Timer::Tombstones => self.remove_tombstones(now),
-            Timer::Reapply => self.reapply_all(now),
+            Timer::Tombstones => self.expire_tombstones(now),
+            Timer::Reapply => self.retry_reapplications(now),
             Timer::WorkflowRetry => self.retry_workflows(now),
-            Timer::Recovery => self.end_recoveries(now),
-            Timer::ResyncRetry => self.read_unread(now),
-            Timer::UnknownNamespaces => self.drop_all_unknown(now),
-            Timer::Ack => self.acknowledge(now),
-            Timer::Send => self.pump_soon(now),
+            Timer::Recovery => self.finish_recoveries(now),
+            Timer::ResyncRetry => self.retry_unreadable_runs(now),
+            Timer::UnknownNamespaces => self.expire_unknown_namespaces(now),
+            Timer::Ack => self.send_acks(now),
+            Timer::Send => self.schedule_send(now),
             Timer::OwnershipCheck => {
-                self.note_proof(now);
+                self.postpone_ownership_check(now);
                 self.timers.set_if_unset(Timer::Record, now);
             }
             Timer::StoreAcks => self.timers.set_if_unset(Timer::Record, now),
             Timer::Record => {
                 self.write_record(now);
                 // Only one record write is in flight at a time, so this one may have to wait.
-                self.timers.replace(timer, self.timers.get(timer).map(|due| due.max(now + RETRY)));
+                self.timers.replace(timer, self.timers.get(timer).map(|due| due.max(now + RETRY_DELAY)));
             }
         }
     }

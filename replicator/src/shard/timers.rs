@@ -93,12 +93,12 @@ impl Timers {
 }
 
 /// The delay before a failed read is retried.
-pub(super) const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delay before deferred reapplications are checked again.
-pub(super) const REAPPLY_AFTER: Duration = Duration::from_secs(5);
+pub(super) const REAPPLY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Peers' progress is persisted with the next write, or in a write of its own after this delay.
-pub(super) const RECORD_AFTER: Duration = Duration::from_secs(2);
+pub(super) const RECORD_WRITE_DELAY: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@ use proto::temporal::server::api::replication::v1::ReplicationTask;
 
 use crate::{
     ids::{NamespaceId, RunId, RunKey, TaskId, WorkflowKey},
-    io::{Answer, Call, CallId, Delivery, OutboundId, Request, RequestId, StreamKey},
+    io::{Call, CallId, CallOutcome, Delivery, OutboundId, Request, RequestId, StreamKey},
     stream::{Incoming, incoming::IncomingKind},
     task::{HistoryTask, TaskKey},
 };
@@ -19,45 +19,45 @@ pub(super) enum Work {
     /// A task that is due, or must be dispatched to matching again.
     Task(Box<HistoryTask>),
     /// A task from a peer.
-    Incoming(Box<Arrival>),
+    Incoming(Box<InboundTask>),
     /// Flush the run's buffered events, because the namespace is active elsewhere or is being handed over.
-    Moved(RunKey),
+    FlushBuffer(RunKey),
     /// The outcome of a call to another workflow.
-    Called(CallId, Answer),
+    CallCompleted(CallId, CallOutcome),
     /// The result of a request to a Nexus handler or callback receiver.
-    Delivered(OutboundId, Box<Delivery>),
+    DeliveryCompleted(OutboundId, Box<Delivery>),
     /// Check the run for outbound requests to send.
-    Call(RunKey),
+    CheckOutbound(RunKey),
     /// Take a turn to find out whether the workflow has buffered events, because replies are waiting on that.
-    Look,
+    CheckBuffer,
     /// Send the whole run to a peer shard as part of a resync.
-    Seed(RunKey, StreamKey),
+    Resync(RunKey, StreamKey),
 }
 
 impl Work {
     /// Whether this is the request `id`, and a query or a poll for an update.
-    pub(super) fn is_question(&self, id: RequestId) -> bool {
-        let is_question = |call: &Call| matches!(call, Call::Query { .. } | Call::PollUpdate(_));
-        matches!(self, Self::Request(asked, request) if *asked == id && is_question(&request.call))
+    pub(super) fn is_read_only_request(&self, id: RequestId) -> bool {
+        let is_read_only = |call: &Call| matches!(call, Call::Query { .. } | Call::PollUpdate(_));
+        matches!(self, Self::Request(request_id, request) if *request_id == id && is_read_only(&request.call))
     }
 
     /// Detaches the caller of this request. An update is still executed, but nobody waits for it.
-    pub(super) fn forget_caller(&mut self, id: RequestId) {
-        let Self::Request(asked, request) = self else { return };
+    pub(super) fn detach_caller(&mut self, id: RequestId) {
+        let Self::Request(request_id, request) = self else { return };
         if let Call::Update(update) | Call::UpdateWithStart(_, update) = &mut request.call
-            && *asked == id
+            && *request_id == id
         {
             update.wait_policy = None;
         }
     }
 
     /// The runs that must be loaded before the work can be decided, besides the current run, which always is.
-    pub(super) fn runs(&self) -> Vec<RunId> {
+    pub(super) fn required_runs(&self) -> Vec<RunId> {
         match self {
             Self::Request(_, request) => request.run.into_iter().collect(),
             Self::Task(task) => [task.run.run].into(),
-            Self::Incoming(arrival) => {
-                let (next, base) = match &arrival.incoming.kind {
+            Self::Incoming(inbound) => {
+                let (next, base) = match &inbound.incoming.kind {
                     IncomingKind::History(history) => {
                         (history.new_run.as_ref().map(|new| new.run), history.base.as_ref().map(|base| base.run))
                     }
@@ -67,54 +67,54 @@ impl Work {
                     }
                     IncomingKind::Activity { .. } => (None, None),
                 };
-                [arrival.incoming.run.run].into_iter().chain(next).chain(base).collect()
+                [inbound.incoming.run.run].into_iter().chain(next).chain(base).collect()
             }
-            Self::Look => Vec::new(),
-            Self::Called(id, _) => [id.run.run].into(),
-            Self::Delivered(id, _) => [id.run.run].into(),
-            Self::Moved(run) | Self::Call(run) | Self::Seed(run, _) => [run.run].into(),
+            Self::CheckBuffer => Vec::new(),
+            Self::CallCompleted(id, _) => [id.run.run].into(),
+            Self::DeliveryCompleted(id, _) => [id.run.run].into(),
+            Self::FlushBuffer(run) | Self::CheckOutbound(run) | Self::Resync(run, _) => [run.run].into(),
         }
     }
 }
 
 /// A task that was received from a peer.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Arrival {
+pub(super) struct InboundTask {
     /// The stream on which the task arrived.
     pub(super) stream: StreamKey,
     /// The parsed task.
     pub(super) incoming: Incoming,
     /// How the task reached the shard.
-    pub(super) how: How,
+    pub(super) origin: InboundOrigin,
 }
 
-impl Arrival {
+impl InboundTask {
     /// The stream's task to acknowledge once this one is durable.
-    pub(super) fn acknowledges(&self) -> Option<(StreamKey, TaskId)> {
-        matches!(self.how, How::Streamed(_)).then_some((self.stream, self.incoming.task))
+    pub(super) fn task_to_ack(&self) -> Option<(StreamKey, TaskId)> {
+        matches!(self.origin, InboundOrigin::Streamed(_)).then_some((self.stream, self.incoming.task))
     }
 }
 
 /// How a peer's task reached the shard.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum How {
+pub(super) enum InboundOrigin {
     /// As a task of the stream, which is acknowledged once it is durable.
     Streamed(Box<ReplicationTask>),
     /// As a retry of the task that is quarantined under this key.
     Quarantined(TaskKey),
     /// Attached to another task, which waits for it and is acknowledged later.
-    Ahead,
+    Piggybacked,
     /// Fetched because a later task, which belongs to this run, depends on it.
     Fetched(RunId),
 }
 
 /// A peer's task that cannot be applied.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Refused {
+pub(super) struct RejectedTask {
     /// The stream on which the task arrived.
     pub(super) stream: StreamKey,
     /// The task's id at its source.
-    pub(super) source: TaskId,
+    pub(super) source_task_id: TaskId,
     /// The task's run.
     pub(super) run: RunKey,
     /// The task.

@@ -50,7 +50,7 @@ struct Segment {
 
 /// The size of a peer's backlog.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Size {
+pub struct BacklogSize {
     /// Number of tasks.
     pub rows: u64,
     /// Total size of their events, in bytes.
@@ -62,7 +62,7 @@ pub struct Size {
 impl Backlog {
     /// Read from the shard's record.
     #[must_use]
-    pub fn of(segments: &[BacklogSegment]) -> Self {
+    pub fn from_stored(segments: &[BacklogSegment]) -> Self {
         let number = |number: i64| u64::try_from(number).unwrap_or(0);
         let segments = segments.iter().map(|stored| Segment {
             last: TaskId(stored.last_task_id),
@@ -81,7 +81,7 @@ impl Backlog {
 
     /// The segments as stored in the shard's record.
     #[must_use]
-    pub fn store(&self) -> Vec<BacklogSegment> {
+    pub fn to_stored(&self) -> Vec<BacklogSegment> {
         let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let segment = |segment: &Segment| BacklogSegment {
             last_task_id: segment.last.0,
@@ -97,9 +97,9 @@ impl Backlog {
     pub fn add(&mut self, now: Timestamp, task: TaskId, bytes: usize, limit: &BacklogLimit) -> bool {
         let bytes = bytes as u64;
         let is_full = |segment: &Segment| {
-            segment.rows >= (limit.rows / PARTS).max(1)
-                || segment.bytes >= (limit.bytes / PARTS).max(1)
-                || now.since(segment.since) >= limit.age / PARTS as u32
+            segment.rows >= (limit.rows / SEGMENTS_PER_LIMIT).max(1)
+                || segment.bytes >= (limit.bytes / SEGMENTS_PER_LIMIT).max(1)
+                || now.since(segment.since) >= limit.age / SEGMENTS_PER_LIMIT as u32
         };
         match self.segments.back_mut() {
             Some(segment) if !is_full(segment) => {
@@ -117,7 +117,7 @@ impl Backlog {
     }
 
     /// Drop the segments whose tasks are all at or below `floor`, and so deleted.
-    pub fn forget(&mut self, floor: TaskId) {
+    pub fn trim(&mut self, floor: TaskId) {
         while self.segments.front().is_some_and(|segment| segment.last <= floor) {
             self.segments.pop_front();
         }
@@ -126,9 +126,9 @@ impl Backlog {
     /// The backlog of a peer that has acknowledged everything up to `acked`. A partly acknowledged segment counts in
     /// full.
     #[must_use]
-    pub fn after(&self, acked: TaskId) -> Size {
+    pub fn size_after(&self, acked: TaskId) -> BacklogSize {
         let waiting = self.segments.iter().filter(|segment| segment.last > acked);
-        waiting.fold(Size::default(), |size, segment| Size {
+        waiting.fold(BacklogSize::default(), |size, segment| BacklogSize {
             rows: size.rows + segment.rows,
             bytes: size.bytes + segment.bytes,
             since: size.since.or(Some(segment.since)),
@@ -137,7 +137,7 @@ impl Backlog {
 
     /// The newest task that exceeds the limit, if any.
     #[must_use]
-    pub fn excess(&self, now: Timestamp, limit: &BacklogLimit) -> Option<TaskId> {
+    pub fn last_over_limit(&self, now: Timestamp, limit: &BacklogLimit) -> Option<TaskId> {
         let (mut rows, mut bytes) = (0_u64, 0_u64);
         let mut kept = self.segments.iter().rev().take_while(|segment| {
             rows = rows.saturating_add(segment.rows);
@@ -152,7 +152,7 @@ impl Backlog {
 
 /// Number of segments into which the limit is divided. More would enforce it more precisely, but enlarge the shard's
 /// record.
-const PARTS: u64 = 32;
+const SEGMENTS_PER_LIMIT: u64 = 32;
 
 #[cfg(test)]
 mod tests {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_beyond_a_limit_goes() {
+    fn tasks_beyond_a_limit_are_deleted() {
         check(64, 10, Duration::ZERO, None);
         check(66, 10, Duration::ZERO, Some(20));
         check(100, 10, Duration::ZERO, Some(360));
@@ -182,20 +182,20 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_waits_for_what_it_has_not() {
+    fn a_peers_backlog_is_what_it_has_not_acknowledged() {
         let (mut backlog, _) = backlog(100, 10, Duration::ZERO);
-        assert_eq!(backlog.after(TaskId(0)).rows, 100);
-        assert_eq!(backlog.after(TaskId(980)).rows, 2);
-        assert_eq!(backlog.after(TaskId(1000)), Size::default());
-        backlog.forget(TaskId(500));
-        assert_eq!(backlog.after(TaskId(0)).rows, 50);
-        assert_eq!(Backlog::of(&backlog.store()).after(TaskId(0)), backlog.after(TaskId(0)));
+        assert_eq!(backlog.size_after(TaskId(0)).rows, 100);
+        assert_eq!(backlog.size_after(TaskId(980)).rows, 2);
+        assert_eq!(backlog.size_after(TaskId(1000)), BacklogSize::default());
+        backlog.trim(TaskId(500));
+        assert_eq!(backlog.size_after(TaskId(0)).rows, 50);
+        assert_eq!(Backlog::from_stored(&backlog.to_stored()).size_after(TaskId(0)), backlog.size_after(TaskId(0)));
     }
 
     #[track_caller]
     fn check(rows: i64, bytes: usize, spacing: Duration, expected: Option<i64>) {
         let (backlog, now) = backlog(rows, bytes, spacing);
-        assert_eq!(backlog.excess(now, &LIMIT), expected.map(TaskId));
-        assert!(backlog.store().len() <= 2 * PARTS as usize + 40, "the record stays small");
+        assert_eq!(backlog.last_over_limit(now, &LIMIT), expected.map(TaskId));
+        assert!(backlog.to_stored().len() <= 2 * SEGMENTS_PER_LIMIT as usize + 40, "the record stays small");
     }
 }

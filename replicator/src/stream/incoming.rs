@@ -28,13 +28,13 @@ pub struct Incoming {
     /// The task's id at the source.
     pub task: TaskId,
     /// When the source wrote the task.
-    pub written: Timestamp,
+    pub written_at: Timestamp,
     /// The run that the task applies to.
     pub run: RunKey,
     /// The task's contents.
     pub kind: IncomingKind,
     /// The deletion of another run of the workflow, which the source removed earlier.
-    pub removed: Option<Box<Incoming>>,
+    pub earlier_removal: Option<Box<Incoming>>,
 }
 
 /// The contents of a replication task.
@@ -54,7 +54,7 @@ pub enum IncomingKind {
         /// How far the run had progressed, if the peer reports it.
         removal: Option<Box<Removal>>,
         /// Whether the peer only knows that the run's events no longer exist.
-        is_gone: bool,
+        events_missing: bool,
     },
     /// Events were written that are too large for a message and must be fetched.
     Reference {
@@ -85,7 +85,7 @@ pub struct IncomingHistory {
     /// For a run created by a reset: the base run, whose history prefix it shares.
     pub base: Option<Base>,
     /// Whether these events close the run and the peer has removed a newer run. The peer need not remember which.
-    pub is_past: bool,
+    pub has_removed_successor: bool,
 }
 
 /// A run that another run started.
@@ -113,21 +113,21 @@ impl Incoming {
     /// [`Malformed`], naming what is wrong with it.
     pub fn parse(task: &wire::ReplicationTask) -> Result<Self, Malformed> {
         let (run, kind) = match task.attributes.as_ref() {
-            None if task.task_type() == ReplicationTaskType::DeleteExecutionTask => deletion(task)?,
+            None if task.task_type() == ReplicationTaskType::DeleteExecutionTask => parse_deletion(task)?,
             None => return Err(Malformed("attributes are missing")),
-            Some(Attributes::HistoryTaskAttributes(attributes)) => history_task(task, attributes)?,
-            Some(Attributes::SyncActivityTaskAttributes(attributes)) => activity_task(attributes)?,
+            Some(Attributes::HistoryTaskAttributes(attributes)) => parse_history_task(task, attributes)?,
+            Some(Attributes::SyncActivityTaskAttributes(attributes)) => parse_activity_task(attributes)?,
             _ => return Err(Malformed("this kind of task is not applied here")),
         };
         let extension = task.meridian.as_ref();
-        let written = extension.and_then(|ours| ours.written_time).or(task.visibility_time);
-        let written = written.map_or(Timestamp::ZERO, Timestamp::from);
-        let mut incoming = Self { task: TaskId(task.source_task_id), written, run, kind, removed: None };
+        let written_at = extension.and_then(|ours| ours.written_time).or(task.visibility_time);
+        let written_at = written_at.map_or(Timestamp::ZERO, Timestamp::from);
+        let mut incoming = Self { task: TaskId(task.source_task_id), written_at, run, kind, earlier_removal: None };
         if let Some(removed) = extension.and_then(|ours| ours.removed.as_ref()).filter(|_| !incoming.is_deletion()) {
             let (run, removal) = Removal::from_wire(removed).ok_or(Malformed("removed run"))?;
-            let kind = IncomingKind::Deletion { removal: Some(Box::new(removal)), is_gone: removed.is_gone };
+            let kind = IncomingKind::Deletion { removal: Some(Box::new(removal)), events_missing: removed.is_gone };
             let run = RunKey { run, ..incoming.run.clone() };
-            incoming.removed = Some(Box::new(Self { run, kind, ..incoming.clone() }));
+            incoming.earlier_removal = Some(Box::new(Self { run, kind, ..incoming.clone() }));
         }
         Ok(incoming)
     }
@@ -152,17 +152,17 @@ impl Incoming {
     }
 
     /// Drop the digests so that states are not compared: this cluster may lack state that has no events.
-    pub fn forget_digests(&mut self) {
+    pub fn clear_digests(&mut self) {
         if let IncomingKind::History(history) = &mut self.kind {
             history.digest = None;
             history.new_run.iter_mut().for_each(|new| new.digest = None);
         }
     }
 
-    /// Skip successors that were removed as well. `follower` maps a run to the run that continues the chain after it.
-    pub fn pass_removed(&mut self, follower: impl Fn(RunId) -> RunId) {
+    /// Skip successors that were removed as well. `next_run` maps a run to the run that continues the chain after it.
+    pub fn skip_removed_successors(&mut self, next_run: impl Fn(RunId) -> RunId) {
         if let IncomingKind::Deletion { removal: Some(removal), .. } = &mut self.kind {
-            removal.successor = removal.successor.map(follower);
+            removal.successor = removal.successor.map(next_run);
         }
     }
 
@@ -182,33 +182,37 @@ impl Incoming {
     /// Drop the events of runs that were removed here after progressing at least as far. If the removed run started a
     /// new run, the task is kept and becomes a task of that run. Returns whether nothing is left.
     #[must_use]
-    pub fn forget_deleted(&mut self, is_here: bool, is_late: impl Fn(RunId, VersionHistoryItem) -> bool) -> bool {
+    pub fn strip_deleted_runs(
+        &mut self,
+        run_exists: bool,
+        is_late: impl Fn(RunId, VersionHistoryItem) -> bool,
+    ) -> bool {
         let run = self.run.run;
-        let is_over = |last| !is_here && is_late(run, last);
-        let (is_late_itself, new_run) = match &mut self.kind {
+        let is_obsolete = |last| !run_exists && is_late(run, last);
+        let (is_task_obsolete, new_run) = match &mut self.kind {
             IncomingKind::History(history) => {
-                history.new_run.take_if(|new| is_late(new.run, end(&new.batch)));
-                let is_over = is_over(end(&history.batches[history.batches.len() - 1]));
-                (is_over, history.new_run.take_if(|_| is_over))
+                history.new_run.take_if(|new| is_late(new.run, last_item(&new.batch)));
+                let is_obsolete = is_obsolete(last_item(&history.batches[history.batches.len() - 1]));
+                (is_obsolete, history.new_run.take_if(|_| is_obsolete))
             }
             IncomingKind::Reference { last, new_run, .. } => {
-                new_run.take_if(|new| is_late(new.run, end(&new.batch)));
-                let is_over = is_over(*last);
-                (is_over, new_run.take_if(|_| is_over).map(|new| *new))
+                new_run.take_if(|new| is_late(new.run, last_item(&new.batch)));
+                let is_obsolete = is_obsolete(*last);
+                (is_obsolete, new_run.take_if(|_| is_obsolete).map(|new| *new))
             }
-            IncomingKind::Activity { versions, .. } => (is_over(versions.last()), None),
+            IncomingKind::Activity { versions, .. } => (is_obsolete(versions.last()), None),
             IncomingKind::Deletion { removal, .. } => {
-                (removal.as_ref().is_some_and(|removal| is_over(removal.last())), None)
+                (removal.as_ref().is_some_and(|removal| is_obsolete(removal.last())), None)
             }
         };
-        let Some(new) = new_run else { return is_late_itself };
+        let Some(new) = new_run else { return is_task_obsolete };
         self.run.run = new.run;
         self.kind = IncomingKind::History(Box::new(new.into()));
         false
     }
 }
 
-fn end(batch: &HistoryBatch) -> VersionHistoryItem {
+fn last_item(batch: &HistoryBatch) -> VersionHistoryItem {
     VersionHistoryItem { event_id: batch.last(), version: batch.version() }
 }
 
@@ -216,14 +220,14 @@ impl From<IncomingRun> for IncomingHistory {
     /// The history that a peer would send if it replicated the new run on its own.
     fn from(new: IncomingRun) -> Self {
         Self {
-            versions: VersionHistory::new(end(&new.batch)),
+            versions: VersionHistory::new(last_item(&new.batch)),
             batches: vec![new.batch],
             start_request_id: new.start_request_id,
             reset_request_id: String::new(),
             digest: new.digest,
             new_run: None,
             base: None,
-            is_past: false,
+            has_removed_successor: false,
         }
     }
 }
@@ -242,17 +246,17 @@ impl IncomingHistory {
     }
 }
 
-fn history_task(
+fn parse_history_task(
     task: &wire::ReplicationTask,
     attributes: &wire::HistoryTaskAttributes,
 ) -> Result<(RunKey, IncomingKind), Malformed> {
-    let run = run_key(&attributes.namespace_id, &attributes.workflow_id, &attributes.run_id)?;
-    let versions = versions(&attributes.version_history_items)?;
+    let run = parse_run_key(&attributes.namespace_id, &attributes.workflow_id, &attributes.run_id)?;
+    let versions = parse_versions(&attributes.version_history_items)?;
     let extension = task.meridian.clone().unwrap_or_default();
     let new_run = match &attributes.new_run_events {
         None => None,
         Some(events) => {
-            let batch = HistoryBatch::received(own(&events.data)).map_err(|_| Malformed("new_run_events"))?;
+            let batch = HistoryBatch::from_bytes(copy_out(&events.data)).map_err(|_| Malformed("new_run_events"))?;
             if batch.first() != EventId::FIRST {
                 return Err(Malformed("new_run_events do not begin at event 1"));
             }
@@ -260,7 +264,7 @@ fn history_task(
                 run: RunId::parse(&attributes.new_run_id).map_err(|_| Malformed("new_run_id"))?,
                 batch,
                 start_request_id: extension.new_run_start_request_id,
-                digest: digest(&extension.new_run_state_digest),
+                digest: parse_digest(&extension.new_run_state_digest),
             })
         }
     };
@@ -270,7 +274,7 @@ fn history_task(
         let last = VersionHistoryItem { event_id, version };
         return Ok((run, IncomingKind::Reference { versions, last, new_run: new_run.map(Box::new) }));
     }
-    let batches = batches(attributes.events.iter().chain(&attributes.events_batches), &versions)?;
+    let batches = parse_batches(attributes.events.iter().chain(&attributes.events_batches), &versions)?;
     let base = match &attributes.base_execution_info {
         None => None,
         Some(info) => {
@@ -290,19 +294,19 @@ fn history_task(
         versions,
         batches,
         base,
-        is_past: extension.is_past,
+        has_removed_successor: extension.is_past,
         start_request_id: extension.start_request_id,
         reset_request_id: extension.reset_request_id,
-        digest: digest(&extension.state_digest),
+        digest: parse_digest(&extension.state_digest),
         new_run,
     };
     Ok((run, IncomingKind::History(Box::new(history))))
 }
 
-fn activity_task(attributes: &wire::SyncActivityTaskAttributes) -> Result<(RunKey, IncomingKind), Malformed> {
-    let run = run_key(&attributes.namespace_id, &attributes.workflow_id, &attributes.run_id)?;
+fn parse_activity_task(attributes: &wire::SyncActivityTaskAttributes) -> Result<(RunKey, IncomingKind), Malformed> {
+    let run = parse_run_key(&attributes.namespace_id, &attributes.workflow_id, &attributes.run_id)?;
     let items = attributes.version_history.as_ref().ok_or(Malformed("version_history is missing"))?;
-    let versions = versions(&items.items)?;
+    let versions = parse_versions(&items.items)?;
     let has_payloads = attributes.details.is_some() || attributes.last_failure.is_some();
     let attributes = match has_payloads {
         true => wire::SyncActivityTaskAttributes::decode(Bytes::from(attributes.encode_to_vec())),
@@ -314,25 +318,25 @@ fn activity_task(attributes: &wire::SyncActivityTaskAttributes) -> Result<(RunKe
 
 /// Temporal carries a deletion entirely in `raw_task_info`. Only Meridian clusters add how far the run had progressed;
 /// the previous release added only its last event.
-fn deletion(task: &wire::ReplicationTask) -> Result<(RunKey, IncomingKind), Malformed> {
+fn parse_deletion(task: &wire::ReplicationTask) -> Result<(RunKey, IncomingKind), Malformed> {
     let row = task.raw_task_info.as_ref().ok_or(Malformed("raw_task_info is missing"))?;
-    let run = run_key(&row.namespace_id, &row.workflow_id, &row.run_id)?;
-    let told = task.meridian.as_ref().and_then(|ours| ours.removed.as_ref());
-    let removal = match (told, &row.last_version_history_item) {
+    let run = parse_run_key(&row.namespace_id, &row.workflow_id, &row.run_id)?;
+    let reported = task.meridian.as_ref().and_then(|ours| ours.removed.as_ref());
+    let removal = match (reported, &row.last_version_history_item) {
         (Some(removed), _) => Some(Removal::from_wire(removed).ok_or(Malformed("removed run"))?.1),
-        (None, Some(item)) => Some(Removal::after(versions(core::slice::from_ref(item))?.last())),
+        (None, Some(item)) => Some(Removal::from_last_event(parse_versions(core::slice::from_ref(item))?.last())),
         (None, None) => None,
     };
-    let is_gone = told.is_some_and(|removed| removed.is_gone);
-    Ok((run, IncomingKind::Deletion { removal: removal.map(Box::new), is_gone }))
+    let events_missing = reported.is_some_and(|removed| removed.is_gone);
+    Ok((run, IncomingKind::Deletion { removal: removal.map(Box::new), events_missing }))
 }
 
 /// The run of a task that cannot be parsed, if at least that is readable.
 #[must_use]
-pub fn run_of(task: &wire::ReplicationTask) -> Option<RunKey> {
+pub fn run_key_of(task: &wire::ReplicationTask) -> Option<RunKey> {
     use Attributes as A;
-    let of = |namespace: &str, workflow: &str, run: &str| run_key(namespace, workflow, run).ok();
-    let told = match task.attributes.as_ref() {
+    let of = |namespace: &str, workflow: &str, run: &str| parse_run_key(namespace, workflow, run).ok();
+    let reported = match task.attributes.as_ref() {
         Some(A::HistoryTaskAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
         Some(A::SyncActivityTaskAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
         Some(A::SyncHsmAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
@@ -341,12 +345,13 @@ pub fn run_of(task: &wire::ReplicationTask) -> Option<RunKey> {
         Some(A::SyncVersionedTransitionTaskAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
         _ => None,
     };
-    told.or_else(|| task.raw_task_info.as_ref().and_then(|row| of(&row.namespace_id, &row.workflow_id, &row.run_id)))
+    reported
+        .or_else(|| task.raw_task_info.as_ref().and_then(|row| of(&row.namespace_id, &row.workflow_id, &row.run_id)))
 }
 
 /// Copy bytes out of the frame that carried them. Values built from them may be long-lived, and a slice would keep the
 /// whole frame in memory.
-fn own(bytes: &[u8]) -> Bytes {
+fn copy_out(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
@@ -355,13 +360,13 @@ fn own(bytes: &[u8]) -> Bytes {
 /// # Errors
 ///
 /// [`Malformed`] if they are not.
-pub fn batches<'a>(
+pub fn parse_batches<'a>(
     blobs: impl Iterator<Item = &'a DataBlob>,
     versions: &VersionHistory,
 ) -> Result<Vec<HistoryBatch>, Malformed> {
     let mut batches: Vec<HistoryBatch> = Vec::new();
     for blob in blobs {
-        let batch = HistoryBatch::received(own(&blob.data)).map_err(|_| Malformed("events are no batch"))?;
+        let batch = HistoryBatch::from_bytes(copy_out(&blob.data)).map_err(|_| Malformed("events are no batch"))?;
         if batches.last().is_some_and(|before| before.last().next() != batch.first()) {
             return Err(Malformed("batches leave a hole"));
         }
@@ -379,7 +384,7 @@ pub fn batches<'a>(
 /// # Errors
 ///
 /// [`Malformed`] if the items are not a valid version history.
-pub fn versions(items: &[history::VersionHistoryItem]) -> Result<VersionHistory, Malformed> {
+pub fn parse_versions(items: &[history::VersionHistoryItem]) -> Result<VersionHistory, Malformed> {
     let item = |item: &history::VersionHistoryItem| VersionHistoryItem {
         event_id: EventId(item.event_id),
         version: FailoverVersion(item.version),
@@ -387,7 +392,7 @@ pub fn versions(items: &[history::VersionHistoryItem]) -> Result<VersionHistory,
     VersionHistory::from_items(items.iter().map(item).collect()).map_err(|_| Malformed("version history items"))
 }
 
-fn run_key(namespace: &str, workflow: &str, run: &str) -> Result<RunKey, Malformed> {
+fn parse_run_key(namespace: &str, workflow: &str, run: &str) -> Result<RunKey, Malformed> {
     if workflow.is_empty() {
         return Err(Malformed("workflow_id"));
     }
@@ -396,6 +401,6 @@ fn run_key(namespace: &str, workflow: &str, run: &str) -> Result<RunKey, Malform
     Ok(RunKey { workflow, run: RunId::parse(run).map_err(|_| Malformed("run_id"))? })
 }
 
-fn digest(bytes: &[u8]) -> Option<u64> {
+fn parse_digest(bytes: &[u8]) -> Option<u64> {
     bytes.try_into().ok().map(u64::from_be_bytes)
 }

@@ -16,7 +16,7 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Bound;
 
-use super::tail::weight;
+use super::tail::estimated_size;
 use crate::{
     ids::{NamespaceId, TaskId},
     io::BacklogTask,
@@ -26,15 +26,15 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Lanes {
     /// The lanes that hold tasks or have spilled tasks to read again.
-    lanes: BTreeMap<Key, Lane>,
+    lanes: BTreeMap<LaneKey, Lane>,
     /// The lane that was served last.
-    last: Option<Key>,
+    last_served: Option<LaneKey>,
     /// Every task up to and including this one was put into a lane, or does not concern the peer.
     scanned: TaskId,
 }
 
 /// A lane's namespace. `None` is the single lane used for a peer that accepts tasks only in id order.
-pub type Key = Option<NamespaceId>;
+pub type LaneKey = Option<NamespaceId>;
 
 #[derive(Debug, Default)]
 struct Lane {
@@ -43,7 +43,7 @@ struct Lane {
     /// Estimated size of `rows`, in bytes.
     bytes: usize,
     /// Tasks after this one, up to `scanned`, did not fit and must be read again.
-    spilled: Option<TaskId>,
+    spilled_after: Option<TaskId>,
     /// Bytes that the lane may still send in this round.
     credit: usize,
 }
@@ -61,17 +61,17 @@ impl Lanes {
         self.scanned
     }
 
-    /// Add the next task for the peer. `in_turns`: the peer accepts tasks out of order.
-    pub fn add(&mut self, row: BacklogTask, in_turns: bool) {
+    /// Add the next task for the peer. `out_of_order`: the peer accepts tasks out of order.
+    pub fn add(&mut self, row: BacklogTask, out_of_order: bool) {
         self.scanned = self.scanned.max(row.task.key.id);
         // Once all namespaces share one lane, they keep sharing it until it is empty.
-        let key = Some(row.task.run.workflow.namespace).filter(|_| in_turns && !self.lanes.contains_key(&None));
+        let key = Some(row.task.run.workflow.namespace).filter(|_| out_of_order && !self.lanes.contains_key(&None));
         let lane = self.lanes.entry(key).or_default();
-        if lane.spilled.is_some() {
+        if lane.spilled_after.is_some() {
             return;
         }
         match lane.rows.back().filter(|_| lane.is_full()) {
-            Some(held) => lane.spilled = Some(held.task.key.id),
+            Some(last_buffered) => lane.spilled_after = Some(last_buffered.task.key.id),
             None => lane.push(row),
         }
     }
@@ -83,61 +83,62 @@ impl Lanes {
 
     /// A lane that has only spilled tasks left, and the task after which they start.
     #[must_use]
-    pub fn starving(&self) -> Option<(Key, TaskId)> {
-        let starving = |(id, lane): (&Key, &Lane)| Some((*id, lane.spilled.filter(|_| lane.rows.is_empty())?));
-        self.lanes.iter().find_map(starving)
+    pub fn needs_refill(&self) -> Option<(LaneKey, TaskId)> {
+        let needs_refill =
+            |(id, lane): (&LaneKey, &Lane)| Some((*id, lane.spilled_after.filter(|_| lane.rows.is_empty())?));
+        self.lanes.iter().find_map(needs_refill)
     }
 
     /// Refill a drained lane with tasks that were read again, up to and including `last`. `rows` may include tasks of
     /// other lanes.
-    pub fn refill(&mut self, key: Key, rows: impl IntoIterator<Item = BacklogTask>, last: TaskId) {
+    pub fn refill(&mut self, key: LaneKey, rows: impl IntoIterator<Item = BacklogTask>, last: TaskId) {
         let scanned = self.scanned;
         let Some(lane) = self.lanes.get_mut(&key) else { return };
-        let Some(after) = lane.spilled.take() else { return };
+        let Some(after) = lane.spilled_after.take() else { return };
         let is_own = |row: &BacklogTask| key.is_none_or(|namespace| row.task.run.workflow.namespace == namespace);
-        let is_behind = |row: &BacklogTask| after < row.task.key.id && row.task.key.id <= scanned;
+        let is_spilled = |row: &BacklogTask| after < row.task.key.id && row.task.key.id <= scanned;
         let mut end = last.min(scanned).max(after);
-        for row in rows.into_iter().filter(|row| is_own(row) && is_behind(row)) {
+        for row in rows.into_iter().filter(|row| is_own(row) && is_spilled(row)) {
             if lane.is_full() {
                 end = TaskId(row.task.key.id.0 - 1);
                 break;
             }
             lane.push(row);
         }
-        lane.spilled = (end < scanned).then_some(end);
-        self.forget_empty(key);
+        lane.spilled_after = (end < scanned).then_some(end);
+        self.remove_if_empty(key);
     }
 
     /// The next task to send.
     pub fn take_next(&mut self) -> Option<BacklogTask> {
-        let key = self.turn()?;
+        let key = self.next_lane()?;
         let lane = self.lanes.get_mut(&key)?;
         let row = lane.rows.pop_front()?;
-        lane.bytes -= weight(&row);
-        lane.credit = lane.credit.saturating_sub(weight(&row));
-        self.forget_empty(key);
+        lane.bytes -= estimated_size(&row);
+        lane.credit = lane.credit.saturating_sub(estimated_size(&row));
+        self.remove_if_empty(key);
         Some(row)
     }
 
-    fn forget_empty(&mut self, key: Key) {
-        if self.lanes.get(&key).is_some_and(|lane| lane.rows.is_empty() && lane.spilled.is_none()) {
+    fn remove_if_empty(&mut self, key: LaneKey) {
+        if self.lanes.get(&key).is_some_and(|lane| lane.rows.is_empty() && lane.spilled_after.is_none()) {
             self.lanes.remove(&key);
         }
     }
 
     /// The lane to serve: the one served last while it has credit, otherwise the next non-empty lane.
-    fn turn(&mut self) -> Option<Key> {
-        let has_rows = |(_, lane): &(&Key, &Lane)| !lane.rows.is_empty();
-        if let Some(last) = self.last
+    fn next_lane(&mut self) -> Option<LaneKey> {
+        let has_rows = |(_, lane): &(&LaneKey, &Lane)| !lane.rows.is_empty();
+        if let Some(last) = self.last_served
             && self.lanes.get(&last).is_some_and(|lane| lane.credit > 0 && !lane.rows.is_empty())
         {
             return Some(last);
         }
-        let after = self.last.map_or(Bound::Unbounded, Bound::Excluded);
-        let behind = self.lanes.range((after, Bound::Unbounded)).find(has_rows);
-        let next = *behind.or_else(|| self.lanes.iter().find(has_rows))?.0;
-        self.lanes.get_mut(&next)?.credit = TURN;
-        self.last = Some(next);
+        let after = self.last_served.map_or(Bound::Unbounded, Bound::Excluded);
+        let following = self.lanes.range((after, Bound::Unbounded)).find(has_rows);
+        let next = *following.or_else(|| self.lanes.iter().find(has_rows))?.0;
+        self.lanes.get_mut(&next)?.credit = QUANTUM_BYTES;
+        self.last_served = Some(next);
         Some(next)
     }
 
@@ -146,15 +147,15 @@ impl Lanes {
     pub fn sent(&self) -> TaskId {
         let first = |lane: &Lane| match lane.rows.front() {
             Some(row) => Some(TaskId(row.task.key.id.0 - 1)),
-            None => lane.spilled,
+            None => lane.spilled_after,
         };
         self.lanes.values().filter_map(first).min().map_or(self.scanned, |sent| sent.min(self.scanned))
     }
 
     /// Whether more tasks may be scanned. The total over all lanes is limited.
     #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.lanes.values().map(|lane| lane.rows.len()).sum::<usize>() < ALL_LANES
+    pub fn has_capacity(&self) -> bool {
+        self.lanes.values().map(|lane| lane.rows.len()).sum::<usize>() < MAX_TOTAL_TASKS
     }
 
     /// Whether no task is waiting.
@@ -166,23 +167,23 @@ impl Lanes {
 
 impl Lane {
     fn push(&mut self, row: BacklogTask) {
-        self.bytes += weight(&row);
+        self.bytes += estimated_size(&row);
         self.rows.push_back(row);
     }
 
     fn is_full(&self) -> bool {
-        self.rows.len() >= LANE || self.bytes >= LANE_BYTES
+        self.rows.len() >= MAX_LANE_TASKS || self.bytes >= MAX_LANE_BYTES
     }
 }
 
 /// Maximum number of tasks in a lane, and their maximum size excluding the last task. Enough for a few namespaces to
 /// fill a frame.
-const LANE: usize = 256;
-const LANE_BYTES: usize = 1 << 20;
+const MAX_LANE_TASKS: usize = 256;
+const MAX_LANE_BYTES: usize = 1 << 20;
 /// Approximate maximum number of tasks in all lanes together.
-const ALL_LANES: usize = 4096;
+const MAX_TOTAL_TASKS: usize = 4096;
 /// Bytes that a lane may send per round: a few dozen typical tasks.
-const TURN: usize = 64 << 10;
+const QUANTUM_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -217,33 +218,33 @@ mod tests {
         format!("{}{}", char::from(row.task.run.workflow.namespace.as_bytes()[0]), row.task.key.id.0)
     }
 
-    fn all(lanes: &mut Lanes) -> String {
+    fn drain(lanes: &mut Lanes) -> String {
         core::iter::from_fn(|| lanes.take_next()).map(|row| name(&row)).collect::<Vec<_>>().join(" ")
     }
 
     /// Tasks that each use up a whole quantum.
     fn queue(text: &str) -> Vec<BacklogTask> {
-        (1..).zip(text.chars()).map(|(id, namespace)| row(namespace, id, TURN)).collect()
+        (1..).zip(text.chars()).map(|(id, namespace)| row(namespace, id, QUANTUM_BYTES)).collect()
     }
 
     #[test]
-    fn namespaces_take_turns_and_each_keeps_its_order() {
+    fn namespaces_alternate_and_each_keeps_its_order() {
         check("aaaabb", true, "a1 b5 a2 b6 a3 a4");
         check("abcabc", true, "a1 b2 c3 a4 b5 c6");
         check("aaaabb", false, "a1 a2 a3 a4 b5 b6");
     }
 
     #[track_caller]
-    fn check(text: &str, in_turns: bool, expected: &str) {
+    fn check(text: &str, out_of_order: bool, expected: &str) {
         let mut lanes = Lanes::default();
-        queue(text).into_iter().for_each(|row| lanes.add(row, in_turns));
-        assert_eq!(all(&mut lanes), expected);
+        queue(text).into_iter().for_each(|row| lanes.add(row, out_of_order));
+        assert_eq!(drain(&mut lanes), expected);
         assert!(lanes.is_empty());
         assert_eq!(lanes.sent(), TaskId(6));
     }
 
     #[test]
-    fn the_watermark_is_below_the_first_that_was_not_sent() {
+    fn the_watermark_is_below_the_first_unsent_task() {
         let mut lanes = Lanes::starting_after(TaskId(0));
         queue("aab").into_iter().for_each(|row| lanes.add(row, true));
         lanes.skip_to(TaskId(9));
@@ -252,37 +253,37 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_that_has_to_be_read_again_gives_up_the_rest_of_its_turn() {
+    fn a_lane_that_needs_a_refill_forfeits_its_remaining_credit() {
         let mut lanes = Lanes::default();
         // The first task uses up a quantum. The lane drains before its next quantum is used up.
-        lanes.add(row('a', 1, TURN), true);
+        lanes.add(row('a', 1, QUANTUM_BYTES), true);
         (2..=300).for_each(|id| lanes.add(row('a', id, 0), true));
-        assert_eq!(core::iter::from_fn(|| lanes.take_next()).count(), LANE);
+        assert_eq!(core::iter::from_fn(|| lanes.take_next()).count(), MAX_LANE_TASKS);
         lanes.add(row('b', 301, 0), true);
-        assert_eq!(all(&mut lanes), "b301");
+        assert_eq!(drain(&mut lanes), "b301");
     }
 
     #[test]
-    fn a_loud_namespace_spills_and_a_quiet_one_is_reached() {
-        let loud: Vec<BacklogTask> = (1..=1000).map(|id| row('a', id, 1)).collect();
+    fn a_busy_namespace_spills_and_a_quiet_one_is_reached() {
+        let busy: Vec<BacklogTask> = (1..=1000).map(|id| row('a', id, 1)).collect();
         let mut lanes = Lanes::default();
-        loud.iter().cloned().for_each(|row| lanes.add(row, true));
+        busy.iter().cloned().for_each(|row| lanes.add(row, true));
         lanes.add(row('b', 1001, 1), true);
-        assert!(lanes.has_room());
-        let mut told = Vec::new();
+        assert!(lanes.has_capacity());
+        let mut sent = Vec::new();
         loop {
             while let Some(row) = lanes.take_next() {
-                told.push(name(&row));
+                sent.push(name(&row));
             }
-            let Some((key, after)) = lanes.starving() else { break };
+            let Some((key, after)) = lanes.needs_refill() else { break };
             assert_eq!(lanes.sent(), after);
             // Read in pages, as from a store.
-            let page: Vec<_> = loud.iter().filter(|row| row.task.key.id > after).take(300).cloned().collect();
+            let page: Vec<_> = busy.iter().filter(|row| row.task.key.id > after).take(300).cloned().collect();
             let last = if page.len() < 300 { TaskId(1001) } else { page[299].task.key.id };
             lanes.refill(key, page, last);
         }
-        assert!(told.iter().position(|name| name == "b1001").expect("it was told") < LANE + 1);
-        let of_a: Vec<_> = told.iter().filter(|name| name.starts_with('a')).cloned().collect();
+        assert!(sent.iter().position(|name| name == "b1001").expect("it was told") < MAX_LANE_TASKS + 1);
+        let of_a: Vec<_> = sent.iter().filter(|name| name.starts_with('a')).cloned().collect();
         assert_eq!(of_a, (1..=1000).map(|id| format!("a{id}")).collect::<Vec<_>>());
         assert_eq!(lanes.sent(), TaskId(1001));
     }

@@ -21,7 +21,7 @@ use crate::{
     defects::{Defect, planted},
     ids::RunKey,
     io::BacklogTask,
-    task::{HistoryStretch, HistoryTask, Removal, ReplicationTask, TaskKind, WrittenBatch},
+    task::{HistoryReplicationTask, HistoryTask, Removal, ReplicationTask, TaskKind, WrittenBatch},
     version::VersionHistory,
 };
 
@@ -36,32 +36,42 @@ pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>) -> Option<wire::Rep
         {
             None
         }
-        TaskKind::Replication(ReplicationTask::History(stretch)) if row.events.is_empty() => {
-            let gone = || Removal::of(stretch.batch.versions.clone());
+        TaskKind::Replication(ReplicationTask::History(history_task)) if row.events.is_empty() => {
+            let gone = || Removal::from_versions(history_task.batch.versions.clone());
             let known = Box::new(removal.cloned().unwrap_or_else(gone));
             let removed = Removed { is_gone: removal.is_none(), ..known.to_wire(row.task.run.run) };
-            let mut told = match next_run(row, stretch) {
+            let mut message = match new_run_task(row, history_task) {
                 Some(next) => encode(&next.task, &next)?,
                 None => {
-                    let kind = ReplicationTask::Deletion { written: stretch.written, removal: known, to: stretch.to };
+                    let kind = ReplicationTask::Deletion {
+                        written: history_task.written,
+                        removal: known,
+                        to: history_task.to,
+                    };
                     encode(&HistoryTask { kind: TaskKind::Replication(kind), ..row.task.clone() }, row)?
                 }
             };
-            told.meridian.get_or_insert_default().removed = Some(removed);
-            Some(told)
+            message.meridian.get_or_insert_default().removed = Some(removed);
+            Some(message)
         }
         _ => encode(&row.task, row),
     }
 }
 
 /// A standalone task for the new run that the row's run started.
-fn next_run(row: &BacklogTask, stretch: &HistoryStretch) -> Option<BacklogTask> {
-    let (run, batch) = stretch.new_run.clone()?;
+fn new_run_task(row: &BacklogTask, history_task: &HistoryReplicationTask) -> Option<BacklogTask> {
+    let (run, batch) = history_task.new_run.clone()?;
     let events = [row.new_run_events.clone()?].into();
     let version = batch.versions.last().version;
-    let stretch =
-        HistoryStretch { written: stretch.written, batch, new_run: None, base: None, is_past: false, to: stretch.to };
-    let kind = TaskKind::Replication(ReplicationTask::History(Box::new(stretch)));
+    let history_task = HistoryReplicationTask {
+        written: history_task.written,
+        batch,
+        new_run: None,
+        base: None,
+        is_past: false,
+        to: history_task.to,
+    };
+    let kind = TaskKind::Replication(ReplicationTask::History(Box::new(history_task)));
     let run = RunKey { run, ..row.task.run.clone() };
     Some(BacklogTask { task: HistoryTask { key: row.task.key, run, version, kind }, events, new_run_events: None })
 }
@@ -70,13 +80,13 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
     let TaskKind::Replication(kind) = &task.kind else { return None };
     let mut extension = TaskExtension::default();
     let (written, task_type, attributes) = match kind {
-        ReplicationTask::History(stretch) => {
-            let batch = &stretch.batch;
+        ReplicationTask::History(history_task) => {
+            let batch = &history_task.batch;
             extension.start_request_id = batch.start_request_id.clone();
             extension.reset_request_id = batch.reset_request_id.clone();
             extension.state_digest = digest(batch);
-            extension.is_past = stretch.is_past;
-            let (new_run_id, new_run_events) = match (&stretch.new_run, &row.new_run_events) {
+            extension.is_past = history_task.is_past;
+            let (new_run_id, new_run_events) = match (&history_task.new_run, &row.new_run_events) {
                 (Some((run, new)), Some(events)) => {
                     extension.new_run_start_request_id = new.start_request_id.clone();
                     extension.new_run_state_digest = digest(new);
@@ -84,7 +94,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
                 }
                 _ => Default::default(),
             };
-            let base_execution_info = stretch.base.as_ref().map(|base| {
+            let base_execution_info = history_task.base.as_ref().map(|base| {
                 extension.reset_request_id = base.request_id.clone();
                 BaseExecutionInfo {
                     run_id: base.run.to_string(),
@@ -93,7 +103,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
                 }
             });
             let bytes: usize = row.events.iter().map(bytes::Bytes::len).sum();
-            let is_large = bytes > LARGEST;
+            let is_large = bytes > MAX_INLINE_EVENT_BYTES;
             if is_large {
                 extension.omitted = Some(Omitted {
                     first_event_id: batch.first.0,
@@ -101,8 +111,8 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
                     bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
                 });
             }
-            let told = row.events.iter().filter(|_| !is_large);
-            let mut events: Vec<DataBlob> = told.cloned().map(blob).collect();
+            let included = row.events.iter().filter(|_| !is_large);
+            let mut events: Vec<DataBlob> = included.cloned().map(blob).collect();
             // A single batch goes into the field that every version of Temporal reads.
             let (one, many) = match events.len() {
                 0 if !is_large => return None,
@@ -114,14 +124,18 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
                 namespace_id: task.run.workflow.namespace.to_string(),
                 workflow_id: task.run.workflow.workflow.to_string(),
                 run_id: task.run.run.to_string(),
-                version_history_items: items(&batch.versions),
+                version_history_items: versions_to_wire(&batch.versions),
                 events: one,
                 events_batches: many,
                 new_run_events,
                 new_run_id,
                 base_execution_info,
             };
-            (stretch.written, ReplicationTaskType::HistoryV2Task, Some(Attributes::HistoryTaskAttributes(attributes)))
+            (
+                history_task.written,
+                ReplicationTaskType::HistoryV2Task,
+                Some(Attributes::HistoryTaskAttributes(attributes)),
+            )
         }
         ReplicationTask::SyncActivity { written, attributes, .. } => {
             let attributes = wire::SyncActivityTaskAttributes::decode(attributes.clone()).ok()?;
@@ -146,7 +160,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
 
 /// Maximum size of the events in one task, in bytes. Larger events are omitted, and the receiver fetches them if it
 /// needs them. Well below the maximum message size.
-pub const LARGEST: usize = 16 << 20;
+pub const MAX_INLINE_EVENT_BYTES: usize = 16 << 20;
 
 /// As in Temporal, a deletion is carried in `raw_task_info`; only the run's progress is added separately.
 fn raw_task_info(task: &HistoryTask, kind: &ReplicationTask) -> Option<ReplicationTaskInfo> {
@@ -164,7 +178,7 @@ fn raw_task_info(task: &HistoryTask, kind: &ReplicationTask) -> Option<Replicati
             event_id: last.event_id.0,
             version: last.version.0,
         }),
-        archetype_id: WORKFLOW,
+        archetype_id: WORKFLOW_ARCHETYPE_ID,
         ..ReplicationTaskInfo::default()
     })
 }
@@ -179,7 +193,7 @@ fn blob(data: bytes::Bytes) -> DataBlob {
 
 /// A version history in wire format.
 #[must_use]
-pub fn items(versions: &VersionHistory) -> Vec<history::VersionHistoryItem> {
+pub fn versions_to_wire(versions: &VersionHistory) -> Vec<history::VersionHistoryItem> {
     let item = |item: &crate::version::VersionHistoryItem| history::VersionHistoryItem {
         event_id: item.event_id.0,
         version: item.version.0,
@@ -188,4 +202,4 @@ pub fn items(versions: &VersionHistory) -> Vec<history::VersionHistoryItem> {
 }
 
 /// Temporal's archetype id for workflows.
-const WORKFLOW: u32 = 2_918_170_192;
+const WORKFLOW_ARCHETYPE_ID: u32 = 2_918_170_192;

@@ -23,85 +23,85 @@ pub struct ReplicationQueue {
     floor: TaskId,
     /// Whether the write that should have deleted those tasks failed or has an unknown outcome. If so, the next write
     /// repeats the deletion.
-    is_floor_doubtful: bool,
+    must_retry_deletion: bool,
 }
 
 impl ReplicationQueue {
     /// Set how much is retained for a disconnected peer.
-    pub fn limit(&mut self, limit: BacklogLimit) {
+    pub fn set_backlog_limit(&mut self, limit: BacklogLimit) {
         self.limit = limit;
     }
 
     /// Limit the memory used by the cached tasks, in bytes.
-    pub fn limit_memory(&mut self, bytes: usize) {
-        self.tail.limit(bytes);
+    pub fn set_cache_limit(&mut self, bytes: usize) {
+        self.tail.set_limit(bytes);
     }
 
     /// Load from the shard's record whatever is not known yet.
     pub fn restore(&mut self, record: &ShardRecord) {
         self.floor = self.floor.max(TaskId(record.floor));
         if self.backlog.is_empty() {
-            self.backlog = Backlog::of(&record.backlog);
+            self.backlog = Backlog::from_stored(&record.backlog);
         }
     }
 
     /// Save the state needed after a restart in the shard's record.
     pub fn store(&self, record: &mut ShardRecord) {
         record.floor = self.floor.0;
-        record.backlog = self.backlog.store();
+        record.backlog = self.backlog.to_stored();
     }
 
     /// Discard the backlog and the floor, which are invalid after the store was restored from a backup.
-    pub fn forget_all(&mut self) {
+    pub fn reset(&mut self) {
         (self.backlog, self.floor) = (Backlog::default(), TaskId(0));
     }
 
     /// Clear the cache. Tasks up to and including `last` can then only be read from the store, if they exist at all.
-    pub fn forget_memory(&mut self, last: TaskId) {
-        self.tail = self.tail.again_after(last);
+    pub fn clear_cache(&mut self, last: TaskId) {
+        self.tail = self.tail.empty_after(last);
     }
 
     /// Add a task that became durable. Returns whether older tasks may exceed the limit as a result.
     pub fn add(&mut self, now: Timestamp, row: BacklogTask) -> bool {
-        let may_exceed = self.backlog.add(now, row.task.key.id, tail::weight(&row), &self.limit);
+        let may_exceed = self.backlog.add(now, row.task.key.id, tail::estimated_size(&row), &self.limit);
         self.tail.add(row);
         may_exceed
     }
 
     /// Evict tasks up to and including `last` from the cache, because no connected peer needs them from memory.
-    pub fn release(&mut self, last: TaskId) {
-        self.tail.forget(last);
+    pub fn evict_through(&mut self, last: TaskId) {
+        self.tail.evict_through(last);
     }
 
     /// The newest task that exceeds the limit, if any.
     #[must_use]
-    pub fn excess(&self, now: Timestamp) -> Option<TaskId> {
-        self.backlog.excess(now, &self.limit)
+    pub fn last_over_limit(&self, now: Timestamp) -> Option<TaskId> {
+        self.backlog.last_over_limit(now, &self.limit)
     }
 
     /// Mark tasks up to and including `last` as no longer needed. Returns the id up to which the next write must delete
     /// tasks, if it must.
-    pub fn delete(&mut self, last: Option<TaskId>) -> Option<TaskId> {
+    pub fn delete_through(&mut self, last: Option<TaskId>) -> Option<TaskId> {
         let last = last.filter(|last| *last > self.floor);
         if !planted(Defect::LetGoTooEarly) {
             self.floor = self.floor.max(last.unwrap_or_default());
         }
-        let last = last.or(self.is_floor_doubtful.then_some(self.floor));
-        self.is_floor_doubtful = false;
-        self.backlog.forget(self.floor);
+        let last = last.or(self.must_retry_deletion.then_some(self.floor));
+        self.must_retry_deletion = false;
+        self.backlog.trim(self.floor);
         last
     }
 
     /// The write that should have deleted tasks failed, or its outcome is unknown.
-    pub fn doubt_deletion(&mut self) {
-        self.is_floor_doubtful = true;
+    pub fn on_deletion_failed(&mut self) {
+        self.must_retry_deletion = true;
     }
 
     /// Treat all tasks up to and including `last` as deleted, even though peers may lack some.
-    pub fn abandon(&mut self, last: TaskId) {
+    pub fn discard_through(&mut self, last: TaskId) {
         self.floor = last;
-        self.is_floor_doubtful = true;
-        self.backlog.forget(last);
+        self.must_retry_deletion = true;
+        self.backlog.trim(last);
     }
 
     /// Tasks up to and including this one are, or are about to be, deleted.
@@ -112,18 +112,18 @@ impl ReplicationQueue {
 
     /// Tasks up to and including this one are not cached.
     #[must_use]
-    pub fn memory_floor(&self) -> TaskId {
+    pub fn cache_floor(&self) -> TaskId {
         self.tail.floor()
     }
 
     /// The tasks after `after` and below `end`, oldest first, or `None` if some of them are only in the store.
     #[must_use]
-    pub fn after(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
-        self.tail.after(after, end)
+    pub fn cached_range(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
+        self.tail.range(after, end)
     }
 
     /// The cached tasks after `after`, oldest first, whether or not they are readable yet.
-    pub fn newer(&self, after: TaskId) -> impl Iterator<Item = &BacklogTask> {
-        self.tail.newer(after)
+    pub fn cached_after(&self, after: TaskId) -> impl Iterator<Item = &BacklogTask> {
+        self.tail.cached_after(after)
     }
 }

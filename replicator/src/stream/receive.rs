@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    history::{Branch, HistoryBatch, Stretch},
+    history::{Branch, EventRange, HistoryBatch},
     ids::{EventId, RunId, RunKey},
     ndc::{
         RunClock, placement,
@@ -27,16 +27,16 @@ use crate::{
 
 /// The result of applying a replication task.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Received {
+pub enum ReceiveOutcome {
     /// The task changed the run.
     Applied {
         /// Whether the peer's digest of the run differs from the local one: the same events produced different states.
         /// The mismatch is reported, and the events are kept.
         digest_differs: bool,
         /// Set if another branch of the run became current.
-        conflict: Option<Conflict>,
+        conflict: Option<BranchSwitch>,
         /// How much history turned out to be on a losing branch.
-        lost: Lost,
+        lost: LostHistory,
     },
     /// The run already has the change, or has progressed beyond it.
     Duplicate,
@@ -46,7 +46,7 @@ pub enum Received {
     /// back to the peers.
     Survives(VersionHistoryItem),
     /// The events between the two bounds are missing and must be fetched first.
-    Missing {
+    MissingEvents {
         /// The last event stored here; `None` if the run is unknown.
         after: Option<VersionHistoryItem>,
         /// The first event received; `None` if all later events are missing.
@@ -54,23 +54,23 @@ pub enum Received {
     },
     /// The task belongs to a newer run, for which this cluster would terminate an open run. That open run may already
     /// have closed elsewhere, with its close event still in flight, so its later events must be fetched first.
-    Unheard {
+    FetchBeforeTerminate {
         /// The open run.
         run: RunId,
         /// The open run's last event stored here.
         after: VersionHistoryItem,
     },
     /// Locally stored events must be read first. Nothing was changed.
-    Needs(Stretch),
+    NeedsEvents(EventRange),
     /// The draft's changes must be written first. The task is then processed again.
-    Later,
+    AfterWrite,
     /// The task cannot be applied. The draft may be partially modified and must be dropped.
     Refused(String),
 }
 
 /// The amount of history that turned out to be on a non-current branch.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Lost {
+pub struct LostHistory {
     /// Number of events.
     pub events: i64,
     /// Their size in bytes.
@@ -79,36 +79,39 @@ pub struct Lost {
 
 /// A change of a run's current branch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Conflict {
+pub struct BranchSwitch {
     /// The new current branch.
-    pub won: VersionHistory,
+    pub winner: VersionHistory,
     /// The previous current branch.
-    pub lost: VersionHistory,
+    pub loser: VersionHistory,
 }
 
 /// Apply a replication task to the draft. The runs that it concerns must be loaded if they exist.
-pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
+pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
     let id = incoming.run.run;
     match &incoming.kind {
         IncomingKind::History(history) => match receive_history(draft, id, history) {
             Ok(received) => {
-                let is_applied = matches!(received, Received::Applied { .. });
-                if is_applied && history.is_past && !planted(Defect::PastRunIsCurrent) {
-                    draft.deleted = draft.deleted.max(history.batches.last().map(|end| RunClock::after(end).next()));
+                let is_applied = matches!(received, ReceiveOutcome::Applied { .. });
+                if is_applied && history.has_removed_successor && !planted(Defect::PastRunIsCurrent) {
+                    draft.deleted_clock =
+                        draft.deleted_clock.max(history.batches.last().map(|end| RunClock::after_batch(end).next()));
                 }
                 if is_applied && draft.require_active().is_ok() {
                     let next = history.new_run.as_ref().map(|new| new.run);
-                    next.into_iter().chain([id]).for_each(|run| ask_children(draft, run));
+                    next.into_iter().chain([id]).for_each(|run| recheck_children(draft, run));
                 }
                 received
             }
-            Err(reason) => Received::Refused(reason),
+            Err(reason) => ReceiveOutcome::Refused(reason),
         },
-        IncomingKind::Deletion { is_gone: true, .. } if !draft.runs.contains_key(&id) => Received::Duplicate,
-        IncomingKind::Deletion { removal, is_gone } => match removal.as_deref() {
-            Some(removal) if removal.is_over => receive_end(draft, id, removal),
-            Some(removal) if !draft.runs.contains_key(&id) => remove(draft, id, removal),
-            removal => receive_deletion(draft, id, removal, *is_gone),
+        IncomingKind::Deletion { events_missing: true, .. } if !draft.runs.contains_key(&id) => {
+            ReceiveOutcome::Duplicate
+        }
+        IncomingKind::Deletion { removal, events_missing } => match removal.as_deref() {
+            Some(removal) if removal.is_expired => receive_expired(draft, id, removal),
+            Some(removal) if !draft.runs.contains_key(&id) => remove_run(draft, id, removal),
+            removal => receive_deletion(draft, id, removal, *events_missing),
         },
         IncomingKind::Reference { versions, last, new_run } => {
             receive_reference(draft, id, versions, *last, new_run.as_deref())
@@ -116,46 +119,48 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> Received {
         IncomingKind::Activity { versions, attributes } if !attributes.meridian_callbacks.is_empty() => {
             // Missing this update only causes a callback to be delivered again, so no events are fetched for it.
             let run = draft.runs.get_mut(&id).filter(|run| run.state.histories.current().versions == *versions);
-            let Some(run) = run else { return Received::Duplicate };
+            let Some(run) = run else { return ReceiveOutcome::Duplicate };
             if run.changes.is_touched() && !run.changes.passive {
-                return Received::Later;
+                return ReceiveOutcome::AfterWrite;
             }
-            if !run.state.callbacks.follow(&attributes.meridian_callbacks) {
-                return Received::Duplicate;
+            if !run.state.callbacks.apply_peer_progress(&attributes.meridian_callbacks) {
+                return ReceiveOutcome::Duplicate;
             }
             (run.changes.changed, run.changes.passive) = (true, true);
-            Received::Applied { digest_differs: false, conflict: None, lost: Lost::default() }
+            ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
         }
         IncomingKind::Activity { versions, attributes } => {
             let is_active = draft.require_active_for(id).is_ok();
-            let Some(run) = draft.runs.get_mut(&id) else { return Received::Missing { after: None, before: None } };
-            if let Some(received) = place_activity(run, versions) {
+            let Some(run) = draft.runs.get_mut(&id) else {
+                return ReceiveOutcome::MissingEvents { after: None, before: None };
+            };
+            if let Some(received) = check_activity_branch(run, versions) {
                 return received;
             }
             if run.changes.is_touched() && run.changes.passive == is_active {
-                return Received::Later;
+                return ReceiveOutcome::AfterWrite;
             }
             if !sync_activity::apply(&mut run.state, attributes, versions.last()) {
-                return Received::Duplicate;
+                return ReceiveOutcome::Duplicate;
             }
             run.changes.changed = true;
             if is_active && run.state.is_open() {
                 // Peers may have recorded the attempt on a branch that has since lost, and discarded it. The active
                 // cluster therefore replicates it again.
-                run.changes.retold_activities.insert(EventId(attributes.scheduled_event_id));
+                run.changes.resent_activities.insert(EventId(attributes.scheduled_event_id));
             } else {
                 run.changes.passive = true;
             }
-            Received::Applied { digest_differs: false, conflict: None, lost: Lost::default() }
+            ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
         }
     }
 }
 
 /// Recheck the children of a run that arrives after the namespace failed over to this cluster. They may have arrived
 /// earlier and closed here, with no parent to notify.
-fn ask_children(draft: &mut Draft<'_>, id: RunId) {
+fn recheck_children(draft: &mut Draft<'_>, id: RunId) {
     if let Some(run) = draft.runs.get_mut(&id).filter(|run| run.state.is_open()) {
-        run.state.ties.doubt_all();
+        run.state.pending_externals.recheck_children();
     }
 }
 
@@ -165,84 +170,89 @@ fn ask_children(draft: &mut Draft<'_>, id: RunId) {
 /// A peer may omit how far the run had progressed. The deletion then applies only to a closed run whose namespace is
 /// not active here.
 ///
-/// `is_gone`: the task only stands in for events that no longer exist. The deletion itself arrives later.
-fn receive_deletion(draft: &mut Draft<'_>, id: RunId, removal: Option<&Removal>, is_gone: bool) -> Received {
+/// `events_missing`: the task only stands in for events that no longer exist. The deletion itself arrives later.
+fn receive_deletion(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    removal: Option<&Removal>,
+    events_missing: bool,
+) -> ReceiveOutcome {
     let run = draft.runs.get(&id);
-    let here = run.map(|run| run.state.histories.current().versions.last());
-    match (removal, run.zip(here)) {
-        (Some(removal), Some((_, here))) if removal.covers(here) => remove(draft, id, removal),
-        (Some(removal), Some((run, _))) if !is_gone && !survivor::was_removed(&run.state, removal.last()) => {
-            Received::Survives(removal.last())
+    let local_last = run.map(|run| run.state.histories.current().versions.last());
+    match (removal, run.zip(local_last)) {
+        (Some(removal), Some((_, local_last))) if removal.covers(local_last) => remove_run(draft, id, removal),
+        (Some(removal), Some((run, _))) if !events_missing && !survivor::was_removed(&run.state, removal.last()) => {
+            ReceiveOutcome::Survives(removal.last())
         }
-        (None, Some((run, here))) if !run.state.is_open() && draft.require_active().is_err() => {
-            Received::Deleted(Removal::after(here))
+        (None, Some((run, local_last))) if !run.state.is_open() && draft.require_active().is_err() => {
+            ReceiveOutcome::Deleted(Removal::from_last_event(local_last))
         }
-        _ => Received::Duplicate,
+        _ => ReceiveOutcome::Duplicate,
     }
 }
 
 /// Handle a run that another cluster closed and has since removed; a local open run is a stale copy. If this cluster
 /// wrote events to it that no other cluster has, operators must be able to find them, so the run is terminated instead
 /// of removed, and kept for its retention period.
-fn receive_end(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received {
+fn receive_expired(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> ReceiveOutcome {
     let version = removal.last().version;
     let Some(run) = draft.runs.get(&id) else {
-        let first = supersede(draft, id, version).or_else(|| follow(draft, removal.successor?));
-        return first.unwrap_or_else(|| Received::Deleted(removal.clone()));
+        let first = supersede_current(draft, id, version).or_else(|| follow_successor(draft, removal.successor?));
+        return first.unwrap_or_else(|| ReceiveOutcome::Deleted(removal.clone()));
     };
-    let ours = &run.state.histories.current().versions;
-    let shared = ours.lowest_common_ancestor(&removal.versions);
-    let last = ours.last();
+    let local_versions = &run.state.histories.current().versions;
+    let shared = local_versions.lowest_common_ancestor(&removal.versions);
+    let last = local_versions.last();
     if let Phase::Closed(_) = run.state.execution.phase {
         // This cluster removes a closed run on its own retention timer.
         return match removal.successor {
-            _ if shared == Some(last) => Received::Duplicate,
+            _ if shared == Some(last) => ReceiveOutcome::Duplicate,
             Some(successor) => receive_successor(draft, id, successor, version, shared),
-            None => supersede(draft, id, version).unwrap_or(Received::Duplicate),
+            None => supersede_current(draft, id, version).unwrap_or(ReceiveOutcome::Duplicate),
         };
     }
-    if shared == Some(last) || !draft.topology.is_mine(last.version) || draft.recovers {
-        return remove(draft, id, removal);
+    if shared == Some(last) || !draft.topology.is_mine(last.version) || draft.is_recovering {
+        return remove_run(draft, id, removal);
     }
     if run.changes.is_touched() {
-        return Received::Later;
+        return ReceiveOutcome::AfterWrite;
     }
-    placement::end_outlived(draft, id, version, shared);
-    Received::Later
+    placement::terminate_closed_remotely(draft, id, version, shared);
+    ReceiveOutcome::AfterWrite
 }
 
 /// Remove a run as a peer did. It may have progressed further there than here, and won over the current run.
-fn remove(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Received {
+fn remove_run(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> ReceiveOutcome {
     let may_have_won = removal.successor.is_none() && *draft.current != Some(id);
-    let first = may_have_won.then(|| supersede(draft, id, removal.last().version)).flatten();
-    first.unwrap_or_else(|| Received::Deleted(removal.clone()))
+    let first = may_have_won.then(|| supersede_current(draft, id, removal.last().version)).flatten();
+    first.unwrap_or_else(|| ReceiveOutcome::Deleted(removal.clone()))
 }
 
 /// Handle a task for a run that was removed here. If another cluster continued that run under a higher version than the
 /// current run's, the current run has lost to it. Returns whether the draft must be written first.
-pub fn outlives(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
+pub fn supersede_by_removed_run(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
     let version = match &incoming.kind {
         IncomingKind::History(_) | IncomingKind::Reference { .. } => incoming.version(),
         IncomingKind::Deletion { removal: Some(removal), .. } => removal.last().version,
         IncomingKind::Deletion { .. } | IncomingKind::Activity { .. } => return false,
     };
-    supersede(draft, incoming.run.run, version).is_some()
+    supersede_current(draft, incoming.run.run, version).is_some()
 }
 
 /// Handle a run that another cluster closed and removed, and that has no successor: an older run that is open here has
 /// lost to it. Returns the step required first, if any.
-fn supersede(draft: &mut Draft<'_>, id: RunId, version: FailoverVersion) -> Option<Received> {
+fn supersede_current(draft: &mut Draft<'_>, id: RunId, version: FailoverVersion) -> Option<ReceiveOutcome> {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
     let is_touched = current.is_some_and(|run| run.changes.is_touched());
-    (is_touched || placement::end_superseded(draft, id, version)).then_some(Received::Later)
+    (is_touched || placement::terminate_superseded(draft, id, version)).then_some(ReceiveOutcome::AfterWrite)
 }
 
 /// Handle the successor of a removed run that does not exist here. The local current run may precede both and have been
 /// closed differently elsewhere; if so, the successor replaces it. Returns the step required first, if any.
-pub fn follow(draft: &mut Draft<'_>, successor: RunId) -> Option<Received> {
+pub fn follow_successor(draft: &mut Draft<'_>, successor: RunId) -> Option<ReceiveOutcome> {
     let is_touched = |run: &RunId| draft.runs.get(run).is_some_and(|run| run.changes.is_touched());
-    let waits = draft.current.iter().chain([&successor]).any(is_touched);
-    (waits || placement::follow_outlived(draft, successor)).then_some(Received::Later)
+    let must_write_first = draft.current.iter().chain([&successor]).any(is_touched);
+    (must_write_first || placement::promote_successor(draft, successor)).then_some(ReceiveOutcome::AfterWrite)
 }
 
 /// Handle a run that is closed here but was closed differently elsewhere, where another run followed it. That successor
@@ -253,14 +263,14 @@ fn receive_successor(
     successor: RunId,
     version: FailoverVersion,
     shared: Option<VersionHistoryItem>,
-) -> Received {
+) -> ReceiveOutcome {
     let is_touched = |run: &RunId| draft.runs.get(run).is_some_and(|run| run.changes.is_touched());
     if [id, successor].iter().any(is_touched) {
-        return Received::Later;
+        return ReceiveOutcome::AfterWrite;
     }
-    match placement::give_way_to_successor(draft, id, successor, version, shared) {
-        true => Received::Applied { digest_differs: false, conflict: None, lost: Lost::default() },
-        false => Received::Duplicate,
+    match placement::supersede_by_successor(draft, id, successor, version, shared) {
+        true => ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() },
+        false => ReceiveOutcome::Duplicate,
     }
 }
 
@@ -271,80 +281,83 @@ fn receive_reference(
     versions: &VersionHistory,
     last: VersionHistoryItem,
     new_run: Option<&IncomingRun>,
-) -> Received {
+) -> ReceiveOutcome {
     let run = draft.runs.get(&id);
     let histories = run.map(|run| &run.state.histories);
     if histories.is_none_or(|histories| histories.containing(last).is_none()) {
         let after = histories.and_then(|histories| histories.lowest_common_ancestor(versions));
         let next = last.event_id.next();
         let before = versions.version_of(next).map(|version| VersionHistoryItem { event_id: next, version });
-        return Received::Missing { after: after.map(|(_, item)| item), before };
+        return ReceiveOutcome::MissingEvents { after: after.map(|(_, item)| item), before };
     }
-    let Some(new) = new_run.filter(|new| !draft.runs.contains_key(&new.run)) else { return Received::Duplicate };
-    let is_ours = run.is_some_and(|run| run.changes.is_touched() && !run.changes.passive);
-    if is_ours || placement::must_wait(draft, new.run, RunClock::after(&new.batch)) {
-        return Received::Later;
+    let Some(new) = new_run.filter(|new| !draft.runs.contains_key(&new.run)) else { return ReceiveOutcome::Duplicate };
+    let has_local_changes = run.is_some_and(|run| run.changes.is_touched() && !run.changes.passive);
+    if has_local_changes || placement::must_write_first(draft, new.run, RunClock::after_batch(&new.batch)) {
+        return ReceiveOutcome::AfterWrite;
     }
-    match begin_next(draft, id, Some(new)) {
-        Ok(digest_differs) => Received::Applied { digest_differs, conflict: None, lost: Lost::default() },
-        Err(reason) => Received::Refused(reason),
+    match create_new_run(draft, id, Some(new)) {
+        Ok(digest_differs) => ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() },
+        Err(reason) => ReceiveOutcome::Refused(reason),
     }
 }
 
 /// Returns `None` if a peer's activity attempt was made on the local current branch, otherwise the outcome for the
 /// task.
-fn place_activity(run: &Run, versions: &VersionHistory) -> Option<Received> {
-    let ours = &run.state.histories.current().versions;
-    let (here, there) = (ours.last(), versions.last());
-    if ours.contains(there) {
+fn check_activity_branch(run: &Run, versions: &VersionHistory) -> Option<ReceiveOutcome> {
+    let local_versions = &run.state.histories.current().versions;
+    let (local_last, remote_last) = (local_versions.last(), versions.last());
+    if local_versions.contains(remote_last) {
         return None;
     }
     // The attempt arrived before the events that precede it. If their branch loses, the attempt never counts.
-    if versions.contains(here) {
-        return Some(Received::Missing { after: Some(here), before: None });
+    if versions.contains(local_last) {
+        return Some(ReceiveOutcome::MissingEvents { after: Some(local_last), before: None });
     }
     // Either the attempt's branch lost, or its events are still in flight.
-    if there.version <= here.version {
-        return Some(Received::Duplicate);
+    if remote_last.version <= local_last.version {
+        return Some(ReceiveOutcome::Duplicate);
     }
     let after = run.state.histories.lowest_common_ancestor(versions).map(|(_, item)| item);
-    Some(Received::Missing { after, before: None })
+    Some(ReceiveOutcome::MissingEvents { after, before: None })
 }
 
-fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) -> Result<Received, String> {
+fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) -> Result<ReceiveOutcome, String> {
     let batches = &history.batches;
-    let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(Received::Duplicate) };
+    let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return Ok(ReceiveOutcome::Duplicate) };
     let new_run = history.new_run.as_ref().filter(|new| !draft.runs.contains_key(&new.run));
     let Some(run) = draft.runs.get(&id) else { return receive_new_run(draft, id, history, (first, last), new_run) };
     let resolution = resolution::resolve(run, &history.versions, batches)?;
     match &resolution {
         Resolution::Gap { after, before } => {
-            return Ok(Received::Missing { after: Some(*after), before: Some(*before) });
+            return Ok(ReceiveOutcome::MissingEvents { after: Some(*after), before: Some(*before) });
         }
-        Resolution::Duplicate if is_left_to_us(draft, id, history) => {
-            placement::end_forgotten(draft, id);
-            return Ok(Received::Later);
+        Resolution::Duplicate if is_restored_zombie(draft, id, history) => {
+            placement::terminate_own_zombie(draft, id);
+            return Ok(ReceiveOutcome::AfterWrite);
         }
-        Resolution::Duplicate if new_run.is_none() => return Ok(Received::Duplicate),
-        _ if run.changes.is_touched() && !run.changes.passive => return Ok(Received::Later),
-        Resolution::Switch(_) if run.changes.is_touched() => return Ok(Received::Later),
+        Resolution::Duplicate if new_run.is_none() => return Ok(ReceiveOutcome::Duplicate),
+        _ if run.changes.is_touched() && !run.changes.passive => return Ok(ReceiveOutcome::AfterWrite),
+        Resolution::Switch(_) if run.changes.is_touched() => return Ok(ReceiveOutcome::AfterWrite),
         // Only a branch without unwritten changes can be forked.
-        Resolution::Backfill(place) if place.fork.is_some() && run.changes.is_touched() => return Ok(Received::Later),
+        Resolution::Backfill(target) if target.fork.is_some() && run.changes.is_touched() => {
+            return Ok(ReceiveOutcome::AfterWrite);
+        }
         _ => {}
     }
-    if must_wait(draft, id, last, new_run) || flush(draft, id) {
-        return Ok(Received::Later);
+    if must_write_first(draft, id, last, new_run) || flush_buffered_events(draft, id) {
+        return Ok(ReceiveOutcome::AfterWrite);
     }
-    if let Some(unheard) = unheard(draft, id, RunClock::after(last)) {
-        return Ok(unheard);
+    if let Some(outcome) = check_predecessor_closed(draft, id, RunClock::after_batch(last)) {
+        return Ok(outcome);
     }
     apply_resolution(draft, id, history, &resolution, last, new_run)
 }
 
 /// Whether the events, or the new run that they start, must wait for the next turn.
-fn must_wait(draft: &Draft<'_>, id: RunId, last: &HistoryBatch, new_run: Option<&IncomingRun>) -> bool {
-    let new_run_waits = |new: &IncomingRun| placement::must_wait(draft, new.run, RunClock::after(&new.batch));
-    placement::must_wait(draft, id, RunClock::after(last)) || new_run.is_some_and(new_run_waits)
+fn must_write_first(draft: &Draft<'_>, id: RunId, last: &HistoryBatch, new_run: Option<&IncomingRun>) -> bool {
+    let new_run_waits =
+        |new: &IncomingRun| placement::must_write_first(draft, new.run, RunClock::after_batch(&new.batch));
+    placement::must_write_first(draft, id, RunClock::after_batch(last)) || new_run.is_some_and(new_run_waits)
 }
 
 /// Apply the events of a run that does not exist here yet.
@@ -354,30 +367,30 @@ fn receive_new_run(
     history: &IncomingHistory,
     (first, last): (&HistoryBatch, &HistoryBatch),
     new_run: Option<&IncomingRun>,
-) -> Result<Received, String> {
+) -> Result<ReceiveOutcome, String> {
     let batches = &history.batches;
-    let base = history.base.as_ref().and_then(|base| shared(draft, history, base));
+    let base = history.base.as_ref().and_then(|base| find_reset_base(draft, history, base));
     if first.first() > EventId::FIRST && base.is_none() {
         let before = VersionHistoryItem { event_id: first.first(), version: first.version() };
-        return Ok(Received::Missing { after: None, before: Some(before) });
+        return Ok(ReceiveOutcome::MissingEvents { after: None, before: Some(before) });
     }
-    if must_wait(draft, id, last, new_run) {
-        return Ok(Received::Later);
+    if must_write_first(draft, id, last, new_run) {
+        return Ok(ReceiveOutcome::AfterWrite);
     }
-    if let Some(unheard) = unheard(draft, id, RunClock::after(last)) {
-        return Ok(unheard);
+    if let Some(outcome) = check_predecessor_closed(draft, id, RunClock::after_batch(last)) {
+        return Ok(outcome);
     }
     match base {
-        None => begin(draft, id, batches, &history.start_request_id, &history.reset_request_id)?,
-        Some((_, stretch)) if !draft.read.contains_key(&stretch) => return Ok(Received::Needs(stretch)),
-        Some((branch, stretch)) => begin_reset(draft, id, history, branch, &stretch)?,
+        None => create_run(draft, id, batches, &history.start_request_id, &history.reset_request_id)?,
+        Some((_, range)) if !draft.loaded_ranges.contains_key(&range) => return Ok(ReceiveOutcome::NeedsEvents(range)),
+        Some((branch, range)) => create_reset_run(draft, id, history, branch, &range)?,
     }
-    let mut digest_differs = differs(draft, id, history.digest);
-    digest_differs |= begin_next(draft, id, new_run)?;
-    if is_left_to_us(draft, id, history) {
-        return Ok(Received::Later);
+    let mut digest_differs = digest_mismatch(draft, id, history.digest);
+    digest_differs |= create_new_run(draft, id, new_run)?;
+    if is_restored_zombie(draft, id, history) {
+        return Ok(ReceiveOutcome::AfterWrite);
     }
-    Ok(Received::Applied { digest_differs, conflict: None, lost: Lost::default() })
+    Ok(ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() })
 }
 
 /// Apply events to the branch that the resolution selected.
@@ -388,77 +401,79 @@ fn apply_resolution(
     resolution: &Resolution,
     last: &HistoryBatch,
     new_run: Option<&IncomingRun>,
-) -> Result<Received, String> {
+) -> Result<ReceiveOutcome, String> {
     let batches = &history.batches;
-    let read = draft.read;
+    let read = draft.loaded_ranges;
     let current = draft.current.filter(|current| *current != id).and_then(|current| draft.runs.get(&current));
     // A current run that is about to be suppressed does not count as a successor.
-    let current = current.filter(|run| RunClock::after(last) <= RunClock::of(&run.state));
-    let current_start = current.map(|run| RunClock::of_start(&run.state));
+    let current = current.filter(|run| RunClock::after_batch(last) <= RunClock::from_state(&run.state));
+    let current_start = current.map(|run| RunClock::at_start(&run.state));
     let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
-    if draft.recovers && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {
+    if draft.is_recovering && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {
         // The visibility record reflects a buffered pause.
-        run.changes.visibility |= !run.state.local.buffered.is_empty();
-        run.state.forget_buffered();
+        run.changes.visibility_changed |= !run.state.local.buffered.is_empty();
+        run.state.discard_buffered();
     }
     let mut conflict = None;
-    let mut lost = Lost::default();
+    let mut lost = LostHistory::default();
     let mut digest_differs = false;
     match resolution {
         Resolution::Gap { .. } | Resolution::Duplicate => {}
         Resolution::Extend { skip } => {
             resolution::extend(run, batches.get(*skip..).unwrap_or_default())?;
             placement::update(draft, id, false);
-            digest_differs = differs(draft, id, history.digest);
+            digest_differs = digest_mismatch(draft, id, history.digest);
         }
-        Resolution::Backfill(place) => {
-            if let Some(tail) = resolution::tail(run, place).filter(|tail| !read.contains_key(tail)) {
-                return Ok(Received::Needs(tail));
+        Resolution::Backfill(target) => {
+            if let Some(tail) = resolution::range_after_fork(run, target).filter(|tail| !read.contains_key(tail)) {
+                return Ok(ReceiveOutcome::NeedsEvents(tail));
             }
             // Create the new run first, while the current run is unchanged.
-            begin_next(draft, id, new_run)?;
+            create_new_run(draft, id, new_run)?;
             let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
-            resolution::backfill(run, place, batches, read, draft.entropy);
-            let lost = Lost::in_batches(batches.get(place.skip..).unwrap_or_default());
-            return Ok(Received::Applied { digest_differs: false, conflict: None, lost });
+            resolution::backfill(run, target, batches, read, draft.entropy);
+            let lost = LostHistory::from_batches(batches.get(target.skip..).unwrap_or_default());
+            return Ok(ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost });
         }
-        Resolution::Switch(place) => {
-            let base = resolution::base(run, place);
+        Resolution::Switch(target) => {
+            let base = resolution::rebuild_range(run, target);
             if !read.contains_key(&base) {
-                return Ok(Received::Needs(base));
+                return Ok(ReceiveOutcome::NeedsEvents(base));
             }
             let old = run.state.histories.current().versions.clone();
             let old_size = run.state.local.history_size;
-            let is_followed = placement::is_followed(&run.state, current_start, draft.topology);
-            resolution::switch(run, place, batches, read, is_followed, draft.entropy)?;
-            let won = run.state.histories.current().versions.clone();
-            let shared = won.lowest_common_ancestor(&old).map_or(EventId::NONE, |item| item.event_id);
-            lost = Lost::behind(shared, &old, old_size, read.get(&base).map(Vec::as_slice).unwrap_or_default());
-            run.state.local.resolved = Some(draft.now);
-            conflict = Some(Conflict { won, lost: old });
+            let is_followed = placement::is_followed_by_local_run(&run.state, current_start, draft.topology);
+            resolution::switch_branch(run, target, batches, read, is_followed, draft.entropy)?;
+            let winner = run.state.histories.current().versions.clone();
+            let shared = winner.lowest_common_ancestor(&old).map_or(EventId::NONE, |item| item.event_id);
+            lost =
+                LostHistory::after_lca(shared, &old, old_size, read.get(&base).map(Vec::as_slice).unwrap_or_default());
+            run.state.local.conflict_resolved_at = Some(draft.now);
+            conflict = Some(BranchSwitch { winner, loser: old });
             placement::update(draft, id, true);
-            digest_differs = differs(draft, id, history.digest);
+            digest_differs = digest_mismatch(draft, id, history.digest);
         }
     }
-    digest_differs |= begin_next(draft, id, new_run)?;
-    Ok(Received::Applied { digest_differs, conflict, lost })
+    digest_differs |= create_new_run(draft, id, new_run)?;
+    Ok(ReceiveOutcome::Applied { digest_differs, conflict, lost })
 }
 
 /// Whether a peer has sent back the whole of a run that this cluster wrote and then lost with its store, and that has
 /// since lost to another run. No other cluster terminates such a run.
-fn is_left_to_us(draft: &Draft<'_>, id: RunId, history: &IncomingHistory) -> bool {
-    placement::is_forgotten(draft, id) && draft.runs[&id].state.histories.current().versions == history.versions
+fn is_restored_zombie(draft: &Draft<'_>, id: RunId, history: &IncomingHistory) -> bool {
+    placement::must_terminate_zombie(draft, id)
+        && draft.runs[&id].state.histories.current().versions == history.versions
 }
 
-impl Lost {
-    fn in_batches(batches: &[HistoryBatch]) -> Self {
+impl LostHistory {
+    fn from_batches(batches: &[HistoryBatch]) -> Self {
         let events = |batch: &HistoryBatch| batch.last().0 - batch.first().0 + 1;
         Self { events: batches.iter().map(events).sum(), bytes: batches.iter().map(HistoryBatch::size).sum() }
     }
 
     /// The part of `branch`, which has `size` bytes, after the LCA `last_shared`. `shared` holds the leading batches of
     /// the winning branch.
-    fn behind(last_shared: EventId, branch: &VersionHistory, size: i64, shared: &[HistoryBatch]) -> Self {
+    fn after_lca(last_shared: EventId, branch: &VersionHistory, size: i64, shared: &[HistoryBatch]) -> Self {
         let shared = shared.iter().filter(|batch| batch.last() <= last_shared).map(HistoryBatch::size).sum::<i64>();
         Self { events: branch.last().event_id.0 - last_shared.0, bytes: size - shared }
     }
@@ -467,20 +482,21 @@ impl Lost {
 /// Resyncs, quarantine and fetched events reorder tasks, so a run may arrive before the close of its predecessor.
 /// Checks whether applying the run would wrongly terminate that predecessor here. If so, the close must be fetched
 /// first; or, if the predecessor has quarantined tasks, the new run must be quarantined too.
-fn unheard(draft: &Draft<'_>, id: RunId, target: RunClock) -> Option<Received> {
-    let (run, state) = placement::loser(draft, id, target)?;
+fn check_predecessor_closed(draft: &Draft<'_>, id: RunId, target: RunClock) -> Option<ReceiveOutcome> {
+    let (run, state) = placement::run_to_terminate(draft, id, target)?;
     if draft.quarantined.contains(&run) {
-        return Some(Received::Refused("it would end a run that has tasks in quarantine".into()));
+        return Some(ReceiveOutcome::Refused("it would end a run that has tasks in quarantine".into()));
     }
     let after = state.histories.current().versions.last();
-    (draft.answered.get(&run) != Some(&(Some(after), None))).then_some(Received::Unheard { run, after })
+    (draft.fetched_gaps.get(&run) != Some(&(Some(after), None)))
+        .then_some(ReceiveOutcome::FetchBeforeTerminate { run, after })
 }
 
 /// Flush the events buffered behind a started workflow task, so that the local branch is complete before branches are
 /// compared. Returns whether there were any. A run that lost while this cluster was recovering is terminated along with
 /// the flush. Nothing is written during recovery, while peers send back what this cluster wrote earlier.
-fn flush(draft: &mut Draft<'_>, id: RunId) -> bool {
-    if draft.recovers {
+fn flush_buffered_events(draft: &mut Draft<'_>, id: RunId) -> bool {
+    if draft.is_recovering {
         return false;
     }
     let topology = draft.topology;
@@ -491,69 +507,75 @@ fn flush(draft: &mut Draft<'_>, id: RunId) -> bool {
     }
     // For any one run, a transaction either applies replicated changes or makes local ones, never both.
     if transition.run.changes.is_touched() {
-        return failover::buffers_events(&transition);
+        return failover::has_buffered_events(&transition);
     }
     if transition.run.state.execution.is_zombie() {
-        placement::end_forgotten(draft, id);
+        placement::terminate_own_zombie(draft, id);
         return draft.runs.get(&id).is_some_and(|run| run.changes.is_touched());
     }
     transition.version = last;
-    failover::demote(&mut transition)
+    failover::flush_on_demotion(&mut transition)
 }
 
 /// Create the new run that was started in the same transaction. Returns whether its digest differs from the peer's.
-fn begin_next(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun>) -> Result<bool, String> {
+fn create_new_run(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun>) -> Result<bool, String> {
     let Some(new) = new else { return Ok(false) };
     let current = *draft.current;
-    begin(draft, new.run, core::slice::from_ref(&new.batch), &new.start_request_id, "")?;
+    create_run(draft, new.run, core::slice::from_ref(&new.batch), &new.start_request_id, "")?;
     if current.is_none() {
-        draft.carry_over(Some(before), new.run, false);
+        draft.carry_over_reapplied(Some(before), new.run, false);
     }
     if let Some(run) = draft.runs.get_mut(&before) {
         run.changes.new_run = Some(new.run);
     }
-    Ok(differs(draft, new.run, new.digest))
+    Ok(digest_mismatch(draft, new.run, new.digest))
 }
 
 /// For a run created by a reset: the branch of the base run that it forks, and the range of shared events. `None` if
 /// those events are not stored here.
-fn shared(draft: &Draft<'_>, history: &IncomingHistory, base: &Base) -> Option<(usize, Stretch)> {
+fn find_reset_base(draft: &Draft<'_>, history: &IncomingHistory, base: &Base) -> Option<(usize, EventRange)> {
     let histories = &draft.runs.get(&base.run)?.state.histories;
-    let leads = |branch: &BranchHistory| {
+    let shares_prefix = |branch: &BranchHistory| {
         branch.versions.contains(base.last)
             && history.versions.contains(base.last)
             && branch.versions.truncated(base.last) == history.versions.truncated(base.last)
     };
-    let index = histories.all().iter().position(leads)?;
+    let index = histories.all().iter().position(shares_prefix)?;
     let branch = histories.all()[index].branch.clone();
-    Some((index, Stretch { branch, first: EventId::FIRST, end: base.last.event_id.next() }))
+    Some((index, EventRange { branch, first: EventId::FIRST, end: base.last.event_id.next() }))
 }
 
 /// Create a reset run from the events that it shares with its base run and its own first events.
-fn begin_reset(
+fn create_reset_run(
     draft: &mut Draft<'_>,
     id: RunId,
     history: &IncomingHistory,
     branch: usize,
-    stretch: &Stretch,
+    range: &EventRange,
 ) -> Result<(), String> {
     let base = history.base.as_ref().ok_or("no base was told")?;
     let from = draft.runs.get(&base.run).ok_or("the base run is gone")?;
-    let events = draft.read.get(stretch).map(Vec::as_slice).unwrap_or_default();
+    let events = draft.loaded_ranges.get(range).map(Vec::as_slice).unwrap_or_default();
     let mut run = reset::fork(&from.state, branch, base.last, id, events, draft.entropy)?;
     run.state.reset_request_id = base.request_id.clone();
     resolution::extend(&mut run, &history.batches)?;
     placement::create(draft, id, run);
-    reset::note_reset(draft, base.run, id, true);
+    reset::record_reset_run(draft, base.run, id, true);
     Ok(())
 }
 
 /// Create a run from its first batches and the ids of the start and reset requests that created it.
-fn begin(draft: &mut Draft<'_>, id: RunId, batches: &[HistoryBatch], start: &str, reset: &str) -> Result<(), String> {
+fn create_run(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    batches: &[HistoryBatch],
+    start: &str,
+    reset: &str,
+) -> Result<(), String> {
     let key = RunKey { workflow: draft.key.clone(), run: id };
     let branch = Branch::root(id, draft.entropy);
     let (first, rest) = batches.split_first().ok_or("no events were told")?;
-    let run = Run::received(key, branch, start.into(), first.clone());
+    let run = Run::from_replicated(key, branch, start.into(), first.clone());
     let mut run = run.map_err(|error| format!("{error}"))?;
     run.state.reset_request_id = reset.into();
     resolution::extend(&mut run, rest)?;
@@ -565,14 +587,14 @@ fn begin(draft: &mut Draft<'_>, id: RunId, batches: &[HistoryBatch], start: &str
 /// of them. While activities are pending, states are therefore not compared if an activity's version differs from that
 /// of the last event, if the run was written on both sides of a failover, or if it was sent back after a local deletion
 /// or a restore of the store.
-fn differs(draft: &Draft<'_>, run: RunId, told: Option<u64>) -> bool {
-    let Some((state, told)) = draft.runs.get(&run).map(|run| &run.state).zip(told) else { return false };
+fn digest_mismatch(draft: &Draft<'_>, run: RunId, peer_digest: Option<u64>) -> bool {
+    let Some((state, peer_digest)) = draft.runs.get(&run).map(|run| &run.state).zip(peer_digest) else { return false };
     let last = state.last_write_version();
     let pending = &state.activities.table;
     let is_comparable = pending.is_empty()
         || state.is_comparable()
-            && draft.buried.is_none()
-            && !draft.recovers
+            && draft.tombstoned_version.is_none()
+            && !draft.is_recovering
             && pending.versions() == Some((last, last));
-    is_comparable && state.digest() != told
+    is_comparable && state.digest() != peer_digest
 }

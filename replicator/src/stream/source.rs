@@ -39,34 +39,34 @@ pub struct Source {
     /// Number of tasks of the current stream that the peer has finished, if it reports that.
     done_tasks: Option<u64>,
     /// The read of older tasks that is in flight, if any.
-    reading: Option<Reading>,
+    pending_read: Option<PendingRead>,
     /// When the peer last sent anything.
-    pub heard: Timestamp,
+    pub last_contact: Timestamp,
     /// The shard's next task id when the stream was last closed; zero if that is not known yet.
-    pub left: TaskId,
+    pub next_task_at_close: TaskId,
     /// Whether the peer is missing deleted tasks and has not been resynced yet.
-    pub lacks_some: bool,
+    pub needs_resync: bool,
     /// The first task that the peer has quarantined; zero if there is none.
-    pub held: TaskId,
+    pub first_quarantined: TaskId,
     /// The namespaces of all tasks that the peer has quarantined; `None` until it reports them.
-    pub held_of: Option<BTreeSet<NamespaceId>>,
+    pub quarantined_namespaces: Option<BTreeSet<NamespaceId>>,
     /// The features that the peer supports; `None` until it announces them.
     pub features: Option<BTreeSet<Feature>>,
     /// Quiesced namespaces, each to be announced once every task below its task id has been sent.
-    pub owes_settled: Vec<(TaskId, NamespaceId, FailoverVersion)>,
+    pub unannounced_quiesced: Vec<(TaskId, NamespaceId, FailoverVersion)>,
     /// Namespaces that the peer has left and rejoined, as announced to it on the current stream.
-    pub reminded: BTreeSet<NamespaceId>,
+    pub announced_rejoins: BTreeSet<NamespaceId>,
 }
 
 /// A read of older tasks from the store.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Reading {
+struct PendingRead {
     id: LoadId,
     /// The readable end when the read was issued: every lower task id was either committed before the read or never
     /// will be.
     end: TaskId,
     /// The lane being refilled; `None` if the tasks have not been scanned before.
-    again: Option<lanes::Key>,
+    refill_lane: Option<lanes::LaneKey>,
 }
 
 impl Source {
@@ -83,15 +83,15 @@ impl Source {
             unacked_bytes: 0,
             sent_tasks: 0,
             done_tasks: None,
-            reading: None,
-            heard: Timestamp::ZERO,
-            left: TaskId(0),
-            lacks_some: false,
-            held: TaskId(0),
-            held_of: None,
+            pending_read: None,
+            last_contact: Timestamp::ZERO,
+            next_task_at_close: TaskId(0),
+            needs_resync: false,
+            first_quarantined: TaskId(0),
+            quarantined_namespaces: None,
             features: None,
-            owes_settled: Vec::new(),
-            reminded: BTreeSet::new(),
+            unannounced_quiesced: Vec::new(),
+            announced_rejoins: BTreeSet::new(),
         }
     }
 
@@ -99,9 +99,9 @@ impl Source {
     pub fn open(&mut self, now: Timestamp) {
         self.is_open = true;
         (self.sent_tasks, self.done_tasks) = (0, None);
-        self.reminded.clear();
+        self.announced_rejoins.clear();
         self.rewind();
-        self.heard = now;
+        self.last_contact = now;
     }
 
     /// Resume after the last acknowledged task, because unacknowledged tasks may never arrive.
@@ -112,7 +112,7 @@ impl Source {
         self.lanes = Lanes::starting_after(self.sent);
         self.unacked.clear();
         self.unacked_bytes = 0;
-        self.reading = None;
+        self.pending_read = None;
     }
 
     /// Whether tasks that the peer lacks were deleted. All tasks up to and including `floor` are deleted.
@@ -123,7 +123,7 @@ impl Source {
 
     /// Skip the deleted tasks up to and including `last`, and wait for the peer to acknowledge the gap.
     pub fn skip_gap(&mut self, last: TaskId) {
-        self.lacks_some = true;
+        self.needs_resync = true;
         self.unacked.insert(last, 0);
         self.sent = last;
         self.lanes = Lanes::starting_after(last);
@@ -137,17 +137,17 @@ impl Source {
             self.sent_tasks += 1;
         }
         self.sent = self.sent.max(self.lanes.sent());
-        self.skip_to_sent();
+        self.ack_if_idle();
     }
 
     /// Whether the peer accepts tasks out of order. Any peer that reports its number of finished tasks does.
     #[must_use]
-    pub fn takes_turns(&self) -> bool {
+    pub fn accepts_out_of_order(&self) -> bool {
         self.done_tasks.is_some()
     }
 
     /// If nothing is unacknowledged, everything that was sent or skipped counts as acknowledged.
-    fn skip_to_sent(&mut self) {
+    fn ack_if_idle(&mut self) {
         if self.unacked.is_empty() {
             self.acked = self.acked.max(self.sent);
         }
@@ -156,29 +156,31 @@ impl Source {
     /// The stream closed. `end` is the shard's next task id.
     pub fn close(&mut self, end: TaskId) {
         if self.is_open {
-            self.left = end;
+            self.next_task_at_close = end;
         }
         self.is_open = false;
-        self.reading = None;
+        self.pending_read = None;
     }
 
-    /// Whether the peer may have an open copy of a run that was first written at task id `born` and closed at `ended`.
+    /// Whether the peer may have an open copy of a run that was first written at task id `created` and closed at `closed`.
     #[must_use]
-    pub fn may_have_open(&self, born: TaskId, ended: TaskId) -> bool {
+    pub fn may_have_open(&self, created: TaskId, closed: TaskId) -> bool {
         // While the stream is open, the peer may have every task that was scanned.
-        let told = if self.is_open { self.left.max(self.lanes.scanned()) } else { self.left };
-        let has_end = ended <= self.acked && (self.held == TaskId(0) || ended < self.held);
-        !has_end && born <= told || self.lacks_some && born <= self.left
+        let maybe_sent =
+            if self.is_open { self.next_task_at_close.max(self.lanes.scanned()) } else { self.next_task_at_close };
+        let has_close =
+            closed <= self.acked && (self.first_quarantined == TaskId(0) || closed < self.first_quarantined);
+        !has_close && created <= maybe_sent || self.needs_resync && created <= self.next_task_at_close
     }
 
     /// Whether the peer has all tasks of a namespace below `end`, and has quarantined none of them.
     #[must_use]
     pub fn has_all(&self, namespace: NamespaceId, end: TaskId) -> bool {
-        let is_held = match &self.held_of {
+        let is_quarantined = match &self.quarantined_namespaces {
             Some(namespaces) => namespaces.contains(&namespace),
-            None => self.held != TaskId(0),
+            None => self.first_quarantined != TaskId(0),
         };
-        end <= self.acked.next() && !is_held
+        end <= self.acked.next() && !is_quarantined
     }
 
     /// Handle the peer's acknowledgement that everything below `low` is durable there. Returns whether that advances
@@ -187,10 +189,10 @@ impl Source {
     /// A watermark above `sent` is invalid and is clamped to it. `done`: the number of tasks of this stream that the
     /// peer has finished, in any order.
     pub fn on_ack(&mut self, now: Timestamp, low: TaskId, done: Option<u64>) -> bool {
-        self.heard = now;
+        self.last_contact = now;
         self.done_tasks = done.max(self.done_tasks);
         let acked = TaskId(low.0.saturating_sub(1)).min(self.sent);
-        let news = acked > self.acked;
+        let advanced = acked > self.acked;
         self.acked = self.acked.max(acked);
         while let Some(first) = self.unacked.first_entry() {
             if *first.key() > self.acked {
@@ -198,32 +200,34 @@ impl Source {
             }
             self.unacked_bytes -= first.remove();
         }
-        self.skip_to_sent();
-        news
+        self.ack_if_idle();
+        advanced
     }
 
     /// Record a store read of uncached tasks below `end`, either to refill one lane or to scan new tasks.
-    pub fn begin_read(&mut self, id: LoadId, end: TaskId, again: Option<lanes::Key>) {
-        self.reading = Some(Reading { id, end, again });
+    pub fn begin_read(&mut self, id: LoadId, end: TaskId, refill_lane: Option<lanes::LaneKey>) {
+        self.pending_read = Some(PendingRead { id, end, refill_lane });
     }
 
     /// Complete a read. Returns the end up to which its result is complete; beyond that, the store may have returned
     /// some tasks but not earlier ones. Returns `None` if the result belongs to a stale read.
-    pub fn end_read(&mut self, id: LoadId) -> Option<(TaskId, Option<lanes::Key>)> {
-        self.reading.take_if(|reading| reading.id == id).map(|reading| (reading.end, reading.again))
+    pub fn end_read(&mut self, id: LoadId) -> Option<(TaskId, Option<lanes::LaneKey>)> {
+        self.pending_read
+            .take_if(|pending_read| pending_read.id == id)
+            .map(|pending_read| (pending_read.end, pending_read.refill_lane))
     }
 
     /// Whether a read is in flight.
     #[must_use]
     pub fn is_reading(&self) -> bool {
-        self.reading.is_some()
+        self.pending_read.is_some()
     }
 
     /// Whether the stream is open, everything up to `floor` has been sent, no task is waiting in a lane, and at most
     /// `tasks` tasks are unacknowledged.
     #[must_use]
-    pub fn is_within(&self, tasks: usize, floor: TaskId) -> bool {
-        let nothing_waits = self.reading.is_none() && self.lanes.is_empty() && floor <= self.sent;
+    pub fn is_lag_within(&self, tasks: usize, floor: TaskId) -> bool {
+        let nothing_waits = self.pending_read.is_none() && self.lanes.is_empty() && floor <= self.sent;
         self.is_open && nothing_waits && self.unacked.len() <= tasks
     }
 
@@ -231,24 +235,24 @@ impl Source {
     /// sent.
     #[must_use]
     pub fn has_window(&self) -> bool {
-        self.is_open && self.limit().is_none()
+        self.is_open && self.reached_limit().is_none()
     }
 
     /// The limit that blocks sending, if any, and the time of the last contact with the peer.
     #[must_use]
-    pub fn held_back(&self) -> Option<(Limit, Timestamp)> {
-        self.limit().filter(|_| self.is_open).map(|limit| (limit, self.heard))
+    pub fn blocked_by(&self) -> Option<(Limit, Timestamp)> {
+        self.reached_limit().filter(|_| self.is_open).map(|limit| (limit, self.last_contact))
     }
 
     /// The window limit that has been reached, if any. One slow task holds back the watermark but must not block all
     /// other tasks, so if the peer reports how many it has finished, only the unfinished ones count. Their size is
     /// estimated proportionally.
-    fn limit(&self) -> Option<Limit> {
+    fn reached_limit(&self) -> Option<Limit> {
         let unacked = self.unacked.len();
         let in_flight = self.done_tasks.map_or(unacked, |done| {
             usize::try_from(self.sent_tasks.saturating_sub(done)).unwrap_or(usize::MAX).min(unacked)
         });
-        if in_flight >= WINDOW || unacked >= LONGEST_UNACKED {
+        if in_flight >= WINDOW_TASKS || unacked >= MAX_UNACKED_TASKS {
             return Some(Limit::Tasks);
         }
         let bytes = self.unacked_bytes.checked_div(unacked).unwrap_or(0).saturating_mul(in_flight);
@@ -258,11 +262,11 @@ impl Source {
 
 /// Maximum number of tasks in flight to one shard of a peer. Far above what a round trip needs, and far below what
 /// would burden the peer.
-pub const WINDOW: usize = 2048;
+pub const WINDOW_TASKS: usize = 2048;
 /// Maximum size of those tasks in bytes, chosen in the same way.
 pub const WINDOW_BYTES: usize = 16 << 20;
 /// Maximum number of unacknowledged tasks tracked behind a slow task.
-const LONGEST_UNACKED: usize = 32 * WINDOW;
+const MAX_UNACKED_TASKS: usize = 32 * WINDOW_TASKS;
 
 #[cfg(test)]
 mod tests {
@@ -279,10 +283,10 @@ mod tests {
         source.open(Timestamp(0));
         source.lanes.skip_to(TaskId(20));
         source.on_sent([(TaskId(15), 1), (TaskId(18), 1)]);
-        for (low, acked, news) in
+        for (low, acked, advanced) in
             [(i64::MIN, 10, false), (11, 10, false), (16, 15, true), (12, 15, false), (99, 20, true)]
         {
-            assert_eq!(source.on_ack(Timestamp(1), TaskId(low), None), news, "low watermark {low}");
+            assert_eq!(source.on_ack(Timestamp(1), TaskId(low), None), advanced, "low watermark {low}");
             assert_eq!(source.acked, TaskId(acked));
         }
         source.close(TaskId(99));
@@ -299,12 +303,12 @@ mod tests {
         source.lanes.skip_to(TaskId(tasks));
         source.on_sent((1..=tasks).map(|task| (TaskId(task), bytes)));
         source.on_ack(Timestamp(7), TaskId(1), done);
-        assert_eq!(source.held_back(), expected.map(|limit| (limit, Timestamp(7))));
+        assert_eq!(source.blocked_by(), expected.map(|limit| (limit, Timestamp(7))));
         assert_eq!(source.has_window(), expected.is_none());
     }
 
     #[test]
-    fn what_a_peer_has_to_hold_is_bounded() {
+    fn the_window_bounds_what_a_peer_must_buffer() {
         check_window(2047, 1, None, None);
         check_window(2048, 1, None, Some(Limit::Tasks));
         check_window(2048, 1, Some(2047), None);
@@ -314,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_passed_when_the_peer_says_so() {
+    fn a_gap_is_closed_when_the_peer_acknowledges_it() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));
         source.open(Timestamp(0));
@@ -328,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_an_earlier_stream_is_not_taken_for_one_of_this() {
+    fn a_read_of_an_earlier_stream_is_ignored() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));
         source.open(Timestamp(0));

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use super::whole_run::{self, Seed};
+use super::whole_run::{self, WholeRunTasks};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, RunId},
@@ -18,31 +18,31 @@ use crate::{
 /// Whether a deletion that the run survived covered this event.
 #[must_use]
 pub fn was_removed(state: &MutableState, event: VersionHistoryItem) -> bool {
-    state.local.survived.is_some_and(|last| Removal::after(last).covers(event))
+    state.local.survived_deletion.is_some_and(|last| Removal::from_last_event(last).covers(event))
 }
 
 /// Record that a run survived a deletion made after event `last`, and build the tasks that send the whole run to every
 /// peer.
 #[must_use]
-pub fn send_back(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> Seed {
+pub fn resend_to_peers(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> WholeRunTasks {
     let mut all = Vec::new();
     for peer in peers(draft) {
-        match whole_run::seed(draft, id, peer) {
-            Seed::Tasks(tasks) => all.extend(tasks),
+        match whole_run::build_tasks(draft, id, peer) {
+            WholeRunTasks::Tasks(tasks) => all.extend(tasks),
             first => return first,
         }
     }
     if let Some(run) = draft.runs.get_mut(&id).filter(|_| !all.is_empty()) {
-        run.state.local.survived = Some(last);
-        (run.changes.changed, run.changes.passive, run.changes.uncounted) = (true, true, true);
+        run.state.local.survived_deletion = Some(last);
+        (run.changes.changed, run.changes.passive, run.changes.is_bookkeeping) = (true, true, true);
     }
-    Seed::Tasks(all)
+    WholeRunTasks::Tasks(all)
 }
 
 /// Tasks that forward the batches which the draft backfills to losing branches, if peers may have dropped them along
 /// with the run.
 #[must_use]
-pub fn pass_on(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
+pub fn forward_backfills(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
     let mut rows = Vec::new();
     for run in draft.runs.values() {
         for (branch, batch) in &run.changes.backfill {
@@ -52,7 +52,7 @@ pub fn pass_on(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
             let (history, batch) = (&run.state.histories.all()[*branch], core::slice::from_ref(batch));
             for peer in peers(draft) {
                 let tasks = whole_run::history_tasks(&run.state, history, batch, None, draft.now, peer);
-                rows.extend(whole_run::rows(&run.state, tasks, draft.task_ids));
+                rows.extend(whole_run::assign_ids(&run.state, tasks, draft.task_ids));
             }
         }
     }

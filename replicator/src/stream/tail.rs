@@ -26,12 +26,12 @@ pub struct Tail {
 impl Tail {
     /// An empty cache with the same limit. Tasks up to `floor` are only in the store.
     #[must_use]
-    pub fn again_after(&self, floor: TaskId) -> Self {
+    pub fn empty_after(&self, floor: TaskId) -> Self {
         Self { floor, limit: self.limit, ..Self::default() }
     }
 
     /// Set the size limit in bytes. The cache never exceeds [`MAX_BYTES`].
-    pub fn limit(&mut self, bytes: usize) {
+    pub fn set_limit(&mut self, bytes: usize) {
         self.limit = Some(bytes);
     }
 
@@ -40,38 +40,38 @@ impl Tail {
         if row.task.key.id <= self.floor {
             return;
         }
-        self.size += weight(&row);
+        self.size += estimated_size(&row);
         self.rows.insert(row.task.key.id, row);
         let limit = self.limit.unwrap_or(MAX_BYTES).min(MAX_BYTES);
         while self.size > limit || self.rows.len() > MAX_ROWS {
             let Some((id, row)) = self.rows.pop_first() else { break };
-            self.size -= weight(&row);
+            self.size -= estimated_size(&row);
             self.floor = id;
         }
     }
 
     /// Evict the tasks up to and including `id`, which will not be needed again.
-    pub fn forget(&mut self, id: TaskId) {
+    pub fn evict_through(&mut self, id: TaskId) {
         while let Some(entry) = self.rows.first_entry() {
             if *entry.key() > id {
                 break;
             }
-            self.size -= weight(&entry.remove());
+            self.size -= estimated_size(&entry.remove());
         }
         self.floor = self.floor.max(id);
     }
 
     /// The tasks after `after` and below `end`, oldest first, or `None` if some of them are only in the store.
     #[must_use]
-    pub fn after(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
-        let is_here = after >= self.floor || planted(Defect::StoreIsNotAsked);
-        (is_here && after.0 < end.0).then(|| {
+    pub fn range(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
+        let is_cached = after >= self.floor || planted(Defect::StoreIsNotAsked);
+        (is_cached && after.0 < end.0).then(|| {
             self.rows.range((core::ops::Bound::Excluded(after), core::ops::Bound::Excluded(end))).map(|(_, row)| row)
         })
     }
 
     /// The cached tasks after `after`, oldest first, whether or not they are readable yet.
-    pub fn newer(&self, after: TaskId) -> impl Iterator<Item = &BacklogTask> {
+    pub fn cached_after(&self, after: TaskId) -> impl Iterator<Item = &BacklogTask> {
         self.rows.range((core::ops::Bound::Excluded(after), core::ops::Bound::Unbounded)).map(|(_, row)| row)
     }
 
@@ -99,15 +99,15 @@ impl Tail {
 pub fn with_events(task: HistoryTask, written: &[crate::io::HistoryWrite]) -> BacklogTask {
     let mut events = Vec::new();
     let mut new_run_events = None;
-    if let TaskKind::Replication(ReplicationTask::History(stretch)) = &task.kind {
+    if let TaskKind::Replication(ReplicationTask::History(history_task)) = &task.kind {
         let batch = |branch, first, next| {
-            let wanted = move |write: &&crate::io::HistoryWrite| {
+            let is_in_range = move |write: &&crate::io::HistoryWrite| {
                 write.branch == branch && first <= write.node && write.node < next
             };
-            written.iter().filter(wanted).map(|write| write.events.clone())
+            written.iter().filter(is_in_range).map(|write| write.events.clone())
         };
-        events = batch(stretch.batch.branch.id, stretch.batch.first, stretch.batch.next).collect();
-        if let Some((_, new)) = &stretch.new_run {
+        events = batch(history_task.batch.branch.id, history_task.batch.first, history_task.batch.next).collect();
+        if let Some((_, new)) = &history_task.new_run {
             new_run_events = batch(new.branch.id, new.first, new.next).next();
         }
     }
@@ -116,9 +116,9 @@ pub fn with_events(task: HistoryTask, written: &[crate::io::HistoryWrite]) -> Ba
 
 /// A row's estimated size in memory, which also approximates its size in the store.
 #[must_use]
-pub fn weight(row: &BacklogTask) -> usize {
+pub fn estimated_size(row: &BacklogTask) -> usize {
     let events: usize = row.events.iter().chain(&row.new_run_events).map(Bytes::len).sum();
-    events + ROW_BYTES
+    events + ROW_OVERHEAD
 }
 
 /// Enough for a second of heavy load; a peer that is further behind reads from the store.
@@ -126,4 +126,4 @@ const MAX_BYTES: usize = 8 << 20;
 /// Bounds the memory used by rows without events.
 const MAX_ROWS: usize = 16 << 10;
 /// Size of a row excluding its events.
-const ROW_BYTES: usize = 256;
+const ROW_OVERHEAD: usize = 256;

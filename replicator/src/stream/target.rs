@@ -7,9 +7,9 @@ use alloc::{
 
 use crate::{
     defects::{Defect, planted},
-    ids::{Life, NamespaceId, TaskId},
+    ids::{NamespaceId, StoreIncarnation, TaskId},
     io::StreamKey,
-    stream::seeds::Progress,
+    stream::resync::ResyncProgress,
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -26,50 +26,54 @@ pub struct Target {
     /// Number of finished tasks of the current stream.
     done_tasks: u64,
     /// The number of finished tasks last reported to the source.
-    acked_done: u64,
+    reported_done_tasks: u64,
     /// Every task below this id has been received.
-    high: TaskId,
+    high_watermark: TaskId,
     /// The watermark that was last acknowledged.
     acknowledged: TaskId,
     /// The first quarantined task and the namespaces of all quarantined tasks, as last reported on the current stream.
-    held: Option<(TaskId, BTreeSet<NamespaceId>)>,
+    reported_quarantine: Option<(TaskId, BTreeSet<NamespaceId>)>,
     /// Namespaces that the peer announced as quiesced. Each takes effect once everything below its watermark is
     /// durable.
-    settled: BTreeMap<(TaskId, NamespaceId), FailoverVersion>,
+    pending_quiesced: BTreeMap<(TaskId, NamespaceId), FailoverVersion>,
     /// Resync pages, in order. Each takes effect once everything below its watermark is durable.
-    seeded: VecDeque<(TaskId, Progress)>,
+    pending_resync_pages: VecDeque<(TaskId, ResyncProgress)>,
     /// Namespaces that are quiesced at the peer, and whose tasks are all durable here.
-    done: BTreeMap<NamespaceId, FailoverVersion>,
+    quiesced: BTreeMap<NamespaceId, FailoverVersion>,
     /// The peer's store incarnation, if it reports one.
-    pub life: Option<Life>,
+    pub store_incarnation: Option<StoreIncarnation>,
     /// When the peer last sent anything.
-    pub heard: Timestamp,
+    pub last_contact: Timestamp,
     /// When the newest received task was written, by the peer's clock.
-    pub newest: Option<Timestamp>,
+    pub newest_task_time: Option<Timestamp>,
 }
 
 /// How current a shard's view of a peer is. Anything that the peer wrote later is unknown here.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Heard {
+pub struct PeerContact {
     /// Whether the stream from the peer is open.
     pub is_open: bool,
     /// When the stream was last open.
-    pub at: Timestamp,
+    pub last_contact: Timestamp,
     /// When the newest received task was written, by the peer's clock.
-    pub newest: Option<Timestamp>,
+    pub newest_task_time: Option<Timestamp>,
 }
 
-impl Heard {
+impl PeerContact {
     /// Combine the views of two shards, keeping the older contact time. A closed stream takes precedence over an open
     /// one.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
-        let at = match (self.is_open, other.is_open) {
-            (true, false) => other.at,
-            (false, true) => self.at,
-            _ => self.at.min(other.at),
+        let last_contact = match (self.is_open, other.is_open) {
+            (true, false) => other.last_contact,
+            (false, true) => self.last_contact,
+            _ => self.last_contact.min(other.last_contact),
         };
-        Self { is_open: self.is_open && other.is_open, at, newest: self.newest.max(other.newest) }
+        Self {
+            is_open: self.is_open && other.is_open,
+            last_contact,
+            newest_task_time: self.newest_task_time.max(other.newest_task_time),
+        }
     }
 }
 
@@ -82,37 +86,37 @@ impl Target {
             is_open: false,
             pending: BTreeMap::new(),
             done_tasks: 0,
-            acked_done: 0,
-            high: TaskId(0),
+            reported_done_tasks: 0,
+            high_watermark: TaskId(0),
             acknowledged: TaskId(0),
-            held: None,
-            settled: BTreeMap::new(),
-            seeded: VecDeque::new(),
-            done: BTreeMap::new(),
-            life: None,
-            heard: Timestamp::ZERO,
-            newest: None,
+            reported_quarantine: None,
+            pending_quiesced: BTreeMap::new(),
+            pending_resync_pages: VecDeque::new(),
+            quiesced: BTreeMap::new(),
+            store_incarnation: None,
+            last_contact: Timestamp::ZERO,
+            newest_task_time: None,
         }
     }
 
     /// How current this shard's view of the peer is.
     #[must_use]
-    pub fn heard(&self) -> Heard {
-        Heard { is_open: self.is_open, at: self.heard, newest: self.newest }
+    pub fn contact(&self) -> PeerContact {
+        PeerContact { is_open: self.is_open, last_contact: self.last_contact, newest_task_time: self.newest_task_time }
     }
 
     /// The stream opened: the source resumes after the last acknowledgement that it received.
     pub fn open(&mut self) {
         self.is_open = true;
-        self.high = TaskId(0);
+        self.high_watermark = TaskId(0);
         self.acknowledged = TaskId(0);
-        self.held = None;
-        self.settled.clear();
-        self.seeded.clear();
-        self.done.clear();
-        (self.done_tasks, self.acked_done) = (0, 0);
+        self.reported_quarantine = None;
+        self.pending_quiesced.clear();
+        self.pending_resync_pages.clear();
+        self.quiesced.clear();
+        (self.done_tasks, self.reported_done_tasks) = (0, 0);
         // Tasks still being applied stay pending, so that a redelivery is recognised and not acknowledged early.
-        self.pending.values_mut().for_each(|is_of_this_stream| *is_of_this_stream = false);
+        self.pending.values_mut().for_each(|is_on_current_stream| *is_on_current_stream = false);
     }
 
     /// The stream closed.
@@ -126,27 +130,27 @@ impl Target {
         self.pending.insert(task, true).is_none()
     }
 
-    /// Record that every task below `high` has been received.
-    pub fn on_watermark(&mut self, high: TaskId) {
-        self.high = self.high.max(high);
+    /// Record that every task below `high_watermark` has been received.
+    pub fn on_watermark(&mut self, high_watermark: TaskId) {
+        self.high_watermark = self.high_watermark.max(high_watermark);
     }
 
     /// Record that the namespace is quiesced at the peer. Everything that the peer wrote for it is below the watermark
-    /// `high`.
-    pub fn on_settled(&mut self, high: TaskId, namespace: NamespaceId, version: FailoverVersion) {
-        self.settled.insert((high, namespace), version);
+    /// `high_watermark`.
+    pub fn on_quiesced(&mut self, high_watermark: TaskId, namespace: NamespaceId, version: FailoverVersion) {
+        self.pending_quiesced.insert((high_watermark, namespace), version);
     }
 
-    /// Record a resync page whose tasks are below the watermark `high`.
-    pub fn on_seeded(&mut self, high: TaskId, progress: Progress) {
-        self.seeded.push_back((high, progress));
+    /// Record a resync page whose tasks are below the watermark `high_watermark`.
+    pub fn on_resync_page(&mut self, high_watermark: TaskId, progress: ResyncProgress) {
+        self.pending_resync_pages.push_back((high_watermark, progress));
     }
 
     /// Returns the resync pages that have become durable here since the last call.
-    pub fn take_seeded(&mut self) -> Vec<Progress> {
-        let low = self.low();
-        let reached = self.seeded.iter().take_while(|(high, _)| *high <= low).count();
-        self.seeded.drain(..reached).map(|(_, progress)| progress).collect()
+    pub fn take_durable_resync_pages(&mut self) -> Vec<ResyncProgress> {
+        let low = self.low_watermark();
+        let reached = self.pending_resync_pages.iter().take_while(|(high_watermark, _)| *high_watermark <= low).count();
+        self.pending_resync_pages.drain(..reached).map(|(_, progress)| progress).collect()
     }
 
     /// Record that a task is durable, or required no change.
@@ -158,70 +162,75 @@ impl Target {
 
     /// Number of finished tasks of the current stream, in any order.
     #[must_use]
-    pub fn done(&self) -> u64 {
+    pub fn done_tasks(&self) -> u64 {
         self.done_tasks
     }
 
     /// Every task below this id is durable here.
     #[must_use]
-    pub fn low(&self) -> TaskId {
+    pub fn low_watermark(&self) -> TaskId {
         if planted(Defect::HeardIsAcknowledged) {
-            return self.high;
+            return self.high_watermark;
         }
-        self.pending.first_key_value().map_or(self.high, |(task, _)| (*task).min(self.high))
+        self.pending.first_key_value().map_or(self.high_watermark, |(task, _)| (*task).min(self.high_watermark))
     }
 
     /// The watermark to acknowledge, if there is progress to report.
     pub fn take_ack(&mut self) -> Option<TaskId> {
-        self.owes_ack().then(|| {
-            (self.acknowledged, self.acked_done) = (self.low(), self.done_tasks);
+        self.needs_ack().then(|| {
+            (self.acknowledged, self.reported_done_tasks) = (self.low_watermark(), self.done_tasks);
             self.acknowledged
         })
     }
 
     /// Whether there is progress to acknowledge.
     #[must_use]
-    pub fn owes_ack(&self) -> bool {
-        let is_news = self.low() > self.acknowledged || self.done_tasks > self.acked_done;
-        self.is_open && is_news && !planted(Defect::NothingIsAcknowledged)
+    pub fn needs_ack(&self) -> bool {
+        let has_progress = self.low_watermark() > self.acknowledged || self.done_tasks > self.reported_done_tasks;
+        self.is_open && has_progress && !planted(Defect::NothingIsAcknowledged)
     }
 
     /// Set the first quarantined task (zero if none) and the namespaces that have quarantined tasks. Returns whether
     /// this differs from what was last reported to the source.
-    pub fn hold(&mut self, first: TaskId, namespaces: &BTreeSet<NamespaceId>) -> bool {
-        if self.held.as_ref().is_some_and(|held| (held.0, &held.1) == (first, namespaces)) {
+    pub fn update_quarantine(&mut self, first: TaskId, namespaces: &BTreeSet<NamespaceId>) -> bool {
+        if self
+            .reported_quarantine
+            .as_ref()
+            .is_some_and(|reported_quarantine| (reported_quarantine.0, &reported_quarantine.1) == (first, namespaces))
+        {
             return false;
         }
-        self.held = Some((first, namespaces.clone()));
+        self.reported_quarantine = Some((first, namespaces.clone()));
         true
     }
 
     /// Force the next acknowledgement to be sent even if nothing has changed.
-    pub fn repeat_ack(&mut self) {
-        self.held = None;
+    pub fn force_ack(&mut self) {
+        self.reported_quarantine = None;
     }
 
     /// Returns the quiesced namespaces whose tasks have all become durable here since the last call.
-    pub fn take_settled(&mut self) -> Vec<(NamespaceId, FailoverVersion)> {
-        let low = self.low();
-        let later = self.settled.split_off(&(low.next(), NamespaceId::from_bytes([0; 16])));
-        let reached = core::mem::replace(&mut self.settled, later);
-        let news: Vec<_> = reached.into_iter().map(|((_, namespace), version)| (namespace, version)).collect();
-        self.done.extend(news.iter().copied());
-        news
+    pub fn take_quiesced(&mut self) -> Vec<(NamespaceId, FailoverVersion)> {
+        let low = self.low_watermark();
+        let later = self.pending_quiesced.split_off(&(low.next(), NamespaceId::from_bytes([0; 16])));
+        let reached = core::mem::replace(&mut self.pending_quiesced, later);
+        let newly_quiesced: Vec<_> =
+            reached.into_iter().map(|((_, namespace), version)| (namespace, version)).collect();
+        self.quiesced.extend(newly_quiesced.iter().copied());
+        newly_quiesced
     }
 
     /// Whether the namespace is quiesced at the peer as of `version` or later, and everything that the peer wrote for
     /// it is here.
     #[must_use]
-    pub fn has_settled(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
-        self.done.get(&namespace).is_some_and(|done| *done >= version)
+    pub fn is_quiesced(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
+        self.quiesced.get(&namespace).is_some_and(|quiesced| *quiesced >= version)
     }
 
     /// Whether a task received on an earlier stream is not durable yet.
     #[must_use]
-    pub fn owes_earlier(&self) -> bool {
-        self.pending.values().any(|is_of_this_stream| !is_of_this_stream || !self.is_open)
+    pub fn has_pending_from_earlier_stream(&self) -> bool {
+        self.pending.values().any(|is_on_current_stream| !is_on_current_stream || !self.is_open)
     }
 
     /// Number of tasks that were received but are not durable yet.
@@ -247,65 +256,69 @@ mod tests {
         }
         target.on_watermark(TaskId(10));
         check(&mut target, 5, Some(3));
-        assert_eq!(target.done(), 1);
+        assert_eq!(target.done_tasks(), 1);
         check(&mut target, 3, Some(8));
         check(&mut target, 8, Some(10));
         assert_eq!(target.take_ack(), None);
     }
 
     #[test]
-    fn a_repetition_after_a_reconnect_is_not_applied_twice_and_not_acknowledged_early() {
+    fn a_redelivery_after_a_reconnect_is_not_applied_twice_or_acknowledged_early() {
         let mut target = target();
         assert!(target.on_task(TaskId(3)));
         target.on_watermark(TaskId(4));
         assert!(target.on_task(TaskId(4)));
-        assert!(!target.owes_earlier());
+        assert!(!target.has_pending_from_earlier_stream());
         target.close();
-        assert!(target.owes_earlier());
+        assert!(target.has_pending_from_earlier_stream());
         target.open();
         target.on_applied(TaskId(4));
-        assert!(target.owes_earlier());
+        assert!(target.has_pending_from_earlier_stream());
         assert!(!target.on_task(TaskId(3)));
         target.on_watermark(TaskId(6));
-        assert_eq!((target.take_ack(), target.done()), (Some(TaskId(3)), 0), "4 was not told on this stream");
+        assert_eq!((target.take_ack(), target.done_tasks()), (Some(TaskId(3)), 0), "4 was not told on this stream");
         check(&mut target, 3, Some(6));
-        assert!(!target.owes_earlier());
-        assert_eq!(target.done(), 1);
+        assert!(!target.has_pending_from_earlier_stream());
+        assert_eq!(target.done_tasks(), 1);
     }
 
     #[test]
-    fn a_namespace_is_settled_when_all_before_it_is_durable() {
+    fn a_namespace_is_quiesced_when_all_earlier_tasks_are_durable() {
         let mut target = target();
         let namespace = NamespaceId::from_bytes([9; 16]);
         target.on_task(TaskId(3));
         target.on_watermark(TaskId(5));
-        target.on_settled(TaskId(5), namespace, FailoverVersion(2));
-        assert_eq!(target.take_settled(), []);
+        target.on_quiesced(TaskId(5), namespace, FailoverVersion(2));
+        assert_eq!(target.take_quiesced(), []);
         target.on_applied(TaskId(3));
-        assert_eq!(target.take_settled(), [(namespace, FailoverVersion(2))]);
-        assert_eq!(target.take_settled(), []);
+        assert_eq!(target.take_quiesced(), [(namespace, FailoverVersion(2))]);
+        assert_eq!(target.take_quiesced(), []);
     }
 
     #[test]
-    fn seeds_count_when_they_are_durable() {
+    fn resync_pages_take_effect_when_they_are_durable() {
         let mut target = target();
-        let progress =
-            Progress { namespace: NamespaceId::from_bytes([9; 16]), question: 1, after: None, is_complete: true };
+        let progress = ResyncProgress {
+            namespace: NamespaceId::from_bytes([9; 16]),
+            request_number: 1,
+            after: None,
+            is_complete: true,
+        };
         target.on_task(TaskId(3));
         target.on_watermark(TaskId(5));
-        target.on_seeded(TaskId(5), progress.clone());
-        assert_eq!(target.take_seeded(), []);
+        target.on_resync_page(TaskId(5), progress.clone());
+        assert_eq!(target.take_durable_resync_pages(), []);
         target.on_applied(TaskId(3));
-        assert_eq!(target.take_seeded(), [progress]);
+        assert_eq!(target.take_durable_resync_pages(), [progress]);
     }
 
     #[test]
-    fn the_highest_watermark_is_a_watermark() {
+    fn the_maximum_watermark_does_not_overflow() {
         let mut target = target();
         let namespace = NamespaceId::from_bytes([9; 16]);
         target.on_watermark(TaskId(i64::MAX));
-        target.on_settled(TaskId(i64::MAX), namespace, FailoverVersion(2));
-        target.take_settled();
+        target.on_quiesced(TaskId(i64::MAX), namespace, FailoverVersion(2));
+        target.take_quiesced();
         assert_eq!(target.take_ack(), Some(TaskId(i64::MAX)));
     }
 

@@ -6,10 +6,10 @@ use alloc::{boxed::Box, vec::Vec};
 use prost::Message;
 
 use crate::{
-    history::{HistoryBatch, Stretch},
+    history::{EventRange, HistoryBatch},
     ids::{ClusterId, EventId, RunId},
     io::BacklogTask,
-    task::{HistoryStretch, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
+    task::{HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
     version::{VersionHistoryItem, histories::BranchHistory},
     workflow::{
@@ -20,21 +20,21 @@ use crate::{
 };
 
 /// The result of building the tasks for a whole run.
-pub enum Seed {
+pub enum WholeRunTasks {
     /// The tasks, with their events.
     Tasks(Vec<BacklogTask>),
     /// The draft has changed the run and must be written first.
-    Later,
+    AfterWrite,
     /// Events must be read first.
-    Needs(Stretch),
+    NeedsEvents(EventRange),
 }
 
 /// Build the tasks that replicate a whole run: every branch, and the activity attempts, which have no events.
 #[must_use]
-pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
-    let Some(run) = draft.runs.get(&id) else { return Seed::Tasks(Vec::new()) };
+pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunTasks {
+    let Some(run) = draft.runs.get(&id) else { return WholeRunTasks::Tasks(Vec::new()) };
     if run.changes.is_touched() {
-        return Seed::Later;
+        return WholeRunTasks::AfterWrite;
     }
     let state = &run.state;
     let mut tasks = Vec::new();
@@ -48,13 +48,13 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
         let shared = earlier.iter().filter_map(|other| other.versions.lowest_common_ancestor(&history.versions));
         let first = shared.map(|item| item.event_id.next()).max().unwrap_or(EventId::FIRST);
         earlier.push(history);
-        let stretch = Stretch { branch: history.branch.clone(), first, end: history.versions.last().event_id.next() };
-        if stretch.first >= stretch.end {
+        let range = EventRange { branch: history.branch.clone(), first, end: history.versions.last().event_id.next() };
+        if range.first >= range.end {
             continue;
         }
-        let Some(batches) = draft.read.get(&stretch) else { return Seed::Needs(stretch) };
-        let is_told = history.branch == current.branch && attempted.is_empty() && state.is_comparable();
-        let digest = is_told.then(|| state.digest());
+        let Some(batches) = draft.loaded_ranges.get(&range) else { return WholeRunTasks::NeedsEvents(range) };
+        let sends_digest = history.branch == current.branch && attempted.is_empty() && state.is_comparable();
+        let digest = sends_digest.then(|| state.digest());
         tasks.extend(history_tasks(state, history, batches, digest, draft.now, to));
         if let Some((ReplicationTask::History(last), _)) = tasks.last_mut() {
             last.is_past =
@@ -67,19 +67,19 @@ pub fn seed(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Seed {
         let task = ReplicationTask::SyncActivity { written: draft.now, scheduled, attributes, to: Some(to) };
         tasks.push((task, Vec::new()));
     }
-    tasks.extend(state.news_of_callbacks(draft.now, Some(to)).map(|task| (task, Vec::new())));
-    Seed::Tasks(rows(state, tasks, draft.task_ids))
+    tasks.extend(state.callback_sync_task(draft.now, Some(to)).map(|task| (task, Vec::new())));
+    WholeRunTasks::Tasks(assign_ids(state, tasks, draft.task_ids))
 }
 
 /// A replication task that has no id yet, and its events.
-type Unnumbered = (ReplicationTask, Vec<bytes::Bytes>);
+type UnnumberedTask = (ReplicationTask, Vec<bytes::Bytes>);
 
 /// Assign task ids, turning the tasks into rows of the replication queue.
-pub(super) fn rows(state: &MutableState, tasks: Vec<Unnumbered>, ids: &mut TaskIds) -> Vec<BacklogTask> {
+pub(super) fn assign_ids(state: &MutableState, tasks: Vec<UnnumberedTask>, ids: &mut TaskIds) -> Vec<BacklogTask> {
     let (run, version) = (&state.run, state.last_write_version());
     let tasks = tasks.into_iter().map(|(task, events)| {
-        let place = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
-        let task = HistoryTask { key: place, run: run.clone(), version, kind: TaskKind::Replication(task) };
+        let task_key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
+        let task = HistoryTask { key: task_key, run: run.clone(), version, kind: TaskKind::Replication(task) };
         BacklogTask { task, events, new_run_events: None }
     });
     tasks.collect()
@@ -93,7 +93,7 @@ pub(super) fn history_tasks(
     digest: Option<u64>,
     now: Timestamp,
     to: ClusterId,
-) -> Vec<Unnumbered> {
+) -> Vec<UnnumberedTask> {
     let mut tasks = Vec::new();
     let mut rest = batches;
     while let Some(first) = rest.first() {
@@ -101,28 +101,33 @@ pub(super) fn history_tasks(
         let fits = rest.iter().take_while(|batch| {
             let before = bytes;
             bytes += batch.bytes().len();
-            before == 0 || bytes <= TASK_BYTES
+            before == 0 || bytes <= TARGET_TASK_BYTES
         });
         let (these, later) = rest.split_at(fits.count());
         rest = later;
         let last = these.last().unwrap_or(first);
         let end = VersionHistoryItem { event_id: last.last(), version: last.version() };
-        let begins = first.first() == EventId::FIRST;
+        let is_first_batch = first.first() == EventId::FIRST;
         let batch = WrittenBatch {
             branch: history.branch.clone(),
             versions: history.versions.truncated(end),
             first: first.first(),
             next: last.last().next(),
-            start_request_id: if begins { state.execution.start.request_id.clone() } else { Default::default() },
-            reset_request_id: if begins { state.reset_request_id.clone() } else { Default::default() },
+            start_request_id: if is_first_batch {
+                state.execution.start.request_id.clone()
+            } else {
+                Default::default()
+            },
+            reset_request_id: if is_first_batch { state.reset_request_id.clone() } else { Default::default() },
             digest: digest.filter(|_| rest.is_empty()),
         };
-        let stretch = HistoryStretch { written: now, batch, new_run: None, base: None, is_past: false, to: Some(to) };
+        let history_task =
+            HistoryReplicationTask { written: now, batch, new_run: None, base: None, is_past: false, to: Some(to) };
         let events = these.iter().map(|batch| batch.bytes().clone()).collect();
-        tasks.push((ReplicationTask::History(Box::new(stretch)), events));
+        tasks.push((ReplicationTask::History(Box::new(history_task)), events));
     }
     tasks
 }
 
 /// Target size of the events in one task, in bytes.
-const TASK_BYTES: usize = 512 << 10;
+const TARGET_TASK_BYTES: usize = 512 << 10;

@@ -11,20 +11,20 @@ use proto::temporal::api::{
 /// An activity timed out.
 #[must_use]
 pub fn timeout(kind: TimeoutType) -> Failure {
-    timeout_saying(kind, format!("activity {} timeout", kind_name(kind)))
+    timeout_with_message(kind, format!("activity {} timeout", kind_name(kind)))
 }
 
 /// An activity has no time left for a retry before its schedule-to-close timeout.
 #[must_use]
 pub fn out_of_time() -> Failure {
     let message = "Not enough time to schedule next retry before activity ScheduleToClose timeout, giving up retrying";
-    timeout_saying(TimeoutType::ScheduleToClose, message.into())
+    timeout_with_message(TimeoutType::ScheduleToClose, message.into())
 }
 
 /// A run timed out.
 #[must_use]
 pub fn workflow_timeout() -> Failure {
-    timeout_saying(TimeoutType::StartToClose, "workflow timeout".into())
+    timeout_with_message(TimeoutType::StartToClose, "workflow timeout".into())
 }
 
 /// A retryable server failure.
@@ -69,7 +69,7 @@ pub fn caused_by(failure: Failure, cause: Option<Failure>) -> Failure {
     Failure { cause: cause.map(Box::new), ..failure }
 }
 
-fn timeout_saying(kind: TimeoutType, message: String) -> Failure {
+fn timeout_with_message(kind: TimeoutType, message: String) -> Failure {
     let info = TimeoutFailureInfo { timeout_type: kind.into(), last_heartbeat_details: None };
     Failure {
         message,
@@ -101,7 +101,7 @@ mod tests {
     use std::string::ToString;
 
     #[test]
-    fn a_long_failure_keeps_what_decides_about_retries() {
+    fn a_truncated_failure_keeps_the_fields_that_determine_retries() {
         let info = ApplicationFailureInfo { r#type: "Fatal".to_string(), non_retryable: true, ..Default::default() };
         let long = Failure {
             message: "é".repeat(9000),

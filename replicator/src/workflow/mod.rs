@@ -24,7 +24,7 @@ pub mod retry;
 
 pub use kinds::ExecutionKind;
 pub use state::{apply::ApplyError, mutable_state::MutableState};
-pub use transaction::{close::Closed, transition::EventMeta};
+pub use transaction::{close::ClosedDraft, transition::EventMeta};
 
 #[cfg(test)]
 mod tests;

@@ -34,38 +34,38 @@ pub struct Attempt<'a> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Decision {
     /// Retry after this delay.
-    Again(Duration),
+    Retry(Duration),
     /// Do not retry, for this reason.
-    Over(RetryState),
+    GiveUp(RetryState),
 }
 
 impl Attempt<'_> {
     /// Whether and when there is another attempt.
     #[must_use]
     pub fn decide(&self) -> Decision {
-        let Some(policy) = self.policy else { return Decision::Over(RetryState::RetryPolicyNotSet) };
+        let Some(policy) = self.policy else { return Decision::GiveUp(RetryState::RetryPolicyNotSet) };
         match timeout_type(self.failure) {
             Some(TimeoutType::ScheduleToStart | TimeoutType::ScheduleToClose) => {
-                return Decision::Over(RetryState::Timeout);
+                return Decision::GiveUp(RetryState::Timeout);
             }
             _ if !is_retryable(self.failure, &policy.non_retryable_error_types) => {
-                return Decision::Over(RetryState::NonRetryableFailure);
+                return Decision::GiveUp(RetryState::NonRetryableFailure);
             }
             _ => {}
         }
         if policy.maximum_attempts > 0 && self.number >= policy.maximum_attempts {
-            return Decision::Over(RetryState::MaximumAttemptsReached);
+            return Decision::GiveUp(RetryState::MaximumAttemptsReached);
         }
-        let delay = match asked_delay(self.failure) {
+        let delay = match requested_delay(self.failure) {
             Some(delay) => delay,
             None => match interval(policy, self.number) {
                 Some(delay) => delay,
-                None => return Decision::Over(RetryState::Timeout),
+                None => return Decision::GiveUp(RetryState::Timeout),
             },
         };
         match self.expiration {
-            Some(expiration) if self.now + delay > expiration => Decision::Over(RetryState::Timeout),
-            _ => Decision::Again(delay),
+            Some(expiration) if self.now + delay > expiration => Decision::GiveUp(RetryState::Timeout),
+            _ => Decision::Retry(delay),
         }
     }
 }
@@ -78,7 +78,7 @@ pub fn interval(policy: &RetryPolicy, number: i32) -> Option<Duration> {
     let maximum = Some(duration(policy.maximum_interval.as_ref())).filter(|maximum| !maximum.is_zero());
     let factor = power(policy.backoff_coefficient, number.saturating_sub(1));
     let grown = initial.as_secs_f64() * factor;
-    if !grown.is_finite() || grown > LONGEST.as_secs_f64() {
+    if !grown.is_finite() || grown > MAX_INTERVAL.as_secs_f64() {
         return maximum;
     }
     let grown = Duration::try_from_secs_f64(grown).ok()?;
@@ -113,8 +113,8 @@ pub fn fill_in(policy: &mut RetryPolicy, defaults: &RetryDefaults) {
     if duration(policy.maximum_interval.as_ref()).is_zero() {
         let initial = duration(policy.initial_interval.as_ref());
         // In thousandths, so that an integer factor gives an exact multiple.
-        let longest = initial.saturating_mul((defaults.maximum_factor * 1000.0) as u32) / 1000;
-        policy.maximum_interval = Some(proto_duration(longest));
+        let maximum = initial.saturating_mul((defaults.maximum_factor * 1000.0) as u32) / 1000;
+        policy.maximum_interval = Some(proto_duration(maximum));
     }
 }
 
@@ -185,7 +185,7 @@ fn timeout_type(failure: &Failure) -> Option<TimeoutType> {
 }
 
 /// The retry delay that the application requested.
-fn asked_delay(failure: &Failure) -> Option<Duration> {
+fn requested_delay(failure: &Failure) -> Option<Duration> {
     match &failure.failure_info {
         Some(FailureInfo::ApplicationFailureInfo(info)) => {
             info.next_retry_delay.as_ref().map(|delay| duration(Some(delay)))
@@ -195,7 +195,7 @@ fn asked_delay(failure: &Failure) -> Option<Duration> {
 }
 
 /// Longer intervals count as overflow.
-const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const MAX_INTERVAL: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Prefix of an entry of `non_retryable_error_types` that names a timeout type.
 const TIMEOUT_PREFIX: &str = "TemporalTimeout:";
@@ -230,14 +230,14 @@ mod tests {
         check("max=3", 3, &app("boom"), "MaximumAttemptsReached");
         check("no=Fatal", 1, &app("Fatal"), "NonRetryableFailure");
         check("no=Fatal", 1, &app("boom"), "1s");
-        check("", 1, &asking(Some(7), false), "7s");
-        check("", 1, &asking(None, true), "NonRetryableFailure");
-        check("", 1, &asking(Some(100_000), false), "Timeout");
+        check("", 1, &with_retry_delay(Some(7), false), "7s");
+        check("", 1, &with_retry_delay(None, true), "NonRetryableFailure");
+        check("", 1, &with_retry_delay(Some(100_000), false), "Timeout");
         check("", 60, &app("boom"), "100s");
     }
 
     #[test]
-    fn of_timeouts_only_those_of_an_attempt_are_retried() {
+    fn only_per_attempt_timeouts_are_retried() {
         check("", 1, &failure::timeout(TimeoutType::StartToClose), "1s");
         check("", 1, &failure::timeout(TimeoutType::Heartbeat), "1s");
         check("", 1, &failure::timeout(TimeoutType::ScheduleToStart), "Timeout");
@@ -250,11 +250,11 @@ mod tests {
     fn without_a_policy_nothing_is_retried() {
         let attempt =
             Attempt { policy: None, number: 1, failure: &app("boom"), now: Timestamp::ZERO, expiration: None };
-        assert_eq!(attempt.decide(), Decision::Over(RetryState::RetryPolicyNotSet));
+        assert_eq!(attempt.decide(), Decision::GiveUp(RetryState::RetryPolicyNotSet));
     }
 
     #[test]
-    fn policies_that_make_no_sense_are_refused() {
+    fn invalid_policies_are_refused() {
         let seconds = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
         let refused = |policy: RetryPolicy| super::check(&policy).unwrap_err();
         let base = RetryPolicy { backoff_coefficient: 2.0, ..RetryPolicy::default() };
@@ -293,8 +293,8 @@ mod tests {
         let expiration = Some(Timestamp::from_millis(3_600_000));
         let attempt = Attempt { policy: Some(&policy), number, failure, now: Timestamp::ZERO, expiration };
         let outcome = match attempt.decide() {
-            Decision::Again(delay) => format!("{}s", delay.as_secs()),
-            Decision::Over(state) => format!("{state:?}"),
+            Decision::Retry(delay) => format!("{}s", delay.as_secs()),
+            Decision::GiveUp(state) => format!("{state:?}"),
         };
         assert_eq!(outcome, expected);
     }
@@ -316,7 +316,7 @@ mod tests {
         application(ApplicationFailureInfo { r#type: kind.to_string(), ..Default::default() })
     }
 
-    fn asking(delay: Option<u64>, non_retryable: bool) -> Failure {
+    fn with_retry_delay(delay: Option<u64>, non_retryable: bool) -> Failure {
         let next_retry_delay = delay.map(|seconds| proto_duration(Duration::from_secs(seconds)));
         application(ApplicationFailureInfo { next_retry_delay, non_retryable, ..Default::default() })
     }

@@ -66,7 +66,7 @@ uuid_id! {
 
 uuid_id! {
     /// One incarnation of a store. Each restore from a backup starts a new one.
-    Life
+    StoreIncarnation
 }
 
 /// An id that should be a UUID and is not.
@@ -167,20 +167,20 @@ number_id! {
 }
 
 impl RangeId {
-    /// The next range id. With `leaps`, it is above any range id ever issued, even if the store has lost some.
+    /// The next range id. With `skip_ahead`, it is above any range id ever issued, even if the store has lost some.
     #[must_use]
-    pub fn next(self, leaps: bool) -> Self {
-        Self(self.0 + if leaps { LEAP } else { 1 })
+    pub fn next(self, skip_ahead: bool) -> Self {
+        Self(self.0 + if skip_ahead { RESTORE_SKIP } else { 1 })
     }
 }
 
-impl Life {
+impl StoreIncarnation {
     /// The first incarnation: the store was never restored.
     pub const FIRST: Self = Self(Uuid::from_u128(1));
 
     /// The incarnation with this sequence number within one store.
     #[must_use]
-    pub fn counted(number: i64) -> Self {
+    pub fn from_number(number: i64) -> Self {
         Self(Uuid::from_u128(u128::from(number.unsigned_abs())))
     }
 
@@ -192,7 +192,7 @@ impl Life {
 }
 
 /// More ranges than a shard can have acquired since the backup: one per second for twelve days.
-const LEAP: i64 = 1 << 20;
+const RESTORE_SKIP: i64 = 1 << 20;
 
 impl TaskId {
     /// The next id. Saturates, because ids may come from peers.

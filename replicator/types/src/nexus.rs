@@ -58,7 +58,7 @@ pub fn system_request(
 pub const PREFIX: &str = "temporal-sys-nexus:";
 
 /// Bytes of the token by which a handler names an operation.
-pub const LONGEST_TOKEN: usize = 4096;
+pub const MAX_TOKEN_LENGTH: usize = 4096;
 
 /// The workflow id of a standalone operation.
 #[must_use]
@@ -68,8 +68,8 @@ pub fn workflow_id(operation: &str) -> String {
 
 /// Maps the status of a standalone operation's run to the status of the operation.
 #[must_use]
-pub fn status(of_run: WorkflowExecutionStatus) -> NexusOperationExecutionStatus {
-    match of_run {
+pub fn status(run_status: WorkflowExecutionStatus) -> NexusOperationExecutionStatus {
+    match run_status {
         WorkflowExecutionStatus::Completed => NexusOperationExecutionStatus::Completed,
         WorkflowExecutionStatus::Failed => NexusOperationExecutionStatus::Failed,
         WorkflowExecutionStatus::Canceled => NexusOperationExecutionStatus::Canceled,

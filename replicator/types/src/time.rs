@@ -38,13 +38,13 @@ impl Timestamp {
     /// How long to sleep before checking the clock again while waiting for this time. The duration is capped, because a
     /// sleep does not advance while the machine is suspended and does not notice clock adjustments.
     #[must_use]
-    pub fn next_look(self, now: Self) -> Duration {
-        self.since(now).min(LONGEST_SLEEP)
+    pub fn sleep_duration(self, now: Self) -> Duration {
+        self.since(now).min(MAX_SLEEP)
     }
 }
 
 /// The maximum time until a clock jump is noticed.
-const LONGEST_SLEEP: Duration = Duration::from_secs(5);
+const MAX_SLEEP: Duration = Duration::from_secs(5);
 
 impl Add<Duration> for Timestamp {
     type Output = Self;
@@ -181,13 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_is_looked_at_again_and_again() {
+    fn sleeps_are_capped_so_that_the_clock_is_rechecked() {
         let now = Timestamp::from_millis(1_000);
-        let check = |due, millis| assert_eq!(Timestamp::from_millis(due).next_look(now).as_millis(), millis, "{due}");
+        let check =
+            |due, millis| assert_eq!(Timestamp::from_millis(due).sleep_duration(now).as_millis(), millis, "{due}");
         check(0, 0);
         check(1_300, 300);
         check(3_600_000, 5_000);
-        assert_eq!(Timestamp::MAX.next_look(now), LONGEST_SLEEP);
+        assert_eq!(Timestamp::MAX.sleep_duration(now), MAX_SLEEP);
     }
 
     #[test]

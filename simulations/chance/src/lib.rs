@@ -24,7 +24,7 @@ pub fn pin(seed: u64) {
 }
 
 /// The next 8 bytes of this thread's sequence (SplitMix64; Steele, Lea and Flood, 2014), if it has one.
-fn draw() -> Option<[u8; 8]> {
+fn next_bytes() -> Option<[u8; 8]> {
     let state = STATE.get()?.wrapping_add(0x9e37_79b9_7f4a_7c15);
     STATE.set(Some(state));
     let once = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -39,7 +39,7 @@ mod linux {
     use libc::{c_int, c_uint, clockid_t, size_t, ssize_t, timespec};
 
     /// The time of every clock on a seeded thread: in January 2027.
-    const ALWAYS: timespec = timespec { tv_sec: 1_800_000_000, tv_nsec: 0 };
+    const FROZEN_TIME: timespec = timespec { tv_sec: 1_800_000_000, tv_nsec: 0 };
 
     /// Returns the time, as clock_gettime(2) does.
     ///
@@ -53,7 +53,7 @@ mod linux {
             return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int };
         }
         // SAFETY: guaranteed by the caller.
-        unsafe { time.write(ALWAYS) };
+        unsafe { time.write(FROZEN_TIME) };
         0
     }
 
@@ -64,7 +64,7 @@ mod linux {
     /// The buffer has `length` bytes that may be written.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
-        let Some(first) = super::draw() else {
+        let Some(first) = super::next_bytes() else {
             // SAFETY: the caller's guarantees are those that the system call requires.
             return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as ssize_t };
         };
@@ -73,8 +73,8 @@ mod linux {
             let buffer = unsafe { slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
             let mut next = Some(first);
             for part in buffer.chunks_mut(8) {
-                let drawn = next.take().or_else(super::draw).unwrap_or_default();
-                part.copy_from_slice(&drawn[..part.len()]);
+                let bytes = next.take().or_else(super::next_bytes).unwrap_or_default();
+                part.copy_from_slice(&bytes[..part.len()]);
             }
         }
         length as ssize_t
@@ -110,13 +110,13 @@ mod tests {
     #[test]
     fn time_stands_still_where_there_is_a_seed() {
         let elapsed = |seed: Option<u64>| {
-            let look = move || {
+            let measure = move || {
                 seed.into_iter().for_each(pin);
                 let began = Instant::now();
                 thread::sleep(Duration::from_millis(2));
                 began.elapsed()
             };
-            thread::spawn(look).join().expect("the thread ended")
+            thread::spawn(measure).join().expect("the thread ended")
         };
         assert_eq!(elapsed(Some(7)), Duration::ZERO);
         assert!(Duration::from_millis(2) <= elapsed(None));

@@ -74,7 +74,7 @@ pub(crate) struct Conversations {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Run {
     /// So many fresh seeds.
-    #[arg(long, value_name = "N", default_value_t = FRESH, conflicts_with = "time")]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_SEEDS, conflicts_with = "time")]
     pub(crate) seeds: u64,
     /// This seed alone.
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "from", "time"])]
@@ -120,7 +120,7 @@ pub(crate) struct Run {
 /// Which world.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Which {
+pub(crate) struct WorldSelector {
     /// That of a seed.
     #[arg(value_name = "SEED")]
     pub(crate) seed: Option<u64>,
@@ -135,7 +135,7 @@ pub(crate) struct Which {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Keep {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: WorldSelector,
     /// What it showed.
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: String,
@@ -147,7 +147,7 @@ pub(crate) struct Keep {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Replay {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: WorldSelector,
     /// Stop after so much simulated time: 12.5s, 800ms.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) until: Option<Duration>,
@@ -162,7 +162,7 @@ pub(crate) struct Replay {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Shrink {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: WorldSelector,
     /// Where to write what is left.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
@@ -174,7 +174,7 @@ pub(crate) struct Shrink {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Servers {
     /// So many seeds.
-    #[arg(long, value_name = "N", default_value_t = FRESH_SERVERS)]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_SERVER_SEEDS)]
     pub(crate) seeds: u64,
     /// Fresh seeds for so long: 90s, 10m, 8h.
     #[arg(long = "for", value_name = "TIME", value_parser = time, conflicts_with = "seeds")]
@@ -259,15 +259,15 @@ fn time(text: &str) -> Result<Duration, String> {
 }
 
 /// Default number of fresh seeds.
-const FRESH: u64 = 300;
-const FRESH_SERVERS: u64 = 50;
+const DEFAULT_SEEDS: u64 = 300;
+const DEFAULT_SERVER_SEEDS: u64 = 50;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_command_line_definition_is_valid() {
         use clap::CommandFactory;
         Args::command().debug_assert();
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use conversations::{drawn, script::ALL};
+use conversations::{generated, script::ALL};
 use simulations::{plan::Plan, plans::Plans, run, scenario::Scenario, world::Outcome};
 
 /// A test case.
@@ -39,7 +39,7 @@ impl Case {
     /// What the case revealed when it failed before.
     pub(crate) fn note(&self) -> Option<&str> {
         match self {
-            Self::Corpus(_, showed) => Some(showed),
+            Self::Corpus(_, note) => Some(note),
             Self::CorpusPlan(_, plans) | Self::Plan(_, plans) => plans.note.as_deref(),
             Self::Seed(_) | Self::World(_) | Self::Scenario(_) => None,
         }
@@ -48,11 +48,11 @@ impl Case {
     /// Runs the case to completion.
     pub(crate) fn run(&self, keeps_lines: bool) -> Outcome {
         match self {
-            Self::Scenario(scenario) => scenario.play(),
+            Self::Scenario(scenario) => scenario.run(),
             Self::Corpus(seed, _) | Self::World(seed) => run::seed(*seed, keeps_lines),
             Self::Seed(seed) => {
                 let outcome = run::seed(*seed, keeps_lines);
-                let conversation = outcome.violation.is_none().then(|| broken_conversation(*seed, keeps_lines));
+                let conversation = outcome.violation.is_none().then(|| failing_conversation(*seed, keeps_lines));
                 conversation.flatten().unwrap_or(outcome)
             }
             Self::CorpusPlan(_, plans) | Self::Plan(_, plans) => run::plans(plans, keeps_lines),
@@ -89,7 +89,8 @@ impl Case {
 }
 
 /// The first conversation of a seed that violates an invariant.
-pub(crate) fn broken_conversation(seed: u64, keeps_lines: bool) -> Option<Outcome> {
-    let broken = |played: Outcome| played.violation.is_some().then_some(played);
-    broken(conversations::of_seed(&ALL, seed, keeps_lines)).or_else(|| broken(drawn::of_seed(seed, keeps_lines)))
+pub(crate) fn failing_conversation(seed: u64, keeps_lines: bool) -> Option<Outcome> {
+    let if_failed = |outcome: Outcome| outcome.violation.is_some().then_some(outcome);
+    if_failed(conversations::run_seed(&ALL, seed, keeps_lines))
+        .or_else(|| if_failed(generated::run_seed(seed, keeps_lines)))
 }

@@ -45,12 +45,12 @@ fn seeds(text: &str) -> anyhow::Result<Vec<Case>> {
 }
 
 fn seed(line: &str) -> anyhow::Result<Case> {
-    let (seed, showed) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+    let (seed, note) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     let seed = seed.parse().with_context(|| format!("{seed:?} is not a seed"))?;
-    if showed.trim().is_empty() {
+    if note.trim().is_empty() {
         bail!("seed {seed} does not say what it showed");
     }
-    Ok(Case::Corpus(seed, showed.trim().into()))
+    Ok(Case::Corpus(seed, note.trim().into()))
 }
 
 #[cfg(test)]

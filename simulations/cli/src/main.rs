@@ -7,7 +7,7 @@ mod args;
 mod case;
 mod command;
 mod corpus;
-mod farm;
+mod pool;
 mod progress;
 mod report;
 mod tally;
@@ -28,8 +28,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Whether the command found a failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Verdict {
-    Kept,
-    Broken,
+    Passed,
+    Failed,
 }
 
 fn main() -> ExitCode {
@@ -41,11 +41,11 @@ fn main() -> ExitCode {
     }));
     let args = Args::parse();
     let mut out = io::BufWriter::new(io::stdout().lock());
-    let done = carry_out(&args, &mut out).and_then(|verdict| Ok(out.flush().map(|()| verdict)?));
+    let done = execute(&args, &mut out).and_then(|verdict| Ok(out.flush().map(|()| verdict)?));
     match done {
-        Ok(Verdict::Kept) => ExitCode::SUCCESS,
-        Ok(Verdict::Broken) => ExitCode::from(1),
-        Err(error) if is_gone(&error) => ExitCode::SUCCESS,
+        Ok(Verdict::Passed) => ExitCode::SUCCESS,
+        Ok(Verdict::Failed) => ExitCode::from(1),
+        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             // Nothing more can be done if even this cannot be written.
             let _ = writeln!(io::stderr(), "simulate: {error:#}");
@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn carry_out(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
+fn execute(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
     #[cfg(feature = "defects")]
     let defect = command::power::plant(args.defect.as_deref())?;
     match &args.command {
@@ -67,13 +67,13 @@ fn carry_out(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
         Command::Servers(servers) => command::servers::servers(servers, out),
         #[cfg(feature = "mutants")]
         Command::Mutants(mutants) => command::mutants::mutants(mutants, out),
-        Command::Scenarios => Ok(command::scenarios::scenarios(out).map(|()| Verdict::Kept)?),
+        Command::Scenarios => Ok(command::scenarios::scenarios(out).map(|()| Verdict::Passed)?),
         #[cfg(feature = "defects")]
         Command::Power(power) => command::power::power(power, defect, out),
     }
 }
 
 /// Whether the reader of the output has closed the pipe.
-fn is_gone(error: &anyhow::Error) -> bool {
+fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

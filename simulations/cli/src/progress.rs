@@ -32,7 +32,7 @@ impl Progress {
     /// Counts one more finished world.
     pub(crate) fn advance(&mut self) {
         self.done += 1;
-        let is_due = self.shown.is_none_or(|shown| shown.elapsed() >= EVERY);
+        let is_due = self.shown.is_none_or(|shown| shown.elapsed() >= REDRAW_INTERVAL);
         if self.is_shown && is_due {
             self.shown = Some(Instant::now());
             let bar = bar(self.done, self.goal, self.begin.elapsed());
@@ -60,7 +60,7 @@ fn bar(done: u64, goal: Goal, elapsed: Duration) -> String {
 }
 
 const CELLS: usize = 30;
-const EVERY: Duration = Duration::from_millis(100);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

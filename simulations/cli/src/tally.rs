@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use simulations::{checkers::Violation, coverage::Coverage};
 
-use crate::{case::Case, farm::Done};
+use crate::{case::Case, pool::CaseResult};
 
 /// The aggregated results of many worlds.
 #[derive(Default)]
@@ -17,11 +17,11 @@ pub(crate) struct Tally {
 
 /// The result of one world.
 pub(crate) struct World {
-    pub(crate) place: usize,
+    pub(crate) index: usize,
     pub(crate) case: Case,
     pub(crate) violation: Option<Violation>,
     pub(crate) simulated: Duration,
-    pub(crate) happenings: u64,
+    pub(crate) events: u64,
     pub(crate) failovers: u64,
     /// The number of kinds of fault that occurred.
     pub(crate) faults: u64,
@@ -32,31 +32,31 @@ pub(crate) struct World {
 /// The medians over all worlds.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Median {
-    pub(crate) happenings: u64,
+    pub(crate) events: u64,
     pub(crate) failovers: u64,
     pub(crate) faults: u64,
 }
 
 /// The throughput of the run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Throughput {
     pub(crate) seeds_per_minute: f64,
     /// Simulated seconds per second of one thread.
     pub(crate) simulated_per_core_second: f64,
 }
 
 impl Tally {
-    pub(crate) fn add(&mut self, done: Done) {
+    pub(crate) fn add(&mut self, done: CaseResult) {
         self.coverage.add(&done.coverage);
         let counted = |prefix: &'static str| done.coverage.table().filter(move |(what, _)| what.starts_with(prefix));
         self.worlds.push(World {
-            place: done.place,
+            index: done.index,
             failovers: counted("path: failover").map(|(_, count)| count).sum(),
             faults: counted("fault: ").filter(|(_, count)| *count > 0).count() as u64,
             case: done.case,
             violation: done.violation,
             simulated: done.simulated,
-            happenings: done.happenings,
+            events: done.events,
             hash: done.hash,
             took: done.took,
         });
@@ -65,16 +65,16 @@ impl Tally {
     /// Finishes the tally. `took` is the wall-clock time of the whole run.
     pub(crate) fn close(&mut self, took: Duration) {
         self.took = took;
-        self.worlds.sort_by_key(|world| world.place);
+        self.worlds.sort_by_key(|world| world.index);
     }
 
     /// The worlds that violated an invariant, in order.
-    pub(crate) fn broken(&self) -> impl Iterator<Item = (&World, &Violation)> {
+    pub(crate) fn violations(&self) -> impl Iterator<Item = (&World, &Violation)> {
         self.worlds.iter().filter_map(|world| world.violation.as_ref().map(|violation| (world, violation)))
     }
 
     /// What must be exercised and never happened.
-    pub(crate) fn never(&self) -> Vec<&'static str> {
+    pub(crate) fn unexercised(&self) -> Vec<&'static str> {
         self.coverage.table().filter(|(_, count)| *count == 0).map(|(what, _)| what).collect()
     }
 
@@ -94,16 +94,16 @@ impl Tally {
             all.get(all.len() / 2).copied().unwrap_or(0)
         };
         Median {
-            happenings: middle(|world| world.happenings),
+            events: middle(|world| world.events),
             failovers: middle(|world| world.failovers),
             faults: middle(|world| world.faults),
         }
     }
 
-    pub(crate) fn pace(&self) -> Pace {
+    pub(crate) fn throughput(&self) -> Throughput {
         let busy: Duration = self.worlds.iter().map(|world| world.took).sum();
         let seconds = |duration: Duration| duration.as_secs_f64().max(f64::MIN_POSITIVE);
-        Pace {
+        Throughput {
             seeds_per_minute: self.worlds.len() as f64 / seconds(self.took) * 60.0,
             simulated_per_core_second: self.simulated().as_secs_f64() / seconds(busy),
         }

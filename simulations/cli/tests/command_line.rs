@@ -19,10 +19,10 @@ fn the_same_seeds_in_two_processes_leave_the_same_trace() {
 }
 
 #[test]
-fn seeds_play_the_same_worlds_without_their_conversations() {
+fn seeds_run_the_same_worlds_without_their_conversations() {
     let trace = |more: &[&str]| {
         let output = simulate(&[&["run", "--from", "7", "--seeds", "3", "--format", "json"], more].concat());
-        let result: Value = serde_json::from_str(&kept(&output)).unwrap();
+        let result: Value = serde_json::from_str(&passed(&output)).unwrap();
         result["trace"].as_str().unwrap().to_owned()
     };
     assert_eq!(trace(&["--no-conversations"]), trace(&[]));
@@ -33,7 +33,7 @@ fn a_run_reports_to_people_and_to_ci() {
     let folder = tempfile::tempdir().unwrap();
     let (junit, json) = (folder.path().join("junit.xml"), folder.path().join("result.json"));
     let output = simulate(&["run", "--scenario", "conflict", "--junit", path(&junit), "--json", path(&json)]);
-    let text = kept(&output);
+    let text = passed(&output);
     assert!(text.starts_with("conflict: "), "{text}");
     assert!(text.contains("1 worlds in ") && text.contains("every promise kept"), "{text}");
     assert!(text.contains("fault: link cut"), "{text}");
@@ -52,9 +52,9 @@ fn coverage_can_be_demanded() {
 }
 
 #[test]
-fn a_replay_prints_a_line_of_fixed_columns_for_every_happening() {
+fn a_replay_prints_a_line_of_fixed_columns_for_every_event() {
     let output = simulate(&["replay", "7", "--until", "6s", "--log"]);
-    let text = kept(&output);
+    let text = passed(&output);
     let lines: Vec<&str> = text.lines().take_while(|line| !line.is_empty()).collect();
     assert!(lines.len() > 20, "{text}");
     for line in lines {
@@ -65,41 +65,41 @@ fn a_replay_prints_a_line_of_fixed_columns_for_every_happening() {
 }
 
 #[test]
-fn a_story_becomes_a_page() {
+fn a_scenario_is_rendered_as_html() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("page.html");
-    kept(&simulate(&["replay", "--scenario", "conflict", "--html", path(&file)]));
+    passed(&simulate(&["replay", "--scenario", "conflict", "--html", path(&file)]));
     assert!(fs::read_to_string(file).unwrap().starts_with("<!doctype html>"));
 }
 
 #[test]
-fn what_keeps_its_promises_is_not_shrunk() {
-    let text = kept(&simulate(&["shrink", "--scenario", "conflict"]));
+fn a_passing_world_is_not_shrunk() {
+    let text = passed(&simulate(&["shrink", "--scenario", "conflict"]));
     assert!(text.contains("there is nothing to shrink"), "{text}");
 }
 
 #[test]
-fn a_kept_plan_plays_the_worlds_of_its_seed() {
+fn a_kept_plan_runs_the_worlds_of_its_seed() {
     let (folder, with_quorum) = (tempfile::tempdir().unwrap(), "8000000000000001");
     let file = folder.path().join("kept.json");
     let keep = ["keep", with_quorum, "--note", "it broke", "--out", path(&file)];
-    kept(&simulate(&keep));
+    passed(&simulate(&keep));
     refused(&keep, "is there already");
-    let played = |which: &[&str]| {
+    let run = |which: &[&str]| {
         let result: Value =
-            serde_json::from_str(&kept(&simulate(&[&["run", "--format=json"], which].concat()))).unwrap();
+            serde_json::from_str(&passed(&simulate(&[&["run", "--format=json"], which].concat()))).unwrap();
         ["worlds", "trace", "exercised"].map(|field| result[field].clone())
     };
-    assert_eq!(played(&["--corpus", path(folder.path()), "--seeds=0"]), played(&["--seed", with_quorum]));
+    assert_eq!(run(&["--corpus", path(folder.path()), "--seeds=0"]), run(&["--seed", with_quorum]));
 }
 
 #[test]
-fn stories_are_listed() {
-    assert!(kept(&simulate(&["scenarios"])).contains("cadence#5006"));
+fn scenarios_are_listed() {
+    assert!(passed(&simulate(&["scenarios"])).contains("cadence#5006"));
 }
 
 #[test]
-fn mistakes_are_told_and_exit_with_2() {
+fn usage_errors_are_reported_and_exit_with_2() {
     let folder = tempfile::tempdir().unwrap();
     let plan = folder.path().join("plan.json");
     fs::write(&plan, "{\"seed\": 1}").unwrap();
@@ -126,7 +126,7 @@ fn refused(arguments: &[&str], reason: &str) {
 }
 
 #[track_caller]
-fn kept(output: &Output) -> String {
+fn passed(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(0), "{text}{}", String::from_utf8_lossy(&output.stderr));
     text

@@ -3,9 +3,9 @@
 use std::process::{Command, Output};
 
 #[test]
-fn a_few_seeds_keep_every_promise() {
+fn a_few_seeds_violate_no_invariant() {
     let output = simulate(&["--from", "11", "--seeds", "7"]);
-    let text = kept(&output);
+    let text = passed(&output);
     assert!(text.starts_with("whole servers, seeds 11 to 17"), "{text}");
     assert!(text.contains("7 worlds in ") && text.contains(" seeds/min; "), "{text}");
     for what in [
@@ -21,8 +21,8 @@ fn a_few_seeds_keep_every_promise() {
 }
 
 #[test]
-fn a_few_worlds_with_a_quorum_keep_every_promise() {
-    let text = kept(&simulate(&["--quorum", "--from", "1", "--seeds", "12"]));
+fn a_few_worlds_with_a_quorum_violate_no_invariant() {
+    let text = passed(&simulate(&["--quorum", "--from", "1", "--seeds", "12"]));
     for what in ["operator: restored", "quorum: moved", "client: another cluster answers"] {
         assert!(text.contains(what), "{what}: {text}");
     }
@@ -30,12 +30,12 @@ fn a_few_worlds_with_a_quorum_keep_every_promise() {
 
 #[test]
 fn the_same_seed_twice_gives_the_same_bytes_on_the_wire() {
-    let [first, second] = [(), ()].map(|()| kept(&simulate(&["--seed", "4", "--log"])));
+    let [first, second] = [(), ()].map(|()| passed(&simulate(&["--seed", "4", "--log"])));
     assert_eq!(first, second);
     assert!(first.contains("bytes on the wire, trace "), "{first}");
 }
 
-fn kept(output: &Output) -> String {
+fn passed(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(0), "{text}{}", String::from_utf8_lossy(&output.stderr));
     text

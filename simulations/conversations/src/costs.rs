@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use prost::Message;
 use replicator::io::{Frame, Output, RunChange, Transaction, VisibilityWrite};
 
-use crate::{play::measure, script::Conversation};
+use crate::{runner::measure, script::Conversation};
 
 /// What is counted.
 #[derive(Clone, Copy)]
@@ -92,15 +92,15 @@ impl Costs {
 ///
 /// Lists every conversation whose output differs from its recording.
 pub fn table(all: &[Conversation]) -> Result<String> {
-    let (mut files, mut mistakes) = (BTreeMap::<&str, Costs>::new(), Vec::new());
+    let (mut files, mut errors) = (BTreeMap::<&str, Costs>::new(), Vec::new());
     for conversation in all {
         let sums = files.entry(&conversation.file).or_default();
         match measure(conversation) {
             Ok(costs) => sums.0.iter_mut().zip(costs.0).for_each(|(sum, count)| *sum += count),
-            Err(mistake) => mistakes.push(format!("{mistake:#}")),
+            Err(error) => errors.push(format!("{error:#}")),
         }
     }
-    ensure!(mistakes.is_empty(), mistakes.join("\n\n"));
+    ensure!(errors.is_empty(), errors.join("\n\n"));
     let heading = ("file", HEADINGS.map(String::from));
     let lines = files.iter().map(|(file, costs)| (*file, costs.0.map(|count| count.to_string())));
     let mut text = String::new();
@@ -142,14 +142,14 @@ mod tests {
     use crate::script::{ALL, read};
 
     #[test]
-    fn every_conversation_goes_as_written_and_costs_what_is_recorded() {
-        let now = table(&ALL).unwrap_or_else(|mistakes| panic!("{mistakes}"));
+    fn every_conversation_matches_its_recorded_output_and_costs() {
+        let now = table(&ALL).unwrap_or_else(|errors| panic!("{errors}"));
         let record = "simulate conversations --costs simulations/conversations/costs.txt --record";
         assert_eq!(changes(include_str!("../costs.txt"), &now), [""; 0], "if that is meant: {record}");
     }
 
     #[test]
-    fn a_read_that_changes_no_answer_is_named_with_its_file() {
+    fn a_redundant_read_is_reported_with_its_file() {
         let costs = |file, step| table(&read(file, &format!("== Title\ngiven start\n{step}\ngiven describe"))).unwrap();
         let usual = costs("f", "given describe");
         assert_eq!(changes(&usual, &usual), [""; 0]);

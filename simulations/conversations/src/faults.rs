@@ -3,11 +3,11 @@
 use replicator::workflow::MutableState;
 use simulations::{random::Random, trace::name};
 
-use crate::{script::Conversation, steps::Speakers};
+use crate::{script::Conversation, steps::Actors};
 
 /// The faults that a conversation tolerates. Each level includes those before it.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Bears {
+pub(crate) enum FaultTolerance {
     /// The conversation injects its own faults, or inspects state that a fault would change.
     Nothing,
     /// The conversation itself controls where the namespace is active, and which clusters are connected.
@@ -16,10 +16,10 @@ pub(crate) enum Bears {
     Failovers,
 }
 
-impl Bears {
+impl FaultTolerance {
     pub(crate) fn of(conversation: &Conversation) -> Self {
-        let steps = conversation.steps.iter().filter(|step| !step.says.starts_with('#'));
-        let limits = steps.flat_map(|step| step.says.split(' ')).map(|word| match word {
+        let steps = conversation.steps.iter().filter(|step| !step.text.starts_with('#'));
+        let limits = steps.flat_map(|step| step.text.split(' ')).map(|word| match word {
             "no-faults" | "watch" | "hold" | "break" | "spoil" | "cache" | "status" => Self::Nothing,
             "at" | "move" | "cut" | "clusters" | "namespace" | "members" | "handover" | "rows" | "summary" => {
                 Self::Evictions
@@ -32,25 +32,28 @@ impl Bears {
 }
 
 /// Generates a fault, as a line of a conversation.
-pub(crate) fn draw(bears: Bears, speakers: &Speakers, random: &mut Random) -> Option<String> {
+pub(crate) fn generate(tolerance: FaultTolerance, actors: &Actors, random: &mut Random) -> Option<String> {
     // A waiting caller would have to retry, and its update would be lost until then.
-    if bears == Bears::Nothing || !speakers.stage.callers.is_empty() || random.chance(500_000) {
+    if tolerance == FaultTolerance::Nothing || !actors.testbed.callers.is_empty() || random.chance(500_000) {
         return None;
     }
-    let (here, any) = (&speakers.stage.clusters[speakers.at], name(random.index(speakers.stage.clusters.len())));
+    let (here, any) = (&actors.testbed.clusters[actors.at], name(random.index(actors.testbed.clusters.len())));
     Some(match random.below(8) {
-        0..3 if Bears::Failovers <= bears && here.outbound.is_empty() && here.states().all(is_shared) => {
-            format!("move {} & forget-offers", name(1 - speakers.at))
+        0..3 if FaultTolerance::Failovers <= tolerance
+            && here.outbound.is_empty()
+            && here.states().all(survives_failover) =>
+        {
+            format!("move {} & forget-offers", name(1 - actors.at))
         }
-        3 | 4 if Bears::Restarts <= bears => format!("at {any} restart"),
-        5 if Bears::Restarts <= bears => format!("at {any} doubt"),
-        6 if Bears::Restarts <= bears => "cut a b & join a b".into(),
+        3 | 4 if FaultTolerance::Restarts <= tolerance => format!("at {any} restart"),
+        5 if FaultTolerance::Restarts <= tolerance => format!("at {any} doubt"),
+        6 if FaultTolerance::Restarts <= tolerance => "cut a b & join a b".into(),
         _ => format!("at {any} evict"),
     })
 }
 
 /// Whether a run has no state that a failover discards: a started or retried workflow task, or a sticky queue.
-fn is_shared(run: &MutableState) -> bool {
+fn survives_failover(run: &MutableState) -> bool {
     let task = run.workflow_task.pending.as_ref();
     run.local.sticky.is_none() && task.is_none_or(|task| task.is_recorded && task.started.is_none())
 }

@@ -1,5 +1,5 @@
 //! Conversations: golden tests of clusters. Written conversations and their expected output are in `scripts/`. Those
-//! generated from a seed ([`drawn`]) have no recorded output; the simulator's checkers and the module `rules` check
+//! generated from a seed ([`generated`]) have no recorded output; the simulator's checkers and the module `rules` check
 //! them.
 //!
 //! A conversation is a script of steps by clients, workers and operators, with everything that they observe in return.
@@ -13,8 +13,8 @@ mod notation;
 pub mod script;
 
 mod names;
-mod sights;
-mod stage;
+mod printer;
+mod testbed;
 
 mod steps;
 
@@ -22,8 +22,8 @@ mod rules;
 
 pub mod costs;
 mod faults;
-mod play;
+mod runner;
 
-pub mod drawn;
+pub mod generated;
 
-pub use play::{of_seed, record};
+pub use runner::{record, run_seed};

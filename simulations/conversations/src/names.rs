@@ -18,7 +18,7 @@ impl Names {
     }
 
     /// Assigns a run the next number of its workflow, unless it already has one.
-    pub(crate) fn meet(&mut self, run: &RunKey) {
+    pub(crate) fn register_run(&mut self, run: &RunKey) {
         let id = run.run.to_string();
         if !self.by_id.contains_key(&id) {
             let workflow = run.workflow.workflow.as_str();
@@ -34,8 +34,8 @@ impl Names {
     /// Replaces the short names in a step with their values.
     pub(crate) fn expand(&self, text: &str) -> String {
         let mut long = String::new();
-        for part in text.split_inclusive(ENDS) {
-            let word = part.trim_end_matches(ENDS);
+        for part in text.split_inclusive(SEPARATORS) {
+            let word = part.trim_end_matches(SEPARATORS);
             match word.split_once("x*").and_then(|(before, count)| Some((before, count.parse().ok()?))) {
                 Some((before, count)) => long.extend([before, &"x".repeat(count)]),
                 None => long += self.ids.get(word).map_or(word, String::as_str),
@@ -50,10 +50,10 @@ impl Names {
         let mut short = String::new();
         while let Some(first) = text.chars().next() {
             let letters = text.bytes().take_while(|byte| *byte == b'x').count();
-            let length = match text.get(..ID).filter(|id| id.as_bytes()[8] == b'-' && RunId::parse(id).is_ok()) {
+            let length = match text.get(..ID_LENGTH).filter(|id| id.as_bytes()[8] == b'-' && RunId::parse(id).is_ok()) {
                 Some(id) => {
                     short += self.by_id.get(id).map_or("<id>", String::as_str);
-                    ID
+                    ID_LENGTH
                 }
                 None if 9 < letters => {
                     short += &format!("x*{letters}");
@@ -71,7 +71,7 @@ impl Names {
 }
 
 /// The characters that separate the words of a step.
-const ENDS: [char; 7] = [' ', '=', '[', ']', '}', ';', '"'];
+const SEPARATORS: [char; 7] = [' ', '=', '[', ']', '}', ';', '"'];
 
 /// The length of an id, in characters.
-const ID: usize = 36;
+const ID_LENGTH: usize = 36;

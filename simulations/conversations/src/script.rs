@@ -19,9 +19,9 @@ pub struct Step {
     /// Its line in the file, from 1.
     pub line: usize,
     /// The text of that line.
-    pub says: String,
+    pub text: String,
     /// The responses, events and reports that follow.
-    pub sees: Vec<String>,
+    pub output: Vec<String>,
 }
 
 /// The conversations embedded in the binary.
@@ -43,10 +43,10 @@ pub fn read(file: &str, text: &str) -> Vec<Conversation> {
             });
             continue;
         };
-        match (steps.last_mut(), text.strip_prefix(GOES_ON), text.strip_prefix(SEEN)) {
-            (Some(step), Some(more), _) => step.sees.last_mut().unwrap_or(&mut step.says).extend([" ", more]),
-            (Some(step), None, Some(seen)) => step.sees.push(seen.into()),
-            _ => steps.push(Step { line, says: text.into(), sees: Vec::new() }),
+        match (steps.last_mut(), text.strip_prefix(CONTINUATION), text.strip_prefix(OUTPUT)) {
+            (Some(step), Some(more), _) => step.output.last_mut().unwrap_or(&mut step.text).extend([" ", more]),
+            (Some(step), None, Some(output_line)) => step.output.push(output_line.into()),
+            _ => steps.push(Step { line, text: text.into(), output: Vec::new() }),
         }
     }
     all
@@ -58,8 +58,8 @@ pub fn write(conversations: &[Conversation]) -> String {
     let one = |conversation: &Conversation| {
         let mut text = format!("{TITLE}{}\n", conversation.title);
         for step in &conversation.steps {
-            text += &wrapped("", &step.says);
-            text.extend(step.sees.iter().map(|seen| wrapped(SEEN, seen)));
+            text += &wrapped("", &step.text);
+            text.extend(step.output.iter().map(|output_line| wrapped(OUTPUT, output_line)));
         }
         text
     };
@@ -71,7 +71,7 @@ fn wrapped(indent: &str, text: &str) -> String {
     for word in text.split(' ') {
         match lines.last_mut() {
             Some(line) if line.len() + word.len() < WIDTH => line.extend([" ", word]),
-            Some(_) => lines.push(format!("{GOES_ON}{word}")),
+            Some(_) => lines.push(format!("{CONTINUATION}{word}")),
             None => lines.push(format!("{indent}{word}")),
         }
     }
@@ -80,8 +80,8 @@ fn wrapped(indent: &str, text: &str) -> String {
 
 /// The prefixes of lines that are not steps.
 const TITLE: &str = "== ";
-const SEEN: &str = "  ";
-const GOES_ON: &str = "      ";
+const OUTPUT: &str = "  ";
+const CONTINUATION: &str = "      ";
 
 const WIDTH: usize = 120;
 
@@ -93,7 +93,7 @@ mod tests {
     fn long_lines_are_wrapped_and_read_as_they_were() {
         let long = ["word"; 60].join(" ");
         let conversations = read("f", &format!("== One\n{long}\n  {long}\n  short\n"));
-        assert_eq!(conversations[0].steps[0].sees, [&long, "short"]);
+        assert_eq!(conversations[0].steps[0].output, [&long, "short"]);
         let text = write(&conversations);
         assert!(text.lines().all(|line| line.len() <= WIDTH));
         assert_eq!(read("f", &text), conversations);

@@ -33,7 +33,7 @@ pub(crate) fn update(root: &Path, copy: &Path) -> anyhow::Result<()> {
 
 /// Writes a file unless its content is unchanged, which avoids a recompilation.
 pub(crate) fn write(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    if fs::read(file).is_ok_and(|there| there == bytes) {
+    if fs::read(file).is_ok_and(|existing| existing == bytes) {
         return Ok(());
     }
     let folder = file.parent().context("a file has a folder")?;

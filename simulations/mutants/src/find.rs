@@ -16,14 +16,14 @@ pub struct Mutant {
     /// The byte range that it replaces.
     pub range: Range<usize>,
     /// The replacement.
-    pub instead: Instead,
+    pub replacement: Replacement,
     /// A short description of the mutation.
-    pub what: String,
+    pub description: String,
 }
 
 /// What replaces the original code.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Instead {
+pub enum Replacement {
     /// Another expression.
     Expression(String),
     /// Nothing: a statement is deleted.
@@ -49,34 +49,34 @@ struct Finder<'a> {
 }
 
 impl Finder<'_> {
-    fn of(&self, node: &impl Spanned) -> &str {
+    fn source(&self, node: &impl Spanned) -> &str {
         &self.text[node.span().byte_range()]
     }
 
-    fn add(&mut self, node: &impl Spanned, instead: Instead, what: String) {
+    fn add(&mut self, node: &impl Spanned, replacement: Replacement, description: String) {
         let span = node.span();
-        self.found.push(Mutant { line: span.start().line, range: span.byte_range(), instead, what });
+        self.found.push(Mutant { line: span.start().line, range: span.byte_range(), replacement, description });
     }
 
     /// Adds a mutant that replaces a part of a node.
     fn swap(&mut self, node: &impl Spanned, part: Range<usize>, with: &str) {
         let whole = node.span().byte_range();
-        let instead = format!("{}{with}{}", &self.text[whole.start..part.start], &self.text[part.end..whole.end]);
-        let what = format!("{} instead of {}", quoted(&instead), quoted(self.of(node)));
-        self.add(node, Instead::Expression(instead), what);
+        let replacement = format!("{}{with}{}", &self.text[whole.start..part.start], &self.text[part.end..whole.end]);
+        let description = format!("{} instead of {}", quoted(&replacement), quoted(self.source(node)));
+        self.add(node, Replacement::Expression(replacement), description);
     }
 
     fn operand(&mut self, operand: &Expr, counts_as: bool) {
         if !matches!(operand, Expr::Let(_)) && !is_planted(operand) {
-            let what = format!("{} counts as {counts_as}", quoted(self.of(operand)));
-            self.add(operand, Instead::Expression(counts_as.to_string()), what);
+            let description = format!("{} counts as {counts_as}", quoted(self.source(operand)));
+            self.add(operand, Replacement::Expression(counts_as.to_string()), description);
         }
     }
 
-    fn look_at(&mut self, expr: &Expr) {
+    fn mutate(&mut self, expr: &Expr) {
         match expr {
             Expr::Binary(binary) => {
-                if let Some((_, other)) = COMPARISONS.iter().find(|(op, _)| *op == self.of(&binary.op)) {
+                if let Some((_, other)) = COMPARISONS.iter().find(|(op, _)| *op == self.source(&binary.op)) {
                     return self.swap(binary, binary.op.span().byte_range(), other);
                 }
                 let counts_as = match binary.op {
@@ -86,15 +86,16 @@ impl Finder<'_> {
                 };
                 self.operand(&binary.right, counts_as);
                 // The operands of a chain are mutated one by one.
-                let is_chain = matches!(&*binary.left, Expr::Binary(left) if self.of(&left.op) == self.of(&binary.op));
+                let is_chain =
+                    matches!(&*binary.left, Expr::Binary(left) if self.source(&left.op) == self.source(&binary.op));
                 if !is_chain {
                     self.operand(&binary.left, counts_as);
                 }
             }
             Expr::Unary(unary) if matches!(unary.op, UnOp::Not(_)) && !is_planted(&unary.expr) => {
-                let inner = self.of(&unary.expr).to_owned();
-                let what = format!("{} instead of {}", quoted(&inner), quoted(self.of(unary)));
-                self.add(unary, Instead::Expression(inner), what);
+                let inner = self.source(&unary.expr).to_owned();
+                let description = format!("{} instead of {}", quoted(&inner), quoted(self.source(unary)));
+                self.add(unary, Replacement::Expression(inner), description);
             }
             Expr::MethodCall(call) => {
                 let name = call.method.to_string();
@@ -118,11 +119,11 @@ impl Finder<'_> {
             }
             Expr::Struct(fields) => {
                 let Some(rest) = &fields.rest else { return };
-                let rest = self.of(rest).to_owned();
+                let rest = self.source(rest).to_owned();
                 for field in fields.fields.iter().filter(|field| field.colon_token.is_some()) {
                     let Member::Named(name) = &field.member else { continue };
-                    let what = format!("{name} is not set");
-                    self.add(&field.expr, Instead::Expression(format!("({rest}).{name}")), what);
+                    let description = format!("{name} is not set");
+                    self.add(&field.expr, Replacement::Expression(format!("({rest}).{name}")), description);
                 }
             }
             _ => {}
@@ -132,19 +133,19 @@ impl Finder<'_> {
 
 impl<'ast> Visit<'ast> for Finder<'_> {
     fn visit_item(&mut self, item: &'ast syn::Item) {
-        let (attributes, is_for_people): (&[Attribute], bool) = match item {
+        let (attributes, is_exempt): (&[Attribute], bool) = match item {
             syn::Item::Const(_) | syn::Item::Static(_) => return,
             syn::Item::Mod(module) => (&module.attrs, false),
             syn::Item::Fn(function) => (&function.attrs, function.sig.constness.is_some()),
             syn::Item::Impl(block) => {
-                let shows = |path: &syn::Path| {
-                    path.segments.last().is_some_and(|last| SHOWS.contains(&&*last.ident.to_string()))
+                let is_formatting = |path: &syn::Path| {
+                    path.segments.last().is_some_and(|last| FORMATTING_TRAITS.contains(&&*last.ident.to_string()))
                 };
-                (&block.attrs, block.trait_.as_ref().is_some_and(|(_, path, _)| shows(path)))
+                (&block.attrs, block.trait_.as_ref().is_some_and(|(_, path, _)| is_formatting(path)))
             }
             _ => (&[], false),
         };
-        if !is_for_people && !attributes.iter().any(is_of_tests) {
+        if !is_exempt && !attributes.iter().any(is_test_attribute) {
             visit::visit_item(self, item);
         }
     }
@@ -162,13 +163,14 @@ impl<'ast> Visit<'ast> for Finder<'_> {
             let does_something = match expr {
                 Expr::MethodCall(_) | Expr::Call(_) | Expr::Assign(_) => true,
                 Expr::Binary(binary) => {
-                    self.of(&binary.op).ends_with('=') && !COMPARISONS.iter().any(|(op, _)| *op == self.of(&binary.op))
+                    self.source(&binary.op).ends_with('=')
+                        && !COMPARISONS.iter().any(|(op, _)| *op == self.source(&binary.op))
                 }
                 _ => false,
             };
             if does_something {
-                let what = format!("{} is left out", quoted(self.of(expr)));
-                self.add(statement, Instead::Nothing, what);
+                let description = format!("{} is left out", quoted(self.source(expr)));
+                self.add(statement, Replacement::Nothing, description);
             }
         }
         visit::visit_stmt(self, statement);
@@ -179,11 +181,11 @@ impl<'ast> Visit<'ast> for Finder<'_> {
             return;
         }
         if let Expr::If(choice) = expr
-            && is_never(&choice.cond)
+            && is_always_false(&choice.cond)
         {
             return choice.else_branch.iter().for_each(|(_, other)| self.visit_expr(other));
         }
-        self.look_at(expr);
+        self.mutate(expr);
         visit::visit_expr(self, expr);
     }
 
@@ -197,20 +199,22 @@ impl<'ast> Visit<'ast> for Finder<'_> {
 fn is_planted(expr: &Expr) -> bool {
     match expr {
         Expr::Unary(unary) => is_planted(&unary.expr),
-        _ => is_never(expr),
+        _ => is_always_false(expr),
     }
 }
 
 /// Whether the expression is false in every ordinary build.
-fn is_never(expr: &Expr) -> bool {
+fn is_always_false(expr: &Expr) -> bool {
     match expr {
         Expr::Call(call) => matches!(&*call.func, Expr::Path(path) if path.path.is_ident("planted")),
-        Expr::Binary(both) => matches!(both.op, BinOp::And(_)) && (is_never(&both.left) || is_never(&both.right)),
+        Expr::Binary(both) => {
+            matches!(both.op, BinOp::And(_)) && (is_always_false(&both.left) || is_always_false(&both.right))
+        }
         _ => false,
     }
 }
 
-fn is_of_tests(attribute: &Attribute) -> bool {
+fn is_test_attribute(attribute: &Attribute) -> bool {
     attribute.path().is_ident("test")
         || attribute.path().is_ident("cfg") && attribute.parse_args::<syn::Ident>().is_ok_and(|name| name == "test")
 }
@@ -218,7 +222,7 @@ fn is_of_tests(attribute: &Attribute) -> bool {
 /// Code on one line, and not too long for a report.
 fn quoted(code: &str) -> String {
     let line = code.split_whitespace().collect::<Vec<_>>().join(" ");
-    match line.char_indices().nth(LONGEST) {
+    match line.char_indices().nth(MAX_QUOTE_LENGTH) {
         Some((end, _)) => format!("`{}...`", &line[..end]),
         None => format!("`{line}`"),
     }
@@ -244,21 +248,21 @@ const PAIRS: &[(&str, &str)] = &[
 ];
 
 /// Formatting traits, whose implementations are not mutated.
-const SHOWS: &[&str] = &["Debug", "Display"];
+const FORMATTING_TRAITS: &[&str] = &["Debug", "Display"];
 
 /// The maximum number of characters of code in a report.
-const LONGEST: usize = 90;
+const MAX_QUOTE_LENGTH: usize = 90;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn mistakes(text: &str) -> Vec<String> {
-        find(text).expect("Rust").into_iter().map(|mutant| mutant.what).collect()
+    fn mutations(text: &str) -> Vec<String> {
+        find(text).expect("Rust").into_iter().map(|mutant| mutant.description).collect()
     }
 
     #[test]
-    fn every_kind_of_mistake() {
+    fn every_kind_of_mutation() {
         let text = "fn f(a: &mut Vec<i32>) -> bool { a.push(3); a.len() < 2 && !a.is_empty() || a.first().is_some() }";
         let expected = [
             "`a.push(3)` is left out",
@@ -273,7 +277,7 @@ mod tests {
             "`a.first().is_none()` instead of `a.first().is_some()`",
             "`a.first().is_some()` counts as false",
         ];
-        let mut found = mistakes(text);
+        let mut found = mutations(text);
         found.sort();
         let mut expected = expected.map(str::to_owned).to_vec();
         expected.sort();
@@ -281,16 +285,16 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_another_value_would_give() {
-        assert_eq!(mistakes("fn f(b: B) -> B { B { x: g(), ..b } }"), ["x is not set"]);
-        assert_eq!(mistakes("fn f() -> B { B { x: g() } }"), Vec::<String>::new());
+    fn a_field_can_fall_back_to_the_base_struct() {
+        assert_eq!(mutations("fn f(b: B) -> B { B { x: g(), ..b } }"), ["x is not set"]);
+        assert_eq!(mutations("fn f() -> B { B { x: g() } }"), Vec::<String>::new());
     }
 
     #[test]
-    fn what_is_left_alone() {
+    fn exempt_code_is_not_mutated() {
         let text = "const N: u32 = 1 + 2; #[cfg(test)] mod tests { fn f() -> u32 { 1 } } impl fmt::Debug for A { fn f() { g(); } }
             fn f(x: u32) -> bool { if let Some(1) = x && planted(Defect::A) { x < 2 } else { !planted(Defect::B) } }
             const fn g() -> u32 { 1 }";
-        assert_eq!(mistakes(text), Vec::<String>::new());
+        assert_eq!(mutations(text), Vec::<String>::new());
     }
 }

@@ -9,16 +9,16 @@
 mod find;
 mod weave;
 
+mod builder;
 mod copy;
-mod workshop;
 
 mod trial;
 
 pub use crate::{
-    find::{Instead, Mutant, find},
-    trial::{End, Trial, Trials},
+    builder::{MutantBuild, Site, sites},
+    find::{Mutant, Replacement, find},
+    trial::{Trial, TrialOutcome, Trials},
     weave::{Woven, weave},
-    workshop::{Site, Workshop, sites},
 };
 
 /// The environment variable that selects a mutant by its number.

@@ -14,17 +14,17 @@ use anyhow::Context;
 /// A command that may detect mutants.
 #[derive(Clone, Debug)]
 pub struct Trials {
-    program: PathBuf,
+    binary: PathBuf,
     arguments: Vec<String>,
     folder: PathBuf,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// The result of one run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Trial {
     /// How it ended.
-    pub end: End,
+    pub end: TrialOutcome,
     /// The mutants whose code was reached, whether or not they were enabled.
     pub reached: BTreeSet<u32>,
     /// The standard output.
@@ -33,26 +33,26 @@ pub struct Trial {
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum End {
+pub enum TrialOutcome {
     /// It detected nothing.
-    Well,
+    Passed,
     /// It reported a failure.
-    Complains,
+    Failed,
     /// It crashed.
-    Crashes,
+    Crashed,
     /// It was killed after the timeout.
-    NeverEnds,
+    TimedOut,
 }
 
 impl Trials {
-    /// A binary with its arguments. Its files are in `folder`. It is killed after `patience`.
+    /// A binary with its arguments. Its files are in `folder`. It is killed after `timeout`.
     ///
     /// # Errors
     ///
     /// When the folder cannot be created.
-    pub fn new(program: &Path, arguments: Vec<String>, folder: &Path, patience: Duration) -> anyhow::Result<Self> {
+    pub fn new(binary: &Path, arguments: Vec<String>, folder: &Path, timeout: Duration) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
-        Ok(Self { program: program.to_owned(), arguments, folder: folder.to_owned(), patience })
+        Ok(Self { binary: binary.to_owned(), arguments, folder: folder.to_owned(), timeout })
     }
 
     /// Runs the binary with a mutant; 0 means none.
@@ -65,8 +65,8 @@ impl Trials {
         let _ = fs::remove_file(&reached);
         let mut child = Command::new("sh")
             // A mutant may exhaust the machine's memory.
-            .args(["-c", &format!("ulimit -v {MOST_KIB}; exec \"$0\" \"$@\"")])
-            .arg(&self.program)
+            .args(["-c", &format!("ulimit -v {MAX_MEMORY_KIB}; exec \"$0\" \"$@\"")])
+            .arg(&self.binary)
             .args(&self.arguments)
             // Tests record their failures in files beside the sources. Those of the repository must not change.
             .current_dir(&self.folder)
@@ -76,17 +76,17 @@ impl Trials {
             .stdout(File::create(&printed)?)
             .stderr(Stdio::null())
             .spawn()
-            .with_context(|| format!("cannot run {}", self.program.display()))?;
+            .with_context(|| format!("cannot run {}", self.binary.display()))?;
         let begin = Instant::now();
         let end = loop {
             match child.try_wait()? {
                 Some(status) => break end(status),
-                None if self.patience < begin.elapsed() => {
+                None if self.timeout < begin.elapsed() => {
                     child.kill()?;
                     child.wait()?;
-                    break End::NeverEnds;
+                    break TrialOutcome::TimedOut;
                 }
-                None => thread::sleep(EVERY),
+                None => thread::sleep(POLL_INTERVAL),
             }
         };
         let text = fs::read(&printed)?;
@@ -95,41 +95,41 @@ impl Trials {
     }
 }
 
-fn end(status: ExitStatus) -> End {
+fn end(status: ExitStatus) -> TrialOutcome {
     match status.code() {
-        Some(0) => End::Well,
-        Some(1 | 101) => End::Complains,
-        _ => End::Crashes,
+        Some(0) => TrialOutcome::Passed,
+        Some(1 | 101) => TrialOutcome::Failed,
+        _ => TrialOutcome::Crashed,
     }
 }
 
 /// Memory limit of one run, in KiB.
-const MOST_KIB: u64 = 8 << 20;
+const MAX_MEMORY_KIB: u64 = 8 << 20;
 
 /// How often to poll whether a run has ended.
-const EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn programs_that_notice_something() {
+    fn outcomes_of_trials() {
         let folder = tempfile::tempdir().expect("a folder");
-        let check = |script: &str, end: End| {
+        let check = |script: &str, end: TrialOutcome| {
             let arguments = ["-c", script].map(str::to_owned).to_vec();
-            let patience = Duration::from_millis(500);
-            let trials = Trials::new(Path::new("/bin/sh"), arguments, folder.path(), patience).expect("a folder");
+            let timeout = Duration::from_millis(500);
+            let trials = Trials::new(Path::new("/bin/sh"), arguments, folder.path(), timeout).expect("a folder");
             let trial = trials.run(7).expect("sh");
             assert_eq!(trial.end, end, "{script}");
             trial
         };
-        check("touch here", End::Well);
+        check("touch here", TrialOutcome::Passed);
         assert!(folder.path().join("here").exists(), "it runs in the folder of its files");
-        let trial = check("echo $MERIDIAN_MUTANT; echo 3 7 >$MERIDIAN_MUTANT_REACHED", End::Well);
+        let trial = check("echo $MERIDIAN_MUTANT; echo 3 7 >$MERIDIAN_MUTANT_REACHED", TrialOutcome::Passed);
         assert_eq!((trial.printed.trim(), trial.reached), ("7", [3, 7].into()));
-        assert!(check("exit 1", End::Complains).reached.is_empty());
-        check("kill -9 $$", End::Crashes);
-        check("sleep 30", End::NeverEnds);
+        assert!(check("exit 1", TrialOutcome::Failed).reached.is_empty());
+        check("kill -9 $$", TrialOutcome::Crashed);
+        check("sleep 30", TrialOutcome::TimedOut);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, ops::Range};
 
-use crate::find::{Instead, Mutant};
+use crate::find::{Mutant, Replacement};
 
 /// A file with mutants in it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -32,12 +32,12 @@ impl Woven {
             self.text.push_str(&text[from..mutant.range.start]);
             let begin = self.text.len();
             let is_on = format!("crate::mutants::is_on({number})");
-            let end = match &mutant.instead {
-                Instead::Expression(instead) => {
-                    self.text.push_str(&format!("(if {is_on} {{ {instead} }} else {{ "));
+            let end = match &mutant.replacement {
+                Replacement::Expression(replacement) => {
+                    self.text.push_str(&format!("(if {is_on} {{ {replacement} }} else {{ "));
                     " })"
                 }
-                Instead::Nothing => {
+                Replacement::Nothing => {
                     self.text.push_str(&format!("if !{is_on} {{ "));
                     " }"
                 }
@@ -91,7 +91,7 @@ mod tests {
     fn mutants_may_be_inside_each_other() {
         let text = "fn f(a: u32) { if a < 2 && b() { c(a); } }";
         let found = find(text).expect("Rust");
-        let pick = |what: &str| found.iter().find(|mutant| mutant.what == what).expect("it is there");
+        let pick = |what: &str| found.iter().find(|mutant| mutant.description == what).expect("it is there");
         let mutants = [
             (1, pick("`c(a)` is left out")),
             (2, pick("`a < 2` counts as true")),

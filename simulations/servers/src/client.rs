@@ -11,18 +11,18 @@ use replicator::{
 };
 use simulations::{
     checkers::Fact,
-    program::{WORKFLOW_TASK_TIME, payloads, queue},
+    program::{WORKFLOW_TASK_TIMEOUT, payloads, queue},
 };
 use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::{
-    people::{Patience, People},
-    plan::Order,
+    callers::{Callers, Tolerance},
+    plan::ClientPlan,
     worker::QUERY,
 };
 
 /// Makes the calls of one client plan, retrying until all are acknowledged.
-pub(crate) async fn want(people: People, namespace: NamespaceId, number: usize, order: Order) {
+pub(crate) async fn run(callers: Callers, namespace: NamespaceId, number: usize, plan: ClientPlan) {
     let workflow = workflow_id(number);
     let key = WorkflowKey { namespace, workflow: workflow.as_str().into() };
     let request = StartWorkflowExecutionRequest {
@@ -30,46 +30,46 @@ pub(crate) async fn want(people: People, namespace: NamespaceId, number: usize, 
         workflow_id: workflow.clone(),
         workflow_type: Some(WorkflowType { name: "errand".into() }),
         task_queue: Some(queue()),
-        input: Some(order.program.to_input()),
-        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
+        input: Some(plan.program.to_input()),
+        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIMEOUT)),
         identity: "client".into(),
         request_id: format!("start-{number}"),
         ..Default::default()
     };
     let request_id = request.request_id.clone();
-    let started = people.ask(order.region, "StartWorkflowExecution", Patience::ToStart, |mut client| {
+    let started = callers.call_with_retry(plan.region, "StartWorkflowExecution", Tolerance::ToStart, |mut client| {
         let request = request.clone();
         async move { client.start_workflow_execution(request).await }
     });
     let mut run = RunId::from_bytes([0; 16]);
-    match started.await.map(|answer| RunId::parse(&answer.run_id)) {
+    match started.await.map(|response| RunId::parse(&response.run_id)) {
         Some(Ok(acknowledged)) => {
             run = acknowledged;
-            people.ledger.count("client: start acknowledged");
-            people.ledger.acknowledged(&Fact::Started { workflow: key.clone(), request_id, run });
+            callers.ledger.count("client: start acknowledged");
+            callers.ledger.acknowledged(&Fact::Started { workflow: key.clone(), request_id, run });
         }
-        Some(Err(_)) => people.refused("StartWorkflowExecution", &"an invalid run id"),
-        None => people.ledger.count("client: start already applied"),
+        Some(Err(_)) => callers.report_unexpected("StartWorkflowExecution", &"an invalid run id"),
+        None => callers.ledger.count("client: start already applied"),
     }
 
     let begin = Instant::now();
-    let mut errands: Vec<(Duration, usize, bool)> =
-        order.signals.iter().map(|(after, region)| (*after, *region, true)).collect();
-    errands.extend(order.query.map(|after| (after, order.region, false)));
-    errands.sort_by_key(|(after, ..)| *after);
+    let mut calls: Vec<(Duration, usize, bool)> =
+        plan.signals.iter().map(|(after, region)| (*after, *region, true)).collect();
+    calls.extend(plan.query.map(|after| (after, plan.region, false)));
+    calls.sort_by_key(|(after, ..)| *after);
     let mut sent = 0;
-    for (after, region, is_signal) in errands {
+    for (after, region, is_signal) in calls {
         sleep_until(begin + after).await;
         if is_signal {
             sent += 1;
-            signal(&people, region, &key, run, format!("signal-{number}-{sent}")).await;
+            signal(&callers, region, &key, run, format!("signal-{number}-{sent}")).await;
         } else {
-            query(&people, region, &workflow).await;
+            query(&callers, region, &workflow).await;
         }
     }
 }
 
-async fn signal(people: &People, region: usize, workflow: &WorkflowKey, run: RunId, request_id: String) {
+async fn signal(callers: &Callers, region: usize, workflow: &WorkflowKey, run: RunId, request_id: String) {
     let request = SignalWorkflowExecutionRequest {
         namespace: NAMESPACE.into(),
         workflow_execution: Some(execution(workflow.workflow.as_str())),
@@ -79,32 +79,32 @@ async fn signal(people: &People, region: usize, workflow: &WorkflowKey, run: Run
         request_id: request_id.clone(),
         ..Default::default()
     };
-    let signaled = people.ask(region, "SignalWorkflowExecution", Patience::ToSignal, |mut client| {
+    let signaled = callers.call_with_retry(region, "SignalWorkflowExecution", Tolerance::ToSignal, |mut client| {
         let request = request.clone();
         async move { client.signal_workflow_execution(request).await }
     });
     if signaled.await.is_none() {
-        return people.ledger.count("client: signal already applied");
+        return callers.ledger.count("client: signal already applied");
     }
-    people.ledger.count("client: signal acknowledged");
-    people.ledger.acknowledged(&Fact::Signaled { workflow: workflow.clone(), request_id, run });
+    callers.ledger.count("client: signal acknowledged");
+    callers.ledger.acknowledged(&Fact::Signaled { workflow: workflow.clone(), request_id, run });
 }
 
 /// Queries how many signals a workflow has received.
-pub(crate) async fn query(people: &People, region: usize, workflow: &str) -> String {
+pub(crate) async fn query(callers: &Callers, region: usize, workflow: &str) -> String {
     let request = QueryWorkflowRequest {
         namespace: NAMESPACE.into(),
         execution: Some(execution(workflow)),
         query: Some(WorkflowQuery { query_type: QUERY.into(), ..Default::default() }),
         ..Default::default()
     };
-    let answered = people.ask(region, "QueryWorkflow", Patience::UntilBegun, |mut client| {
+    let queried = callers.call_with_retry(region, "QueryWorkflow", Tolerance::UntilStarted, |mut client| {
         let request = request.clone();
         async move { client.query_workflow(request).await }
     });
-    let answer = answered.await.unwrap_or_default();
-    people.ledger.count("client: query answered");
-    let data = answer.query_result.and_then(|result| result.payloads.into_iter().next()).map(|payload| payload.data);
+    let response = queried.await.unwrap_or_default();
+    callers.ledger.count("client: query answered");
+    let data = response.query_result.and_then(|result| result.payloads.into_iter().next()).map(|payload| payload.data);
     String::from_utf8_lossy(&data.unwrap_or_default()).into_owned()
 }
 

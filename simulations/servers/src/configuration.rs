@@ -10,12 +10,12 @@ pub(crate) fn address(name: &str) -> String {
 }
 
 /// The configuration of a single-process cluster. `number` is its index, from 0.
-pub(crate) fn of(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
+pub(crate) fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
     Config {
         log: Log { level: Level::Error, format: Format::Text, stdout: false },
         archival: config::Archival::default(),
         persistence: Persistence {
-            lists: Vec::new(),
+            visibility_stores: Vec::new(),
             location: Location::Memory,
             num_history_shards: shards,
             backlog: ReplicationBacklog::default(),

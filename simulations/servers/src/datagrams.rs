@@ -21,16 +21,16 @@ pub(crate) struct Datagrams {
     /// Delivers the datagrams in flight from this host. They are dropped when the host dies, which is equivalent to
     /// loss.
     background: Background,
-    heard: Mutex<mpsc::UnboundedReceiver<Bytes>>,
+    received: Mutex<mpsc::UnboundedReceiver<Bytes>>,
 }
 
 impl Datagrams {
     /// Binds the socket to an address.
     pub(crate) fn open(network: &Network, site: Site, address: SocketAddr, background: &Background) -> Self {
-        let (inbox, heard) = mpsc::unbounded_channel();
+        let (inbox, received) = mpsc::unbounded_channel();
         // A dead host receives nothing.
-        network.take_datagrams(site, address, Arc::new(move |datagram| _ = inbox.send(datagram)));
-        Self { network: network.clone(), site, background: background.clone(), heard: Mutex::new(heard) }
+        network.bind_datagrams(site, address, Arc::new(move |datagram| _ = inbox.send(datagram)));
+        Self { network: network.clone(), site, background: background.clone(), received: Mutex::new(received) }
     }
 }
 
@@ -46,9 +46,9 @@ impl Socket for Datagrams {
 
     fn receive<'a>(&'a self, into: &'a mut [u8]) -> Received<'a> {
         Box::pin(async move {
-            let heard = self.heard.lock().await.recv().await.ok_or(io::ErrorKind::NotConnected)?;
-            let length = heard.len().min(into.len());
-            into[..length].copy_from_slice(&heard[..length]);
+            let received = self.received.lock().await.recv().await.ok_or(io::ErrorKind::NotConnected)?;
+            let length = received.len().min(into.len());
+            into[..length].copy_from_slice(&received[..length]);
             Ok(length)
         })
     }

@@ -16,7 +16,7 @@ use std::{
 use cluster::{
     Cluster, Ports,
     failover::witness,
-    ports::{Connector, LARGEST_HEADERS},
+    ports::{Connector, MAX_HEADER_BYTES},
 };
 use config::Config;
 use futures_util::FutureExt;
@@ -39,7 +39,7 @@ use crate::{
     datagrams::Datagrams,
     ledger::Ledger,
     network::{Network, Site},
-    store::{Disk, Hardware},
+    store::{Disk, Storage},
     wire::Stream,
 };
 
@@ -60,7 +60,7 @@ impl Background {
         let ledger = self.ledger.clone();
         let task = tokio::spawn(async move {
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                ledger.broken("nothing panics", text(&*panic));
+                ledger.report_violation("nothing panics", panic_message(&*panic));
             }
         });
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,7 +83,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Backgro
     }
 }
 
-fn text(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
@@ -94,7 +94,7 @@ pub(crate) struct Host {
     /// The host's name for operators.
     name: String,
     /// The storage that the hosts of a cluster share.
-    hardware: Arc<Hardware>,
+    storage: Arc<Storage>,
     config: Config,
     /// Whether the host runs a witness, with the name and the address of the configuration's cluster.
     is_witness: bool,
@@ -103,13 +103,13 @@ pub(crate) struct Host {
     clock: Arc<Clock>,
     seed: u64,
     /// The running process, if any.
-    life: Mutex<Option<Life>>,
-    lives: AtomicU64,
+    process: Mutex<Option<Process>>,
+    starts: AtomicU64,
 }
 
 /// A process.
 #[derive(Clone)]
-struct Life {
+struct Process {
     background: Background,
     /// Set when it has started.
     cluster: Arc<OnceLock<Arc<Cluster>>>,
@@ -120,20 +120,20 @@ struct Life {
 /// Signals connections to close, in the order in which they were opened. A `watch` would wake them in random order.
 #[derive(Default)]
 struct Closing {
-    is_told: AtomicBool,
-    told: Notify,
+    is_closing: AtomicBool,
+    notify: Notify,
 }
 
 impl Closing {
-    fn tell(&self) {
-        self.is_told.store(true, Ordering::Relaxed);
-        self.told.notify_waiters();
+    fn signal(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        self.notify.notify_waiters();
     }
 
-    async fn heard(&self) {
-        let told = self.told.notified();
-        if !self.is_told.load(Ordering::Relaxed) {
-            told.await;
+    async fn wait(&self) {
+        let notify = self.notify.notified();
+        if !self.is_closing.load(Ordering::Relaxed) {
+            notify.await;
         }
     }
 }
@@ -168,7 +168,7 @@ impl Host {
     pub(crate) fn new(
         site: (usize, usize),
         config: Config,
-        hardware: Arc<Hardware>,
+        storage: Arc<Storage>,
         network: &Network,
         ledger: &Ledger,
         clock: Clock,
@@ -177,15 +177,15 @@ impl Host {
         Self {
             site: Site::Host(site.0, site.1),
             name: format!("{}-{}", config.cluster.name, site.1),
-            hardware,
+            storage,
             config,
             is_witness: false,
             network: network.clone(),
             ledger: ledger.clone(),
             clock: Arc::new(clock),
             seed,
-            life: Mutex::default(),
-            lives: AtomicU64::new(0),
+            process: Mutex::default(),
+            starts: AtomicU64::new(0),
         }
     }
 
@@ -199,56 +199,56 @@ impl Host {
     }
 
     pub(crate) fn is_up(&self) -> bool {
-        self.life().is_some()
+        self.process().is_some()
     }
 
     /// Starts the process, unless it is running.
     pub(crate) fn start(&self) {
-        let mut life = self.life();
-        if life.is_some() {
+        let mut process = self.process();
+        if process.is_some() {
             return;
         }
         let background = Background::new(&self.ledger);
-        let number = self.lives.fetch_add(1, Ordering::Relaxed);
-        let begun = Life { background: background.clone(), cluster: Arc::default(), closing: Arc::default() };
-        background.spawn(self.run(begun.clone(), Random::of(self.seed, &self.name, number)));
-        *life = Some(begun);
+        let number = self.starts.fetch_add(1, Ordering::Relaxed);
+        let started = Process { background: background.clone(), cluster: Arc::default(), closing: Arc::default() };
+        background.spawn(self.run(started.clone(), Random::of(self.seed, &self.name, number)));
+        *process = Some(started);
     }
 
     /// Kills the process. Everything that was not on the disk is lost.
     pub(crate) fn crash(&self) {
-        let life = self.life().take();
-        if let Some(life) = life {
-            self.network.go(self.site);
-            life.background.kill();
+        let process = self.process().take();
+        if let Some(process) = process {
+            self.network.remove_site(self.site);
+            process.background.kill();
         }
     }
 
     /// Shuts the process down gracefully, as the real server does.
     pub(crate) async fn stop(&self) {
-        let life = self.life().clone();
-        let Some(life) = life else { return };
-        if let Some(cluster) = life.cluster.get() {
+        let process = self.process().clone();
+        let Some(process) = process else { return };
+        if let Some(cluster) = process.cluster.get() {
             cluster.drain().await;
-            life.closing.tell();
+            process.closing.signal();
             sleep(GRACE).await;
             cluster.stop().await;
         }
         // The process may have crashed and restarted meanwhile.
-        let is_same = self.life().as_ref().is_some_and(|now| Arc::ptr_eq(&now.cluster, &life.cluster));
+        let is_same = self.process().as_ref().is_some_and(|now| Arc::ptr_eq(&now.cluster, &process.cluster));
         if is_same {
             self.crash();
         }
     }
 
-    fn life(&self) -> MutexGuard<'_, Option<Life>> {
-        self.life.lock().unwrap_or_else(PoisonError::into_inner)
+    fn process(&self) -> MutexGuard<'_, Option<Process>> {
+        self.process.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The main task of the process.
-    fn run(&self, life: Life, mut random: Random) -> impl Future<Output = ()> + Send + use<> {
+    fn run(&self, process: Process, mut random: Random) -> impl Future<Output = ()> + Send + use<> {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
-        let (config, hardware, clock) = (self.config.clone(), self.hardware.clone(), self.clock.clone());
+        let (config, storage, clock) = (self.config.clone(), self.storage.clone(), self.clock.clone());
         let is_witness = self.is_witness;
         async move {
             let (cluster, address) = (&config.cluster, config.cluster.rpc_address.clone());
@@ -257,11 +257,11 @@ impl Host {
                 let ports = Ports {
                     host: name.clone(),
                     gossip: gossip.map(|address| -> Arc<dyn Socket> {
-                        Arc::new(Datagrams::open(&network, site, address, &life.background))
+                        Arc::new(Datagrams::open(&network, site, address, &process.background))
                     }),
-                    ..ports(&network, site, &clock, &life.background, random.number())
+                    ..ports(&network, site, &clock, &process.background, random.number())
                 };
-                let disk = Arc::new(Disk::open(hardware.clone()));
+                let disk = Arc::new(Disk::open(storage.clone()));
                 if is_witness {
                     if let Ok(routes) =
                         witness::start_on(disk, &cluster.name, &address, Default::default(), &ports).await
@@ -271,16 +271,16 @@ impl Host {
                 } else if let Ok(cluster) = Cluster::start_on(disk, &config, ports).await {
                     let inside = config.host.map(|host| (host.address(), cluster.internal_routes()));
                     let sockets = [Some((address, cluster.routes())), inside];
-                    let _ = life.cluster.set(Arc::new(cluster));
+                    let _ = process.cluster.set(Arc::new(cluster));
                     break sockets;
                 }
                 // A supervisor would restart it.
-                sleep(AGAIN).await;
+                sleep(RESTART_DELAY).await;
             };
             for (address, routes) in sockets.into_iter().flatten() {
-                let of_connections = life.clone();
+                let for_connections = process.clone();
                 let accept = move |stream| {
-                    let Life { background, closing, .. } = of_connections.clone();
+                    let Process { background, closing, .. } = for_connections.clone();
                     background.spawn(serve(stream, routes.clone(), background.clone(), closing));
                 };
                 network.listen(site, &address, Arc::new(accept));
@@ -297,16 +297,16 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
     let steady = clock.clone();
     Ports {
         now: Arc::new(move || clock.now()),
-        steady: Arc::new(move || steady.now().since(Timestamp::ZERO)),
+        monotonic: Arc::new(move || steady.now().since(Timestamp::ZERO)),
         seed,
         spawn: Arc::new(move |task: Pin<Box<dyn Future<Output = ()> + Send>>| spawner.spawn(task)),
-        inside: connect.clone(),
+        connect_internal: connect.clone(),
         connect,
         limits: Arc::new(|_, _| None),
         run_limits: Default::default(),
         allowed: Arc::new(Arc::default),
         host: "simulated".to_owned(),
-        entrance: Default::default(),
+        access_control: Default::default(),
         gossip: None,
     }
 }
@@ -315,7 +315,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
 async fn serve(stream: Stream, routes: Routes, background: Background, closing: Arc<Closing>) {
     let mut server = http2::Builder::new(background);
     server.timer(TokioTimer::new()).adaptive_window(true).keep_alive_interval(Some(KEEP_ALIVE));
-    server.max_header_list_size(LARGEST_HEADERS);
+    server.max_header_list_size(MAX_HEADER_BYTES);
     // The date header would be the only use of the wall clock.
     server.auto_date_header(false);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)));
@@ -323,7 +323,7 @@ async fn serve(stream: Stream, routes: Routes, background: Background, closing: 
     tokio::select! {
         biased;
         _broken = connection.as_mut() => return,
-        () = closing.heard() => {}
+        () = closing.wait() => {}
     }
     connection.as_mut().graceful_shutdown();
     let _broken = connection.await;
@@ -335,4 +335,4 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The delay after a failed start.
-const AGAIN: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use replicator::{
     io::{RunChange, Transaction},
     workflow::MutableState,
 };
-use simulations::checkers::{AtRest, Checkers, Fact, Finding, Seen, Violation};
+use simulations::checkers::{Checkers, Fact, Finding, Observation, QuiescentWorld, Violation};
 use tokio::{sync::Notify, time::Instant};
 
 use crate::store::Tables;
@@ -23,9 +23,9 @@ struct Inner {
     begin: Instant,
     checkers: Mutex<Checkers>,
     violation: Mutex<Option<Violation>>,
-    is_broken: Notify,
+    violated: Notify,
     counts: Mutex<BTreeMap<&'static str, u64>>,
-    story: Mutex<Vec<(Duration, String)>>,
+    log: Mutex<Vec<(Duration, String)>>,
 }
 
 impl Ledger {
@@ -36,9 +36,9 @@ impl Ledger {
             begin: Instant::now(),
             checkers: Mutex::new(Checkers::of_stores(may_conflict)),
             violation: Mutex::default(),
-            is_broken: Notify::new(),
+            violated: Notify::new(),
             counts: Mutex::default(),
-            story: Mutex::default(),
+            log: Mutex::default(),
         }))
     }
 
@@ -49,13 +49,13 @@ impl Ledger {
     }
 
     /// Reports a violation. Only the first one is kept.
-    pub fn broken(&self, promise: &'static str, text: impl Into<String>) {
-        self.find(promise, Finding::of_all(text.into()));
+    pub fn report_violation(&self, invariant: &'static str, text: impl Into<String>) {
+        self.record_finding(invariant, Finding::global(text.into()));
     }
 
     /// Returns when an invariant is violated.
-    pub async fn until_broken(&self) {
-        self.0.is_broken.notified().await;
+    pub async fn until_violation(&self) {
+        self.0.violated.notified().await;
     }
 
     /// The first violation, if any.
@@ -71,27 +71,27 @@ impl Ledger {
             match tables.rows.run(&write.run).map(MutableState::decode) {
                 Some(Ok(state)) => runs.push(state.into()),
                 _ => {
-                    return self.find(
+                    return self.record_finding(
                         "a shard writes only decodable state",
                         Finding::of(&write.run, "the state cannot be decoded".into()),
                     );
                 }
             }
         }
-        self.see(&Seen::Committed { cluster, transaction, runs: &runs, store: &tables.rows });
+        self.observe(&Observation::Committed { cluster, transaction, runs: &runs, store: &tables.rows });
     }
 
     /// Records a fact that was acknowledged to a caller.
     pub fn acknowledged(&self, fact: &Fact) {
-        self.see(&Seen::Acknowledged { fact });
+        self.observe(&Observation::Acknowledged { fact });
     }
 
     /// Runs the final checks once the world is quiescent.
-    pub fn at_rest(&self, tables: &[&Tables]) {
-        let world = AtRest { stores: tables.iter().map(|tables| &tables.rows).collect(), records: Vec::new() };
-        let rested = lock(&self.0.checkers).rest(&world);
-        if let Err((promise, finding)) = rested {
-            self.find(promise, finding);
+    pub fn check_quiescent(&self, tables: &[&Tables]) {
+        let world = QuiescentWorld { stores: tables.iter().map(|tables| &tables.rows).collect(), records: Vec::new() };
+        let result = lock(&self.0.checkers).check_quiescent(&world);
+        if let Err((invariant, finding)) = result {
+            self.record_finding(invariant, finding);
         }
     }
 
@@ -109,26 +109,26 @@ impl Ledger {
     /// Adds an entry to the event log.
     pub fn note(&self, text: String) {
         let at = self.elapsed();
-        lock(&self.0.story).push((at, text));
+        lock(&self.0.log).push((at, text));
     }
 
     /// The event log so far.
     #[must_use]
-    pub fn story(&self) -> Vec<(Duration, String)> {
-        lock(&self.0.story).clone()
+    pub fn log(&self) -> Vec<(Duration, String)> {
+        lock(&self.0.log).clone()
     }
 
-    fn see(&self, seen: &Seen<'_>) {
-        let saw = lock(&self.0.checkers).see(seen);
-        if let Err((promise, finding)) = saw {
-            self.find(promise, finding);
+    fn observe(&self, seen: &Observation<'_>) {
+        let result = lock(&self.0.checkers).observe(seen);
+        if let Err((invariant, finding)) = result {
+            self.record_finding(invariant, finding);
         }
     }
 
-    fn find(&self, promise: &'static str, finding: Finding) {
+    fn record_finding(&self, invariant: &'static str, finding: Finding) {
         let at = self.elapsed();
-        lock(&self.0.violation).get_or_insert(Violation { at, promise, finding });
-        self.0.is_broken.notify_one();
+        lock(&self.0.violation).get_or_insert(Violation { at, invariant, finding });
+        self.0.violated.notify_one();
     }
 }
 

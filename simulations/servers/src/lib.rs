@@ -19,13 +19,13 @@ mod configuration;
 mod datagrams;
 mod host;
 
+mod callers;
 mod client;
 mod operator;
-mod people;
 mod worker;
 
 mod machines;
-mod rest;
+mod quiescence;
 mod world;
 
 mod quorum;

@@ -10,21 +10,21 @@ use crate::{
     network::{Network, Site},
     operator::name,
     plan::{CLUSTERS, Fault},
-    store::Hardware,
+    store::Storage,
 };
 
 /// The machines of all clusters, and their network.
 pub(crate) struct Machines {
     /// By cluster.
     pub(crate) hosts: Arc<Vec<Vec<Host>>>,
-    pub(crate) disks: Arc<Vec<Arc<Hardware>>>,
+    pub(crate) disks: Arc<Vec<Arc<Storage>>>,
     pub(crate) network: Network,
     pub(crate) ledger: Ledger,
 }
 
 impl Machines {
     /// Injects a fault. A host that is down restarts at `end` at the latest.
-    pub(crate) async fn happen(&self, fault: Fault, end: Instant) {
+    pub(crate) async fn inject(&self, fault: Fault, end: Instant) {
         self.ledger.note(format!("{fault:?}"));
         match fault {
             Fault::Crash(cluster, number, time) => {
@@ -43,7 +43,7 @@ impl Machines {
                     self.start_again(cluster, number, end.min(Instant::now() + time)).await;
                 }
             }
-            Fault::Part(cluster, time) => {
+            Fault::Partition(cluster, time) => {
                 self.ledger.count("fault: hosts partitioned");
                 let sites: Vec<Site> = self.sites(cluster).collect();
                 self.cut(&sites, &sites, time);
@@ -68,12 +68,12 @@ impl Machines {
                 self.ledger.count("fault: connections reset");
                 self.between(Network::reset);
             }
-            Fault::Unreached(cluster, time) => {
+            Fault::Unreachable(cluster, time) => {
                 self.ledger.count("fault: callers cut off");
                 let here: Vec<Site> = self.sites(cluster).collect();
-                let people: Vec<Site> = (0..CLUSTERS).map(Site::People).collect();
-                self.cut(&people, &here, time);
-                self.cut(&here, &people, time);
+                let callers: Vec<Site> = (0..CLUSTERS).map(Site::Callers).collect();
+                self.cut(&callers, &here, time);
+                self.cut(&here, &callers, time);
             }
             Fault::Stall(cluster, time) => {
                 self.ledger.count("fault: disk stalls");
@@ -106,10 +106,10 @@ impl Machines {
     }
 
     /// Applies a function to every pair of hosts in different clusters.
-    fn between(&self, happens: impl Fn(&Network, Site, Site)) {
+    fn between(&self, apply: impl Fn(&Network, Site, Site)) {
         for one in self.sites(0) {
             for other in self.sites(1) {
-                happens(&self.network, one, other);
+                apply(&self.network, one, other);
             }
         }
     }

@@ -25,7 +25,7 @@ use tower::service_fn;
 
 use crate::{
     host::Background,
-    wire::{Stream, Way, Wire},
+    wire::{ArrivalFn, Stream, Wire},
 };
 
 /// A network endpoint.
@@ -34,7 +34,7 @@ pub enum Site {
     /// A host of a cluster.
     Host(usize, usize),
     /// Clients, workers and operators near a cluster.
-    People(usize),
+    Callers(usize),
 }
 
 /// The network. Clones share state.
@@ -61,11 +61,11 @@ struct State {
     /// Until when the link between two sites is slow, and its extra latency.
     slow: BTreeMap<(Site, Site), (Instant, Duration)>,
     /// Connections that are not known to be closed.
-    open: Vec<Open>,
+    open: Vec<Connection>,
     trace: Trace,
 }
 
-struct Open {
+struct Connection {
     from: Site,
     to: Site,
     there: Wire,
@@ -105,7 +105,7 @@ impl Network {
     }
 
     /// Binds a datagram address, replacing any earlier receiver.
-    pub(crate) fn take_datagrams(&self, site: Site, address: SocketAddr, inbox: Inbox) {
+    pub(crate) fn bind_datagrams(&self, site: Site, address: SocketAddr, inbox: Inbox) {
         self.lock().inboxes.insert(address, (site, inbox));
     }
 
@@ -114,7 +114,7 @@ impl Network {
         let mut state = self.lock();
         let (site, inbox) = state.inboxes.get(&to).cloned()?;
         let begin = state.begin;
-        state.trace.note(begin.elapsed(), from, site, 0, datagram);
+        state.trace.record(begin.elapsed(), from, site, 0, datagram);
         let is_cut = state.cut.get(&(from, site)).is_some_and(|end| Instant::now() < *end);
         if is_cut || state.random.chance(LOST_DATAGRAMS) {
             return None;
@@ -124,15 +124,15 @@ impl Network {
     }
 
     /// Removes a site's listeners and breaks its connections.
-    pub(crate) fn go(&self, site: Site) {
+    pub(crate) fn remove_site(&self, site: Site) {
         let mut state = self.lock();
-        let silent: Vec<_> = state.listening.extract_if(.., |(_, at), _| *at == site).collect();
-        let deaf: Vec<_> = state.inboxes.extract_if(.., |_, (at, _)| *at == site).collect();
-        let gone: Vec<Open> = state.open.extract_if(.., |open| open.from == site || open.to == site).collect();
+        let listeners: Vec<_> = state.listening.extract_if(.., |(_, at), _| *at == site).collect();
+        let inboxes: Vec<_> = state.inboxes.extract_if(.., |_, (at, _)| *at == site).collect();
+        let gone: Vec<Connection> = state.open.extract_if(.., |open| open.from == site || open.to == site).collect();
         // Unlock first: a dropped value may own an end of a connection, whose drop calls into the network.
         drop(state);
-        drop((silent, deaf));
-        gone.iter().for_each(Open::cut);
+        drop((listeners, inboxes));
+        gone.iter().for_each(Connection::cut);
     }
 
     /// Cuts the link from one site to another for `time`.
@@ -149,9 +149,10 @@ impl Network {
 
     /// Resets the connections between two sites.
     pub fn reset(&self, one: Site, other: Site) {
-        let is_between = |open: &Open| (open.from, open.to) == (one, other) || (open.from, open.to) == (other, one);
-        let gone: Vec<Open> = self.lock().open.extract_if(.., |open| is_between(open)).collect();
-        gone.iter().for_each(Open::cut);
+        let is_between =
+            |open: &Connection| (open.from, open.to) == (one, other) || (open.from, open.to) == (other, one);
+        let gone: Vec<Connection> = self.lock().open.extract_if(.., |open| is_between(open)).collect();
+        gone.iter().for_each(Connection::cut);
     }
 
     /// Repairs all links. Bytes in flight keep their arrival times.
@@ -195,20 +196,20 @@ impl Network {
         let (there, back) = (Wire::default(), Wire::default());
         let number = {
             let mut state = self.lock();
-            state.open.push(Open { from, to, there: there.clone(), back: back.clone() });
+            state.open.push(Connection { from, to, there: there.clone(), back: back.clone() });
             state.trace.connections += 1;
             state.trace.connections
         };
-        let ours = Stream::new(back.clone(), there.clone(), self.way(from, to, number));
-        (ours, Stream::new(there, back, self.way(to, from, number)))
+        let ours = Stream::new(back.clone(), there.clone(), self.arrival_fn(from, to, number));
+        (ours, Stream::new(there, back, self.arrival_fn(to, from, number)))
     }
 
-    fn way(&self, from: Site, to: Site, connection: u64) -> Way {
+    fn arrival_fn(&self, from: Site, to: Site, connection: u64) -> ArrivalFn {
         let network = self.clone();
         Arc::new(move |bytes| {
             let mut state = network.lock();
             let begin = state.begin;
-            state.trace.note(begin.elapsed(), from, to, connection, bytes);
+            state.trace.record(begin.elapsed(), from, to, connection, bytes);
             state.arrival(from, to)
         })
     }
@@ -234,16 +235,16 @@ impl State {
     fn arrival(&mut self, from: Site, to: Site) -> Instant {
         let now = Instant::now();
         let region = |site| match site {
-            Site::Host(cluster, _) | Site::People(cluster) => cluster,
+            Site::Host(cluster, _) | Site::Callers(cluster) => cluster,
         };
         let range = if region(from) == region(to) { self.near } else { self.far };
-        let mut way = self.random.duration(range);
-        way += self.slow.get(&(from, to)).filter(|(end, _)| now < *end).map_or(Duration::ZERO, |(_, by)| *by);
-        self.cut.get(&(from, to)).map_or(now, |end| now.max(*end)) + way
+        let mut latency = self.random.duration(range);
+        latency += self.slow.get(&(from, to)).filter(|(end, _)| now < *end).map_or(Duration::ZERO, |(_, by)| *by);
+        self.cut.get(&(from, to)).map_or(now, |end| now.max(*end)) + latency
     }
 }
 
-impl Open {
+impl Connection {
     fn cut(&self) {
         self.there.cut();
         self.back.cut();
@@ -251,11 +252,11 @@ impl Open {
 }
 
 impl Trace {
-    fn note(&mut self, at: Duration, from: Site, to: Site, connection: u64, bytes: &[u8]) {
+    fn record(&mut self, at: Duration, from: Site, to: Site, connection: u64, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
         let site = |site| match site {
             Site::Host(cluster, number) => cluster as u64 | (number as u64) << 16,
-            Site::People(number) => number as u64 | 1 << 32,
+            Site::Callers(number) => number as u64 | 1 << 32,
         };
         let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
         for number in [at, site(from), site(to), connection, bytes.len() as u64] {

@@ -18,9 +18,9 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::{
+    callers::{Callers, Tolerance, is_retried},
     client::NAMESPACE,
-    people::{Patience, People, is_retried},
-    plan::{CLUSTERS, Move},
+    plan::{CLUSTERS, Failover},
 };
 
 /// The name of a cluster.
@@ -29,7 +29,7 @@ pub(crate) fn name(cluster: usize) -> &'static str {
 }
 
 /// Connects the clusters and registers the namespace, active in the first. Returns its id once every cluster knows it.
-pub(crate) async fn prepare(people: &People, addresses: &[String]) -> NamespaceId {
+pub(crate) async fn prepare(callers: &Callers, addresses: &[String]) -> NamespaceId {
     for here in 0..CLUSTERS {
         let there = addresses.iter().enumerate().filter(|(there, _)| *there != here);
         for (_, address) in there {
@@ -39,12 +39,12 @@ pub(crate) async fn prepare(people: &People, addresses: &[String]) -> NamespaceI
                 enable_replication: true,
                 ..Default::default()
             };
-            let client = OperatorServiceClient::new(people.channel(here, here));
+            let client = OperatorServiceClient::new(callers.channel(here, here));
             let join = || {
                 let (mut client, request) = (client.clone(), request.clone());
                 async move { client.add_or_update_remote_cluster(request).await }
             };
-            again("AddOrUpdateRemoteCluster", people, join).await;
+            retry("AddOrUpdateRemoteCluster", callers, join).await;
         }
     }
     let cluster = |number| ClusterReplicationConfig { cluster_name: name(number).into(), ..Default::default() };
@@ -57,64 +57,64 @@ pub(crate) async fn prepare(people: &People, addresses: &[String]) -> NamespaceI
         ..Default::default()
     };
     let register = || {
-        let (mut client, request) = (people.client(0, 0), request.clone());
+        let (mut client, request) = (callers.client(0, 0), request.clone());
         async move { client.register_namespace(request).await }
     };
-    again("RegisterNamespace", people, register).await;
+    retry("RegisterNamespace", callers, register).await;
     let mut id = None;
     for cluster in 0..CLUSTERS {
         while id.is_none() || cluster > 0 {
             let request = DescribeNamespaceRequest { namespace: NAMESPACE.into(), ..Default::default() };
-            let mut client = people.client(cluster, cluster);
+            let mut client = callers.client(cluster, cluster);
             let described = client.describe_namespace(request);
-            let known = people.once("DescribeNamespace", Patience::UntilHeard, described).await;
+            let known = callers.once("DescribeNamespace", Tolerance::UntilReplicated, described).await;
             if let Some(info) = known.and_then(|known| known.namespace_info) {
                 id = NamespaceId::parse(&info.id).ok();
                 break;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
     id.unwrap_or(NamespaceId::from_bytes([0; 16]))
 }
 
 /// Retries a call until it succeeds.
-async fn again<T, A>(what: &'static str, people: &People, mut call: impl FnMut() -> A) -> T
+async fn retry<T, A>(method: &'static str, callers: &Callers, mut call: impl FnMut() -> A) -> T
 where
     A: Future<Output = Result<tonic::Response<T>, Status>>,
 {
     loop {
-        if let Some(answer) = people.once(what, Patience::UntilHeard, call()).await {
-            return answer;
+        if let Some(response) = callers.once(method, Tolerance::UntilReplicated, call()).await {
+            return response;
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
 /// Fails the namespace over. A refusal is accepted and not retried: a real operator would check and try again later.
-pub(crate) async fn fail_over(people: People, failover: Move) {
-    let Move { to, is_forced, asks, .. } = failover;
-    if is_forced { force(&people, to).await } else { hand_over(&people, asks, to).await }
+pub(crate) async fn fail_over(callers: Callers, failover: Failover) {
+    let Failover { to, is_forced, via, .. } = failover;
+    if is_forced { force(&callers, to).await } else { hand_over(&callers, via, to).await }
 }
 
-async fn force(people: &People, to: usize) {
-    people.ledger.note(format!("the operator forces {NAMESPACE} to {}", name(to)));
+async fn force(callers: &Callers, to: usize) {
+    callers.ledger.note(format!("the operator forces {NAMESPACE} to {}", name(to)));
     let config = NamespaceReplicationConfig { active_cluster_name: name(to).into(), ..Default::default() };
     let request =
         UpdateNamespaceRequest { namespace: NAMESPACE.into(), replication_config: Some(config), ..Default::default() };
-    let mut client = people.client(to, to);
-    match timeout(PATIENCE, client.update_namespace(request)).await {
-        Ok(Ok(answer)) => {
-            people.ledger.count("operator: forced");
-            people.ledger.note(format!("{} is active under {}", name(to), answer.into_inner().failover_version));
+    let mut client = callers.client(to, to);
+    match timeout(CALL_TIMEOUT, client.update_namespace(request)).await {
+        Ok(Ok(response)) => {
+            callers.ledger.count("operator: forced");
+            callers.ledger.note(format!("{} is active under {}", name(to), response.into_inner().failover_version));
         }
-        Ok(Err(status)) => told(people, "UpdateNamespace", &status),
-        Err(_) => people.ledger.count("operator: no response"),
+        Ok(Err(status)) => record_refusal(callers, "UpdateNamespace", &status),
+        Err(_) => callers.ledger.count("operator: no response"),
     }
 }
 
-async fn hand_over(people: &People, asks: usize, to: usize) {
-    people.ledger.note(format!("the operator asks {} to hand {NAMESPACE} over to {}", name(asks), name(to)));
+async fn hand_over(callers: &Callers, via: usize, to: usize) {
+    callers.ledger.note(format!("the operator asks {} to hand {NAMESPACE} over to {}", name(via), name(to)));
     let request = HandOverRequest {
         namespace: NAMESPACE.into(),
         to_cluster: name(to).into(),
@@ -122,21 +122,21 @@ async fn hand_over(people: &People, asks: usize, to: usize) {
         catch_up: Some(proto_duration(Duration::from_secs(10))),
         without_clusters: Vec::new(),
     };
-    let mut client = FailoverServiceClient::new(people.channel(asks, asks));
-    let mut stages = match timeout(PATIENCE, client.hand_over(request)).await {
+    let mut client = FailoverServiceClient::new(callers.channel(via, via));
+    let mut stages = match timeout(CALL_TIMEOUT, client.hand_over(request)).await {
         Ok(Ok(stages)) => stages.into_inner(),
-        Ok(Err(status)) => return told(people, "HandOver", &status),
-        Err(_) => return people.ledger.count("operator: no response"),
+        Ok(Err(status)) => return record_refusal(callers, "HandOver", &status),
+        Err(_) => return callers.ledger.count("operator: no response"),
     };
     loop {
-        let stage = match timeout(PATIENCE, stages.message()).await {
+        let stage = match timeout(CALL_TIMEOUT, stages.message()).await {
             Ok(Ok(Some(progress))) => progress.stage,
-            Ok(Ok(None) | Err(_)) => return people.ledger.count("operator: handover interrupted"),
-            Err(_) => return people.ledger.count("operator: no response"),
+            Ok(Ok(None) | Err(_)) => return callers.ledger.count("operator: handover interrupted"),
+            Err(_) => return callers.ledger.count("operator: no response"),
         };
         let Some(Stage::Ended(ended)) = stage else { continue };
-        people.ledger.note(format!("the handover ended: {ended:?}"));
-        return people.ledger.count(match ended.result() {
+        callers.ledger.note(format!("the handover ended: {ended:?}"));
+        return callers.ledger.count(match ended.result() {
             HandoverResult::Moved => "operator: handed over",
             HandoverResult::Kept => "operator: handover abandoned",
             HandoverResult::TakenBack => "operator: handover taken back",
@@ -148,14 +148,14 @@ async fn hand_over(people: &People, asks: usize, to: usize) {
 
 /// Records a refusal. One is expected when the namespace is already active in the target or failing over, or the other
 /// side is unreachable.
-fn told(people: &People, what: &'static str, status: &Status) {
-    people.ledger.count("operator: refused");
-    people.ledger.note(format!("{what} is refused: {}", status.message()));
+fn record_refusal(callers: &Callers, method: &'static str, status: &Status) {
+    callers.ledger.count("operator: refused");
+    callers.ledger.note(format!("{method} is refused: {}", status.message()));
     if status.code() != Code::FailedPrecondition && !is_retried(status.code()) {
-        people.refused(what, status);
+        callers.report_unexpected(method, status);
     }
 }
 
-const PAUSE: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_secs(40);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(40);
 const RETENTION: Duration = Duration::from_secs(3 * 24 * 3600);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use simulations::{
-    program::{Do, Program},
+    program::{Instruction, Program},
     random::{Random, Range},
 };
 
-use crate::store::Weather;
+use crate::store::DiskProfile;
 
 /// The plan of a world.
 #[derive(Clone, Debug)]
@@ -19,19 +19,19 @@ pub struct Plan {
     /// Hosts of each cluster: a single process, or several that each run every service.
     pub hosts: [usize; CLUSTERS],
     /// The clock skew of each host, in nanoseconds.
-    pub offsets: [[i64; MOST_HOSTS]; CLUSTERS],
+    pub offsets: [[i64; MAX_HOSTS]; CLUSTERS],
     /// The latency within a region.
     pub near: Range,
     /// The latency between regions.
     pub far: Range,
     /// How disks behave while faults are injected.
-    pub weather: Weather,
+    pub disk_profile: DiskProfile,
     /// Tasks per million that a worker drops or fails.
-    pub careless: u32,
+    pub task_fault_rate: u32,
     /// The clients' workload.
-    pub orders: Vec<Order>,
+    pub clients: Vec<ClientPlan>,
     /// Failovers.
-    pub moves: Vec<Move>,
+    pub failovers: Vec<Failover>,
     /// The faults, and when each begins.
     pub faults: Vec<(Duration, Fault)>,
     /// When faults end. Everything is then repaired, and must become quiescent.
@@ -40,7 +40,7 @@ pub struct Plan {
 
 /// The calls that a client makes for one workflow.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct ClientPlan {
     /// When the workflow is started.
     pub at: Duration,
     /// The region that the client calls first.
@@ -55,7 +55,7 @@ pub struct Order {
 
 /// A failover.
 #[derive(Clone, Copy, Debug)]
-pub struct Move {
+pub struct Failover {
     /// When.
     pub at: Duration,
     /// The cluster that is to be active.
@@ -63,7 +63,7 @@ pub struct Move {
     /// Whether it is forced, rather than a handover.
     pub is_forced: bool,
     /// The cluster that gets the request, if it is not forced.
-    pub asks: usize,
+    pub via: usize,
 }
 
 /// An injected fault.
@@ -74,7 +74,7 @@ pub enum Fault {
     /// The process is asked to stop, and restarts this long after it has stopped.
     Restart(usize, usize, Duration),
     /// The hosts of a cluster are partitioned from each other for this time; all reach its database.
-    Part(usize, Duration),
+    Partition(usize, Duration),
     /// The link from one cluster to the other is cut for this time, in one direction or both.
     Cut(usize, bool, Duration),
     /// The link between the clusters has extra latency.
@@ -82,7 +82,7 @@ pub enum Fault {
     /// The connections between the clusters break.
     Reset,
     /// Clients cannot reach a cluster.
-    Unreached(usize, Duration),
+    Unreachable(usize, Duration),
     /// A disk stalls for this time.
     Stall(usize, Duration),
     /// The clock of a host jumps by this many nanoseconds.
@@ -92,7 +92,7 @@ pub enum Fault {
 impl Plan {
     /// Generates the plan of a seed.
     #[must_use]
-    pub fn of(seed: u64) -> Self {
+    pub fn from_seed(seed: u64) -> Self {
         let mut random = Random::of(seed, "plan of servers", 0);
         let duration = Duration::from_secs(20 + random.below(20));
         let far = *random.pick(&[Range::millis(1, 4), Range::millis(10, 30), Range::millis(40, 120)]);
@@ -106,10 +106,10 @@ impl Plan {
             offsets,
             near: Range::millis(0, 2),
             far,
-            weather: weather(&mut random),
-            careless: *random.pick(&[0, 10_000, 60_000]),
-            orders: orders(&mut random, duration),
-            moves: moves(&mut random, duration),
+            disk_profile: disk_profile(&mut random),
+            task_fault_rate: *random.pick(&[0, 10_000, 60_000]),
+            clients: clients(&mut random, duration),
+            failovers: failovers(&mut random, duration),
             faults: faults(&mut random, duration, hosts),
             duration,
         }
@@ -118,27 +118,27 @@ impl Plan {
     /// Whether both sides of a failover may write.
     #[must_use]
     pub fn may_conflict(&self) -> bool {
-        self.moves.iter().any(|failover| failover.is_forced)
+        self.failovers.iter().any(|failover| failover.is_forced)
     }
 }
 
-fn weather(random: &mut Random) -> Weather {
-    Weather {
+fn disk_profile(random: &mut Random) -> DiskProfile {
+    DiskProfile {
         write: *random.pick(&[Range::millis(0, 1), Range::millis(1, 5), Range::millis(5, 40)]),
-        answer: Range::millis(0, 2),
+        response: Range::millis(0, 2),
         read: *random.pick(&[Range::millis(0, 1), Range::millis(0, 10)]),
         refused: *random.pick(&[0, 0, 2_000, 10_000]),
-        doubtful: *random.pick(&[0, 0, 1_000, 5_000]),
+        unknown_outcome: *random.pick(&[0, 0, 1_000, 5_000]),
     }
 }
 
-fn orders(random: &mut Random, duration: Duration) -> Vec<Order> {
+fn clients(random: &mut Random, duration: Duration) -> Vec<ClientPlan> {
     let count = 10 + random.below(30);
     (0..count)
         .map(|_| {
             let signals = if random.chance(600_000) { 1 + random.below(4) as u32 } else { 0 };
             let after = |random: &mut Random| random.duration(Range::millis(0, 6_000));
-            Order {
+            ClientPlan {
                 at: random.duration(Range(Duration::ZERO, duration)),
                 region: random.index(CLUSTERS),
                 program: program(random, signals),
@@ -152,40 +152,40 @@ fn orders(random: &mut Random, duration: Duration) -> Vec<Order> {
 /// Some steps, and then the signals. Continue-as-new does not carry signals over, so it is used only in programs
 /// without any.
 fn program(random: &mut Random, signals: u32) -> Program {
-    let mut steps: Vec<Do> = (0..random.below(4))
+    let mut steps: Vec<Instruction> = (0..random.below(4))
         .map(|_| match random.below(6) {
-            0..3 => Do::Activities(1 + random.below(3) as u32),
-            3 => Do::Mark,
-            4 => Do::Timer(random.duration(Range::millis(50, 4_000))),
-            _ if signals == 0 => Do::Again,
-            _ => Do::Timer(random.duration(Range::millis(10, 300))),
+            0..3 => Instruction::Activities(1 + random.below(3) as u32),
+            3 => Instruction::Mark,
+            4 => Instruction::Timer(random.duration(Range::millis(50, 4_000))),
+            _ if signals == 0 => Instruction::ContinueAsNew,
+            _ => Instruction::Timer(random.duration(Range::millis(10, 300))),
         })
         .collect();
     if signals > 0 {
-        steps.push(Do::Signals(signals));
+        steps.push(Instruction::Signals(signals));
     }
     Program(steps)
 }
 
-fn moves(random: &mut Random, duration: Duration) -> Vec<Move> {
+fn failovers(random: &mut Random, duration: Duration) -> Vec<Failover> {
     // All handovers, all forced, or a mix.
     let forced = *random.pick(&[0, 1_000_000, 500_000]);
     let count = *random.pick(&[1, 4, 8]);
-    let mut moves: Vec<Move> = (0..random.below(count + 1))
-        .map(|_| Move {
+    let mut failovers: Vec<Failover> = (0..random.below(count + 1))
+        .map(|_| Failover {
             at: random.duration(Range(Duration::from_secs(1), duration)),
             to: random.index(CLUSTERS),
             is_forced: random.chance(forced),
-            asks: random.index(CLUSTERS),
+            via: random.index(CLUSTERS),
         })
         .collect();
-    moves.sort_by_key(|failover| failover.at);
-    moves
+    failovers.sort_by_key(|failover| failover.at);
+    failovers
 }
 
 fn faults(random: &mut Random, duration: Duration, hosts: [usize; CLUSTERS]) -> Vec<(Duration, Fault)> {
-    let most = *random.pick(&[2, 6, 14]);
-    let count = random.below(most + 1);
+    let max = *random.pick(&[2, 6, 14]);
+    let count = random.below(max + 1);
     let time = |random: &mut Random| random.duration(Range::millis(200, 6_000));
     let mut faults: Vec<(Duration, Fault)> = (0..count)
         .map(|_| {
@@ -195,11 +195,11 @@ fn faults(random: &mut Random, duration: Duration, hosts: [usize; CLUSTERS]) -> 
             let fault = match random.below(10) {
                 0 | 1 => Fault::Crash(cluster, host, time(random)),
                 8 => Fault::Restart(cluster, host, time(random)),
-                9 if hosts[cluster] > 1 => Fault::Part(cluster, time(random)),
+                9 if hosts[cluster] > 1 => Fault::Partition(cluster, time(random)),
                 2 => Fault::Cut(cluster, random.chance(600_000), time(random)),
                 3 => Fault::Slow(time(random), random.duration(Range::millis(50, 900))),
                 4 => Fault::Reset,
-                5 => Fault::Unreached(cluster, time(random)),
+                5 => Fault::Unreachable(cluster, time(random)),
                 6 => Fault::Stall(cluster, random.duration(Range::millis(100, 2_500))),
                 _ => Fault::Jump(cluster, host, millis(random.below(4_000)) - millis(2_000)),
             };
@@ -218,4 +218,4 @@ fn millis(count: u64) -> i64 {
 pub const CLUSTERS: usize = 2;
 
 /// The maximum number of hosts in a cluster.
-pub const MOST_HOSTS: usize = 2;
+pub const MAX_HOSTS: usize = 2;

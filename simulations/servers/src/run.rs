@@ -33,13 +33,13 @@ pub struct Outcome {
     /// What was exercised, and how often.
     pub counts: BTreeMap<&'static str, u64>,
     /// The event log, with times.
-    pub story: Vec<(Duration, String)>,
+    pub log: Vec<(Duration, String)>,
 }
 
 impl Outcome {
-    fn of(ledger: &Ledger, network: &Network) -> Self {
+    fn new(ledger: &Ledger, network: &Network) -> Self {
         let (violation, elapsed) = (ledger.violation(), ledger.elapsed());
-        Self { violation, trace: network.trace(), elapsed, counts: ledger.counts(), story: ledger.story() }
+        Self { violation, trace: network.trace(), elapsed, counts: ledger.counts(), log: ledger.log() }
     }
 }
 
@@ -59,14 +59,14 @@ pub fn run(seed: u64, kind: Kind) -> Outcome {
     let outcome = runtime.block_on(async {
         match kind {
             Kind::Workflows => {
-                let world = World::new(Plan::of(seed));
-                world.play().await;
-                Outcome::of(&world.ledger, &world.network)
+                let world = World::new(Plan::from_seed(seed));
+                world.run().await;
+                Outcome::new(&world.ledger, &world.network)
             }
             Kind::Quorum => {
                 let world = quorum::World::new(seed);
-                world.play().await;
-                Outcome::of(&world.ledger, &world.network)
+                world.run().await;
+                Outcome::new(&world.ledger, &world.network)
             }
         }
     });

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 /// Returns the arrival time of bytes that are written now.
-pub(crate) type Way = Arc<dyn Fn(&[u8]) -> Instant + Send + Sync>;
+pub(crate) type ArrivalFn = Arc<dyn Fn(&[u8]) -> Instant + Send + Sync>;
 
 /// One direction. Clones share state.
 #[derive(Clone, Default)]
@@ -25,11 +25,11 @@ pub(crate) struct Wire(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     /// The bytes in flight, with their arrival times. An empty chunk marks the end of the stream.
-    underway: VecDeque<(Instant, Bytes)>,
+    in_flight: VecDeque<(Instant, Bytes)>,
     /// The connection was reset, and the bytes in flight are lost.
     is_cut: bool,
     /// The reading end was dropped.
-    is_deaf: bool,
+    is_reader_gone: bool,
     reader: Option<Waker>,
 }
 
@@ -38,19 +38,19 @@ impl Wire {
     pub(crate) fn cut(&self) {
         let mut state = self.lock();
         state.is_cut = true;
-        state.underway.clear();
+        state.in_flight.clear();
         state.wake();
     }
 
     /// Sends bytes; an empty chunk ends the stream.
     fn send(&self, bytes: Bytes, arrives: Instant) -> io::Result<()> {
         let mut state = self.lock();
-        if state.is_cut || state.is_deaf {
+        if state.is_cut || state.is_reader_gone {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         // Nothing overtakes what was sent before.
-        let arrives = state.underway.back().map_or(arrives, |(before, _)| arrives.max(*before));
-        state.underway.push_back((arrives, bytes));
+        let arrives = state.in_flight.back().map_or(arrives, |(before, _)| arrives.max(*before));
+        state.in_flight.push_back((arrives, bytes));
         state.wake();
         Ok(())
     }
@@ -72,14 +72,14 @@ impl State {
 pub(crate) struct Stream {
     incoming: Wire,
     outgoing: Wire,
-    way: Way,
+    arrival_fn: ArrivalFn,
     /// The timer for the next bytes in flight.
     arrival: Option<Pin<Box<Sleep>>>,
 }
 
 impl Stream {
-    pub(crate) fn new(incoming: Wire, outgoing: Wire, way: Way) -> Self {
-        Self { incoming, outgoing, way, arrival: None }
+    pub(crate) fn new(incoming: Wire, outgoing: Wire, arrival_fn: ArrivalFn) -> Self {
+        Self { incoming, outgoing, arrival_fn, arrival: None }
     }
 }
 
@@ -92,14 +92,14 @@ impl AsyncRead for Stream {
                 if state.is_cut {
                     return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
                 }
-                match state.underway.front_mut() {
+                match state.in_flight.front_mut() {
                     Some((arrives, bytes)) if *arrives <= Instant::now() => {
                         // The end marker stays in the queue, however often it is read.
                         if !bytes.is_empty() {
                             let part = bytes.split_to(bytes.len().min(into.remaining()));
                             into.put_slice(&part);
                             if bytes.is_empty() {
-                                state.underway.pop_front();
+                                state.in_flight.pop_front();
                             }
                         }
                         return Poll::Ready(Ok(()));
@@ -129,7 +129,7 @@ impl AsyncWrite for Stream {
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        let arrives = (self.way)(bytes);
+        let arrives = (self.arrival_fn)(bytes);
         Poll::Ready(self.outgoing.send(Bytes::copy_from_slice(bytes), arrives).map(|()| bytes.len()))
     }
 
@@ -138,7 +138,7 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let arrives = (self.way)(&[]);
+        let arrives = (self.arrival_fn)(&[]);
         // A reader that is already gone needs no end marker.
         let _ = self.outgoing.send(Bytes::new(), arrives);
         Poll::Ready(Ok(()))
@@ -147,8 +147,8 @@ impl AsyncWrite for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        let arrives = (self.way)(&[]);
+        let arrives = (self.arrival_fn)(&[]);
         let _ = self.outgoing.send(Bytes::new(), arrives);
-        self.incoming.lock().is_deaf = true;
+        self.incoming.lock().is_reader_gone = true;
     }
 }

@@ -37,8 +37,8 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
+    callers::{Callers, Tolerance, is_retried},
     client::NAMESPACE,
-    people::{Patience, People, is_retried},
 };
 
 /// The query that workflows support: how many signals they have received.
@@ -47,14 +47,14 @@ pub(crate) const QUERY: &str = "signals";
 /// One worker of a region. Clones are further pollers of the same worker.
 #[derive(Clone)]
 pub(crate) struct Worker {
-    pub(crate) people: People,
+    pub(crate) callers: Callers,
     pub(crate) namespace: NamespaceId,
     pub(crate) region: usize,
     /// Distinguishes it from the other workers of its region.
     pub(crate) number: usize,
     pub(crate) random: Random,
     /// Tasks per million that are dropped or failed.
-    pub(crate) careless: Arc<AtomicU32>,
+    pub(crate) task_fault_rate: Arc<AtomicU32>,
     pub(crate) cache: Cache,
 }
 
@@ -68,9 +68,9 @@ impl Worker {
                 identity: self.identity(),
                 ..Default::default()
             };
-            let mut client = self.people.client(self.region, self.region);
-            let polled = client.poll_workflow_task_queue(long(request));
-            let task = self.polled("PollWorkflowTaskQueue", timeout(POLL, polled).await).await;
+            let mut client = self.callers.client(self.region, self.region);
+            let polled = client.poll_workflow_task_queue(long_poll(request));
+            let task = self.polled("PollWorkflowTaskQueue", timeout(POLL_TIMEOUT, polled).await).await;
             match task {
                 Some(task) if !task.task_token.is_empty() => self.do_workflow_task(task).await,
                 _ => {}
@@ -87,9 +87,9 @@ impl Worker {
                 identity: self.identity(),
                 ..Default::default()
             };
-            let mut client = self.people.client(self.region, self.region);
-            let polled = client.poll_activity_task_queue(long(request));
-            let task = self.polled("PollActivityTaskQueue", timeout(POLL, polled).await).await;
+            let mut client = self.callers.client(self.region, self.region);
+            let polled = client.poll_activity_task_queue(long_poll(request));
+            let task = self.polled("PollActivityTaskQueue", timeout(POLL_TIMEOUT, polled).await).await;
             match task {
                 Some(task) if !task.task_token.is_empty() => self.do_activity(task).await,
                 _ => {}
@@ -110,31 +110,33 @@ impl Worker {
     /// The task of a poll. After an error, waits briefly and returns `None`.
     async fn polled<T>(
         &self,
-        what: &'static str,
+        method: &'static str,
         polled: Result<Result<Response<T>, Status>, tokio::time::error::Elapsed>,
     ) -> Option<T> {
         match polled {
             Ok(Ok(task)) => return Some(task.into_inner()),
-            Ok(Err(status)) if !is_retried(status.code()) => self.people.refused(what, &status),
+            Ok(Err(status)) if !is_retried(status.code()) => self.callers.report_unexpected(method, &status),
             _ => {}
         }
-        sleep(AFTER_REFUSAL).await;
+        sleep(RETRY_INTERVAL).await;
         None
     }
 
     async fn do_workflow_task(&mut self, task: PollWorkflowTaskQueueResponse) {
-        if self.is_careless() {
-            return self.people.ledger.count("worker: workflow task dropped");
+        if self.should_inject_fault() {
+            return self.callers.ledger.count("worker: workflow task dropped");
         }
         let Some(events) = self.history(&task).await else { return };
         let Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) =
             events.first().and_then(|event| event.attributes.clone())
         else {
-            return self.people.refused("PollWorkflowTaskQueue", &"a history that does not begin with a start");
+            return self
+                .callers
+                .report_unexpected("PollWorkflowTaskQueue", &"a history that does not begin with a start");
         };
         let think = self.random.duration(Range::millis(0, 60));
         sleep(think).await;
-        let mut client = self.people.client(self.region, self.region);
+        let mut client = self.callers.client(self.region, self.region);
         if task.query.is_some() {
             let request = RespondQueryTaskCompletedRequest {
                 task_token: task.task_token,
@@ -144,8 +146,8 @@ impl Worker {
                 ..Default::default()
             };
             let answered = client.respond_query_task_completed(request);
-            self.people.once("RespondQueryTaskCompleted", Patience::UntilHeard, answered).await;
-            return self.people.ledger.count("worker: query task answered");
+            self.callers.once("RespondQueryTaskCompleted", Tolerance::UntilReplicated, answered).await;
+            return self.callers.ledger.count("worker: query task answered");
         }
         let program = Program::of_input(start.input.as_ref());
         let answer = WorkflowQueryResult {
@@ -159,7 +161,7 @@ impl Worker {
             query_results: task.queries.keys().map(|id| (id.clone(), answer.clone())).collect(),
             sticky_attributes: Some(StickyExecutionAttributes {
                 worker_task_queue: Some(self.sticky_queue()),
-                schedule_to_start_timeout: Some(proto_duration(STICKY_TIME)),
+                schedule_to_start_timeout: Some(proto_duration(STICKY_TIMEOUT)),
             }),
             identity: self.identity(),
             namespace: NAMESPACE.into(),
@@ -170,7 +172,7 @@ impl Worker {
             async move { client.respond_workflow_task_completed(request).await }
         });
         if completed.await {
-            self.people.ledger.count("worker: workflow task completed");
+            self.callers.ledger.count("worker: workflow task completed");
             let execution = task.workflow_execution.unwrap_or_default();
             self.acknowledge(&execution, &events);
             self.cache.keep(execution.run_id, events);
@@ -186,7 +188,7 @@ impl Worker {
         let (Some(scheduled), Ok(run)) = (started, RunId::parse(&execution.run_id)) else { return };
         let workflow = WorkflowKey { namespace: self.namespace, workflow: execution.workflow_id.as_str().into() };
         let fact = Fact::WorkflowTaskCompleted { run: RunKey { workflow, run }, scheduled: EventId(scheduled) };
-        self.people.ledger.acknowledged(&fact);
+        self.callers.ledger.acknowledged(&fact);
     }
 
     /// The full history of a task: the cached events followed by those of the task, or else fetched from the server.
@@ -200,11 +202,11 @@ impl Worker {
         if let Some(mut events) = self.cache.take(&run)
             && events.last().is_some_and(|event| event.event_id + 1 == first)
         {
-            self.people.ledger.count("worker: sticky task");
+            self.callers.ledger.count("worker: sticky task");
             events.extend(came);
             return self.pages(task, events, task.next_page_token.clone()).await;
         }
-        self.people.ledger.count("worker: history fetched again");
+        self.callers.ledger.count("worker: history fetched again");
         let mut events = self.fetch(task, Vec::new(), Bytes::new()).await?;
         // Events after the task's start belong to the next task.
         if !came.is_empty() {
@@ -229,7 +231,7 @@ impl Worker {
         mut events: Vec<HistoryEvent>,
         mut token: Bytes,
     ) -> Option<Vec<HistoryEvent>> {
-        let mut client = self.people.client(self.region, self.region);
+        let mut client = self.callers.client(self.region, self.region);
         loop {
             let request = GetWorkflowExecutionHistoryRequest {
                 namespace: NAMESPACE.into(),
@@ -238,7 +240,7 @@ impl Worker {
                 ..Default::default()
             };
             let read = client.get_workflow_execution_history(request);
-            let page = self.people.once("GetWorkflowExecutionHistory", Patience::UntilHeard, read).await?;
+            let page = self.callers.once("GetWorkflowExecutionHistory", Tolerance::UntilReplicated, read).await?;
             events.extend(page.history.unwrap_or_default().events);
             token = page.next_page_token;
             if token.is_empty() {
@@ -248,10 +250,10 @@ impl Worker {
     }
 
     async fn do_activity(&mut self, task: PollActivityTaskQueueResponse) {
-        if self.is_careless() {
-            return self.people.ledger.count("worker: activity dropped");
+        if self.should_inject_fault() {
+            return self.callers.ledger.count("worker: activity dropped");
         }
-        let client = self.people.client(self.region, self.region);
+        let client = self.callers.client(self.region, self.region);
         let work = self.random.duration(Range::millis(5, 400));
         sleep(work).await;
         if self.random.chance(200_000) {
@@ -262,10 +264,10 @@ impl Worker {
             };
             let mut client = client.clone();
             let beat = client.record_activity_task_heartbeat(request);
-            self.people.once("RecordActivityTaskHeartbeat", Patience::UntilHeard, beat).await;
-            self.people.ledger.count("worker: heartbeat");
+            self.callers.once("RecordActivityTaskHeartbeat", Tolerance::UntilReplicated, beat).await;
+            self.callers.ledger.count("worker: heartbeat");
         }
-        if self.is_careless() {
+        if self.should_inject_fault() {
             let request = RespondActivityTaskFailedRequest {
                 task_token: task.task_token,
                 failure: Some(failure("carelessness")),
@@ -277,7 +279,7 @@ impl Worker {
                 async move { client.respond_activity_task_failed(request).await }
             });
             if failed.await {
-                self.people.ledger.count("worker: activity failed");
+                self.callers.ledger.count("worker: activity failed");
             }
             return;
         }
@@ -293,30 +295,30 @@ impl Worker {
             async move { client.respond_activity_task_completed(request).await }
         });
         if completed.await {
-            self.people.ledger.count("worker: activity completed");
+            self.callers.ledger.count("worker: activity completed");
         }
     }
 
     /// Retries a response until it is acknowledged or obsolete. Returns whether it was acknowledged.
-    async fn respond<T, A>(&self, what: &'static str, mut call: impl FnMut() -> A) -> bool
+    async fn respond<T, A>(&self, method: &'static str, mut call: impl FnMut() -> A) -> bool
     where
         A: Future<Output = Result<Response<T>, Status>>,
     {
-        for _ in 0..TRIES {
-            match timeout(RESPOND, call()).await {
+        for _ in 0..MAX_ATTEMPTS {
+            match timeout(RESPOND_TIMEOUT, call()).await {
                 Ok(Ok(_)) => return true,
                 // The task no longer exists, or its run has received new events since.
-                Ok(Err(status)) if status.code() == Code::NotFound || is_overtaken(&status) => return false,
-                Ok(Err(status)) if !is_retried(status.code()) => self.people.refused(what, &status),
+                Ok(Err(status)) if status.code() == Code::NotFound || is_unhandled_command(&status) => return false,
+                Ok(Err(status)) if !is_retried(status.code()) => self.callers.report_unexpected(method, &status),
                 _ => {}
             }
-            sleep(AFTER_REFUSAL).await;
+            sleep(RETRY_INTERVAL).await;
         }
         false
     }
 
-    fn is_careless(&mut self) -> bool {
-        self.random.chance(self.careless.load(Ordering::Relaxed))
+    fn should_inject_fault(&mut self) -> bool {
+        self.random.chance(self.task_fault_rate.load(Ordering::Relaxed))
     }
 }
 
@@ -332,7 +334,7 @@ impl Cache {
     fn keep(&self, run: String, events: Vec<HistoryEvent>) {
         let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Evict the run with the lowest id, which is as good as any other.
-        if runs.len() == REMEMBERED {
+        if runs.len() == CACHE_SIZE {
             runs.pop_first();
         }
         runs.insert(run, events);
@@ -340,14 +342,14 @@ impl Cache {
 }
 
 /// Whether new events arrived that the worker could not know of; it then gets another task.
-fn is_overtaken(status: &Status) -> bool {
+fn is_unhandled_command(status: &Status) -> bool {
     status.code() == Code::InvalidArgument && status.message().contains("UnhandledCommand")
 }
 
 /// A request with the timeout of a long poll.
-fn long<T>(request: T) -> Request<T> {
+fn long_poll<T>(request: T) -> Request<T> {
     let mut request = Request::new(request);
-    request.set_timeout(POLL);
+    request.set_timeout(POLL_TIMEOUT);
     request
 }
 
@@ -360,14 +362,14 @@ fn signals(events: &[HistoryEvent]) -> Payloads {
 }
 
 /// The schedule-to-start timeout of the sticky queue.
-const STICKY_TIME: Duration = Duration::from_secs(1);
+const STICKY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of runs in a worker's cache; fewer than there are.
-const REMEMBERED: usize = 12;
+const CACHE_SIZE: usize = 12;
 
-const POLL: Duration = Duration::from_secs(20);
-const RESPOND: Duration = Duration::from_secs(5);
-const AFTER_REFUSAL: Duration = Duration::from_millis(100);
+const POLL_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPOND_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum attempts of a response.
-const TRIES: u32 = 10;
+const MAX_ATTEMPTS: u32 = 10;

@@ -15,16 +15,16 @@ use simulations::random::Random;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::{
+    callers::Callers,
     client, configuration,
     host::{Background, Clock, Host},
     ledger::Ledger,
     machines::Machines,
     network::Network,
     operator::{self, name},
-    people::People,
     plan::{CLUSTERS, Plan},
-    rest,
-    store::{Hardware, Weather},
+    quiescence,
+    store::{DiskProfile, Storage},
     worker::{Cache, Worker},
 };
 
@@ -35,10 +35,10 @@ pub(crate) struct World {
     pub(crate) network: Network,
     /// By cluster.
     hosts: Arc<Vec<Vec<Host>>>,
-    disks: Arc<Vec<Arc<Hardware>>>,
-    people: People,
+    disks: Arc<Vec<Arc<Storage>>>,
+    callers: Callers,
     background: Background,
-    careless: Arc<AtomicU32>,
+    task_fault_rate: Arc<AtomicU32>,
 }
 
 impl World {
@@ -51,69 +51,75 @@ impl World {
             numbers.map(|number| host(&plan, cluster, number, &disks[cluster], &network, &ledger)).collect()
         };
         let hosts: Vec<Vec<Host>> = (0..CLUSTERS).map(of).collect();
-        let people = People::new(&network, &ledger, &addresses());
+        let callers = Callers::new(&network, &ledger, &addresses());
         let background = Background::new(&ledger);
-        let careless = Arc::new(AtomicU32::new(plan.careless));
+        let task_fault_rate = Arc::new(AtomicU32::new(plan.task_fault_rate));
         let (hosts, disks) = (Arc::new(hosts), Arc::new(disks));
-        Self { plan, ledger, network, hosts, disks, people, background, careless }
+        Self { plan, ledger, network, hosts, disks, callers, background, task_fault_rate }
     }
 
     /// Runs the world until it ends or violates an invariant.
-    pub(crate) async fn play(&self) {
+    pub(crate) async fn run(&self) {
         let ledger = self.ledger.clone();
         tokio::select! {
             biased;
-            () = ledger.until_broken() => {}
-            () = self.live() => {}
+            () = ledger.until_violation() => {}
+            () = self.simulate() => {}
         }
     }
 
-    async fn live(&self) {
+    async fn simulate(&self) {
         self.hosts.iter().flatten().for_each(Host::start);
         let addresses = addresses();
-        let prepared = operator::prepare(&self.people, &addresses);
-        let Ok(namespace) = timeout(PREPARED_WITHIN, prepared).await else {
-            return self.ledger.broken("clusters can be connected", format!("not within {PREPARED_WITHIN:?}"));
+        let prepared = operator::prepare(&self.callers, &addresses);
+        let Ok(namespace) = timeout(SETUP_TIMEOUT, prepared).await else {
+            return self.ledger.report_violation("clusters can be connected", format!("not within {SETUP_TIMEOUT:?}"));
         };
         let begin = Instant::now();
-        self.disks.iter().for_each(|disk| disk.set_weather(self.plan.weather));
-        self.begin_work(namespace);
-        self.begin_trouble(begin);
-        let clients: Vec<_> = self.begin_clients(begin, namespace);
+        self.disks.iter().for_each(|disk| disk.set_profile(self.plan.disk_profile));
+        self.start_workers(namespace);
+        self.schedule_faults(begin);
+        let clients: Vec<_> = self.start_clients(begin, namespace);
         sleep_until(begin + self.plan.duration).await;
 
         self.heal();
         let healed = Instant::now();
         for (number, client) in clients.into_iter().enumerate() {
-            if timeout_at(healed + REST_WITHIN, client).await.is_err() {
+            if timeout_at(healed + QUIESCENCE_TIMEOUT, client).await.is_err() {
                 let text = format!("the client of {} is still waiting", client::workflow_id(number));
-                return self.ledger.broken(REST, format!("{text}, {REST_WITHIN:?} after the last fault"));
+                return self.ledger.report_violation(
+                    QUIESCENCE_INVARIANT,
+                    format!("{text}, {QUIESCENCE_TIMEOUT:?} after the last fault"),
+                );
             }
         }
-        while let Some(reason) = rest::unrest(&self.people, &self.disks, &self.plan).await {
-            if healed.elapsed() > REST_WITHIN {
-                return self.ledger.broken(REST, format!("{reason}, {REST_WITHIN:?} after the last fault"));
+        while let Some(reason) = quiescence::pending_work(&self.callers, &self.disks, &self.plan).await {
+            if healed.elapsed() > QUIESCENCE_TIMEOUT {
+                return self.ledger.report_violation(
+                    QUIESCENCE_INVARIANT,
+                    format!("{reason}, {QUIESCENCE_TIMEOUT:?} after the last fault"),
+                );
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.ledger.note("the world is quiescent".into());
-        self.look_at_stores();
-        rest::look(&self.people, &self.plan).await;
+        self.check_stores();
+        quiescence::check_results(&self.callers, &self.plan).await;
     }
 
     /// Starts the workers.
-    fn begin_work(&self, namespace: NamespaceId) {
+    fn start_workers(&self, namespace: NamespaceId) {
         for region in 0..CLUSTERS {
             for number in 0..WORKERS {
                 let random = |kind| Random::of(self.plan.seed, kind, (region * WORKERS + number) as u64);
                 let cache = Cache::default();
                 let worker = |kind| Worker {
-                    people: self.people.clone(),
+                    callers: self.callers.clone(),
                     namespace,
                     region,
                     number,
                     random: random(kind),
-                    careless: self.careless.clone(),
+                    task_fault_rate: self.task_fault_rate.clone(),
                     cache: cache.clone(),
                 };
                 self.background.spawn(worker("workflows").run_workflows(false));
@@ -123,28 +129,28 @@ impl World {
         }
     }
 
-    fn begin_clients(&self, begin: Instant, namespace: NamespaceId) -> Vec<tokio::sync::oneshot::Receiver<()>> {
-        let orders = self.plan.orders.iter().cloned().enumerate();
-        let begin_client = |(number, order): (usize, crate::plan::Order)| {
+    fn start_clients(&self, begin: Instant, namespace: NamespaceId) -> Vec<tokio::sync::oneshot::Receiver<()>> {
+        let plans = self.plan.clients.iter().cloned().enumerate();
+        let start_client = |(number, client_plan): (usize, crate::plan::ClientPlan)| {
             let (done, is_done) = tokio::sync::oneshot::channel();
-            let people = self.people.clone();
+            let callers = self.callers.clone();
             self.background.spawn(async move {
-                sleep_until(begin + order.at).await;
-                client::want(people, namespace, number, order).await;
+                sleep_until(begin + client_plan.at).await;
+                client::run(callers, namespace, number, client_plan).await;
                 let _ = done.send(());
             });
             is_done
         };
-        orders.map(begin_client).collect()
+        plans.map(start_client).collect()
     }
 
     /// Schedules the failovers and faults.
-    fn begin_trouble(&self, begin: Instant) {
-        for failover in self.plan.moves.iter().copied() {
-            let people = self.people.clone();
+    fn schedule_faults(&self, begin: Instant) {
+        for failover in self.plan.failovers.iter().copied() {
+            let callers = self.callers.clone();
             self.background.spawn(async move {
                 sleep_until(begin + failover.at).await;
-                operator::fail_over(people, failover).await;
+                operator::fail_over(callers, failover).await;
             });
         }
         let end = begin + self.plan.duration;
@@ -152,7 +158,7 @@ impl World {
             let machines = self.machines();
             self.background.spawn(async move {
                 sleep_until(begin + at).await;
-                machines.happen(fault, end).await;
+                machines.inject(fault, end).await;
             });
         }
     }
@@ -161,9 +167,9 @@ impl World {
     fn heal(&self) {
         self.ledger.note("all faults are repaired".into());
         self.network.heal();
-        self.careless.store(0, Ordering::Relaxed);
+        self.task_fault_rate.store(0, Ordering::Relaxed);
         for disk in self.disks.iter() {
-            disk.set_weather(Weather { refused: 0, doubtful: 0, ..self.plan.weather });
+            disk.set_profile(DiskProfile { refused: 0, unknown_outcome: 0, ..self.plan.disk_profile });
         }
         self.hosts.iter().flatten().for_each(Host::start);
     }
@@ -177,26 +183,26 @@ impl World {
         }
     }
 
-    fn look_at_stores(&self) {
+    fn check_stores(&self) {
         let tables: Vec<_> = self.disks.iter().map(|disk| disk.tables()).collect();
         let tables: Vec<&crate::store::Tables> = tables.iter().map(|tables| &**tables).collect();
-        self.ledger.at_rest(&tables);
+        self.ledger.check_quiescent(&tables);
         let is_planned =
             !self.plan.may_conflict() && !self.ledger.counts().contains_key("operator: handover taken back");
-        if is_planned && let Some(run) = tables.iter().find_map(|tables| rest::has_conflict(tables)) {
+        if is_planned && let Some(run) = tables.iter().find_map(|tables| quiescence::has_conflict(tables)) {
             let text = format!("{} has two branches (run {})", run.workflow.workflow, run.run);
-            self.ledger.broken("a planned switchover makes no conflict", text);
+            self.ledger.report_violation("a planned switchover makes no conflict", text);
         }
     }
 }
 
-fn disk(plan: &Plan, cluster: usize, ledger: &Ledger) -> Hardware {
+fn disk(plan: &Plan, cluster: usize, ledger: &Ledger) -> Storage {
     let ledger = ledger.clone();
-    let witness = move |transaction: &_, tables: &_| ledger.committed(cluster, transaction, tables);
-    Hardware::new(Random::of(plan.seed, "disk", cluster as u64), Box::new(witness))
+    let observer = move |transaction: &_, tables: &_| ledger.committed(cluster, transaction, tables);
+    Storage::new(Random::of(plan.seed, "disk", cluster as u64), Box::new(observer))
 }
 
-fn host(plan: &Plan, cluster: usize, number: usize, disk: &Arc<Hardware>, network: &Network, ledger: &Ledger) -> Host {
+fn host(plan: &Plan, cluster: usize, number: usize, disk: &Arc<Storage>, network: &Network, ledger: &Ledger) -> Host {
     let clock = Clock::new(plan.offsets[cluster][number]);
     let config = config(plan, cluster, number);
     Host::new((cluster, number), config, disk.clone(), network, ledger, clock, plan.seed)
@@ -219,17 +225,17 @@ fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
         max_join: None,
         failure_detection: None,
     });
-    Config { host, ..configuration::of(name(cluster), cluster, plan.shards[cluster], socket(7233)) }
+    Config { host, ..configuration::single_process(name(cluster), cluster, plan.shards[cluster], socket(7233)) }
 }
 
-const REST: &str = "everything comes to rest when faults end";
+const QUIESCENCE_INVARIANT: &str = "everything comes to rest when faults end";
 
 /// Timeout for the clusters to learn of each other and of the namespace. That normally takes moments.
-const PREPARED_WITHIN: Duration = Duration::from_secs(30);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The world must be quiescent within this time after the last fault.
-const REST_WITHIN: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Workers of a region.
 const WORKERS: usize = 2;

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use servers::store::{Disk, Hardware};
+use servers::store::{Disk, Storage};
 use simulations::random::Random;
-use store::{Answer, Store, conformance::Fixture};
+use store::{Store, StoreFuture, conformance::Fixture};
 
-struct Simulated(Arc<Hardware>);
+struct Simulated(Arc<Storage>);
 
 impl Simulated {
     fn new() -> Self {
-        Self(Arc::new(Hardware::new(Random::new(1), Box::new(|_, _| {}))))
+        Self(Arc::new(Storage::new(Random::new(1), Box::new(|_, _| {}))))
     }
 }
 
 impl Fixture for Simulated {
-    fn open(&self) -> Answer<'_, Arc<dyn Store>> {
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>> {
         Box::pin(async { Arc::new(Disk::open(self.0.clone())) as Arc<dyn Store> })
     }
 
@@ -24,6 +24,6 @@ impl Fixture for Simulated {
     }
 }
 
-mod in_fair_weather {
+mod without_faults {
     store::suite!(super::Simulated::new());
 }

@@ -16,7 +16,7 @@ pub(super) enum Cron {
 
 impl Cron {
     /// Returns `None` if the text is not a valid schedule.
-    pub(super) fn read(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let (zone, text) = match text.split_once(' ').and_then(|(first, rest)| Some((first.split_once('=')?, rest))) {
             Some((("TZ" | "CRON_TZ", ""), rest)) => (TimeZone::UTC, rest.trim()),
             Some((("TZ" | "CRON_TZ", name), rest)) => (TimeZone::get(name).ok()?, rest.trim()),
@@ -42,14 +42,17 @@ impl Cron {
         let is_next = match self {
             Self::Every(step) => (until - last.seconds()) % step == 0 && from < until && until - step <= from,
             Self::Calendar(..) => {
-                let mut minutes = (from / 60 + 1..until / 60).take(MINUTES_TRIED);
-                from < until && until % 60 == 0 && self.has(until) && !minutes.any(|minute| self.has(minute * 60))
+                let mut minutes = (from / 60 + 1..until / 60).take(MAX_SEARCH_MINUTES);
+                from < until
+                    && until % 60 == 0
+                    && self.matches(until)
+                    && !minutes.any(|minute| self.matches(minute * 60))
             }
         };
         require(is_next, "it waits for the next time of its schedule")
     }
 
-    fn has(&self, second: i64) -> bool {
+    fn matches(&self, second: i64) -> bool {
         let (Self::Calendar(zone, sets, is_either), Ok(time)) = (self, jiff::Timestamp::from_second(second)) else {
             return false;
         };
@@ -60,19 +63,19 @@ impl Cron {
     }
 }
 
-fn values(text: &str, (least, most, names): (i8, i8, &str)) -> Option<BTreeSet<i8>> {
+fn values(text: &str, (min, max, names): (i8, i8, &str)) -> Option<BTreeSet<i8>> {
     let value = |word: &str| {
-        let named = (least..).zip(names.split_whitespace()).find(|(_, name)| name.eq_ignore_ascii_case(word));
-        named.map(|(value, _)| value).or(word.parse().ok()).filter(|value| (least..=most).contains(value))
+        let named = (min..).zip(names.split_whitespace()).find(|(_, name)| name.eq_ignore_ascii_case(word));
+        named.map(|(value, _)| value).or(word.parse().ok()).filter(|value| (min..=max).contains(value))
     };
     let mut all = BTreeSet::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
         let (range, step) = part.split_once('/').unwrap_or((part, "1"));
         let (first, last) = match range.split_once('-') {
             Some((first, last)) => (value(first)?, value(last)?),
-            None if range == "*" || range == "?" => (least, most),
+            None if range == "*" || range == "?" => (min, max),
             None if range == part => (value(range)?, value(range)?),
-            None => (value(range)?, most),
+            None => (value(range)?, max),
         };
         all.extend((first..=last).step_by(step.parse().ok().filter(|step| 0 < *step && first <= last)?));
     }
@@ -97,4 +100,4 @@ const NAMED: [(&str, &str); 7] = [
     ("@hourly", "0 * * * *"),
 ];
 /// How many minutes are searched for an earlier match.
-const MINUTES_TRIED: usize = 3 * 24 * 60;
+const MAX_SEARCH_MINUTES: usize = 3 * 24 * 60;

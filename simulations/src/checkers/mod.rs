@@ -1,46 +1,46 @@
 //! Checkers observe the world from outside. There is one file per invariant, and each checker has its own small
 //! reference model.
 
-mod acknowledged;
-pub(crate) mod agreement;
-mod alone;
-mod answers;
-mod archived;
-mod batched;
-mod booked;
-mod branches;
-mod chained;
-mod confirmed;
+mod acknowledged_exactly_once;
+mod api_conformance;
+mod archived_before_removal;
+mod batch_progress_monotonic;
+mod branches_diverge;
+mod chain_inheritance;
+mod child_started_once;
+mod closed_stays_closed;
+pub(crate) mod clusters_converge;
 mod cron;
-mod described;
-mod dispatched;
-mod filled;
-mod given_again;
-mod granted;
-mod kin;
-mod listed;
-pub(crate) mod namespaces;
+mod cron_repeats;
+mod defaults;
+mod describe_matches_history;
+mod history_is_contiguous;
+mod inputs_reapplied_in_order;
+pub(crate) mod namespaces_converge;
+mod nexus_operation_ends_once;
+mod no_conflict_when_connected;
+mod no_early_timers;
+mod no_stuck_runs;
 mod one_open_run;
-mod operated;
-mod ordered;
-mod over;
-mod pinned;
-mod planned;
-mod rebuilt;
-mod removed;
-mod repeated;
+mod one_worker_per_attempt;
+mod only_intended_removals;
+mod only_pending_dispatched;
+mod pinned_run_keeps_version;
+mod queues_match_state;
 mod replay;
-mod retried;
-mod ruled;
-mod scheduled;
-mod tasks;
-mod timers;
-mod unbroken;
-mod unstuck;
+mod retries_follow_policy;
+mod schedule_acts_once;
+mod side_effects_match_history;
+mod signals_stay_ordered;
+mod standalone_activity_outcome;
+mod state_matches_history;
+mod sync_replica_has_writes;
 pub mod verdict;
-mod versioned;
-mod watermark;
-mod zombies;
+mod versioning_matches_history;
+mod visibility_matches_state;
+mod watermark_is_durable;
+mod workflow_rules_enforced;
+mod zombies_are_passive;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,15 +56,15 @@ use replicator::{
     workflow::MutableState,
 };
 
-use crate::{plan::Plan, program::Errand, store::Store};
+use crate::{plan::Plan, program::ActivityKind, store::Store};
 
-pub use answers::{Exchange, Setting, is_pending_task, is_refused_for};
-pub use filled::priority;
-pub use granted::Attempt;
+pub use api_conformance::{ClusterContext, Exchange, is_pending_task, is_refused_for};
+pub use defaults::priority;
+pub use one_worker_per_attempt::Attempt;
 pub use replay::{Replay, history};
 
 /// An event that checkers observe.
-pub enum Seen<'a> {
+pub enum Observation<'a> {
     /// A transaction is durable.
     Committed {
         /// The cluster.
@@ -86,12 +86,12 @@ pub enum Seen<'a> {
         replay: &'a Replay<'a>,
     },
     /// A shard has replied to a request.
-    Answered {
+    Replied {
         /// The request, the reply and the run.
         exchange: &'a Exchange<'a>,
     },
     /// A cluster has removed a run.
-    Gone {
+    RunRemoved {
         /// The run as it was last stored.
         state: &'a MutableState,
         /// The cluster's time.
@@ -109,7 +109,7 @@ pub enum Seen<'a> {
         lost: &'a BTreeSet<WorkflowKey>,
     },
     /// A client or a worker sends or retries a signal.
-    Asked {
+    SignalSent {
         /// The target workflow.
         workflow: &'a WorkflowKey,
         /// The request id by which the signal is deduplicated.
@@ -121,7 +121,7 @@ pub enum Seen<'a> {
         workflow: &'a WorkflowKey,
     },
     /// An operator removes a namespace.
-    Removed {
+    NamespaceRemoved {
         /// The namespace.
         namespace: NamespaceId,
     },
@@ -137,7 +137,7 @@ pub enum Seen<'a> {
         /// The workflow of the activity.
         workflow: &'a WorkflowKey,
         /// The transaction.
-        errand: Errand,
+        activity: ActivityKind,
     },
     /// A client or a worker received an acknowledgement.
     Acknowledged {
@@ -145,7 +145,7 @@ pub enum Seen<'a> {
         fact: &'a Fact,
     },
     /// An acknowledgement in a world with a synchronous replica, where both clusters must already have the write.
-    Confirmed {
+    SyncAcknowledged {
         /// One of the two clusters.
         cluster: usize,
         /// What was acknowledged.
@@ -170,7 +170,7 @@ pub enum Seen<'a> {
         state: Option<&'a MutableState>,
     },
     /// A worker got an attempt.
-    Granted {
+    AttemptStarted {
         /// The cluster that started the attempt.
         cluster: usize,
         /// The attempt.
@@ -179,12 +179,12 @@ pub enum Seen<'a> {
         request_id: &'a str,
     },
     /// Faults ended a while ago, and replication has caught up.
-    Calm,
+    CaughtUp,
     /// Conflicts have become possible: a cluster took back a namespace that it had handed over, because the new side
     /// did not confirm, or a promoted cluster stopped waiting for a resync.
-    BothMayWrite,
+    ConflictsPossible,
     /// A shard acknowledges to a peer's shard that every task below a watermark is durable.
-    Acked {
+    WatermarkAcked {
         /// The cluster that acknowledges.
         by: usize,
         /// The acknowledging shard.
@@ -211,7 +211,7 @@ pub enum Fact {
         run: RunId,
     },
     /// A start request attached to an existing run instead of starting a new one.
-    Joined {
+    Attached {
         /// The workflow.
         workflow: WorkflowKey,
         /// The request.
@@ -264,7 +264,7 @@ impl Fact {
     pub fn workflow(&self) -> &WorkflowKey {
         match self {
             Self::Started { workflow, .. }
-            | Self::Joined { workflow, .. }
+            | Self::Attached { workflow, .. }
             | Self::Signaled { workflow, .. }
             | Self::Updated { workflow, .. }
             | Self::Terminated { workflow } => workflow,
@@ -285,7 +285,7 @@ pub struct Finding {
 impl Finding {
     /// A finding about no particular workflow.
     #[must_use]
-    pub fn of_all(text: String) -> Self {
+    pub fn global(text: String) -> Self {
         Self { subject: None, text }
     }
 
@@ -302,13 +302,13 @@ pub struct Violation {
     /// The time since the world began.
     pub at: Duration,
     /// The invariant.
-    pub promise: &'static str,
+    pub invariant: &'static str,
     /// How it was violated.
     pub finding: Finding,
 }
 
 /// All clusters of a quiescent world, ordered by their numbers.
-pub struct AtRest<'a> {
+pub struct QuiescentWorld<'a> {
     /// Each cluster's store.
     pub stores: Vec<&'a Store>,
     /// Each cluster's namespace records.
@@ -330,13 +330,13 @@ pub fn is_ordinary(state: &MutableState) -> bool {
 /// Checks one invariant.
 trait Checker {
     /// The invariant, as a sentence.
-    fn promise(&self) -> &'static str;
+    fn invariant(&self) -> &'static str;
 
     /// Checks an observation.
-    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding>;
+    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), Finding>;
 
     /// Checks all clusters once the world is quiescent.
-    fn rest(&mut self, _world: &AtRest<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, _world: &QuiescentWorld<'_>) -> Result<(), Finding> {
         Ok(())
     }
 }
@@ -347,41 +347,41 @@ pub struct Checkers(Vec<Box<dyn Checker + Send>>);
 impl Checkers {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self(vec![
-            Box::new(unbroken::Unbroken::default()),
-            Box::new(branches::Branches),
+            Box::new(history_is_contiguous::HistoryIsContiguous::default()),
+            Box::new(branches_diverge::BranchesDiverge),
             Box::new(one_open_run::OneOpenRun::default()),
-            Box::new(zombies::Zombies::default()),
-            Box::new(rebuilt::Rebuilt::default()),
-            Box::new(tasks::Tasks::default()),
-            Box::new(timers::Timers::default()),
-            Box::new(watermark::Watermark::new(plan)),
-            Box::new(dispatched::Dispatched),
-            Box::new(granted::Granted::default()),
-            Box::new(planned::Planned::new(plan)),
-            Box::new(agreement::Agreement::new(plan.old_wire.contains(&true))),
-            Box::new(namespaces::Namespaces),
-            Box::new(acknowledged::Acknowledged::new(plan.may_conflict())),
-            Box::new(confirmed::Confirmed),
-            Box::new(ordered::Ordered::new(plan.may_conflict())),
-            Box::new(booked::Booked::default()),
-            Box::new(over::Over::default()),
-            Box::new(repeated::Repeated),
-            Box::new(scheduled::Scheduled),
-            Box::new(batched::Batched::default()),
-            Box::new(alone::Alone),
-            Box::new(archived::Archived::new(plan)),
-            Box::new(operated::Operated::new(plan)),
-            Box::new(pinned::Pinned::new(plan)),
-            Box::new(ruled::Ruled { has_rule: plan.has_rule }),
-            Box::new(kin::Kin::new(plan.may_conflict())),
-            Box::new(answers::Answers),
-            Box::new(chained::Chained::new(!plan.old_wire.contains(&true))),
-            Box::new(described::Described::every(5)),
-            Box::new(given_again::GivenAgain::default()),
-            Box::new(listed::Listed::default()),
-            Box::new(removed::Removed::new(plan)),
-            Box::new(retried::Retried::default()),
-            Box::new(unstuck::Unstuck),
+            Box::new(zombies_are_passive::ZombiesArePassive::default()),
+            Box::new(state_matches_history::StateMatchesHistory::default()),
+            Box::new(queues_match_state::QueuesMatchState::default()),
+            Box::new(no_early_timers::NoEarlyTimers::default()),
+            Box::new(watermark_is_durable::WatermarkIsDurable::new(plan)),
+            Box::new(only_pending_dispatched::OnlyPendingDispatched),
+            Box::new(one_worker_per_attempt::OneWorkerPerAttempt::default()),
+            Box::new(no_conflict_when_connected::NoConflictWhenConnected::new(plan)),
+            Box::new(clusters_converge::ClustersConverge::new(plan.old_wire.contains(&true))),
+            Box::new(namespaces_converge::NamespacesConverge),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(plan.may_conflict())),
+            Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
+            Box::new(signals_stay_ordered::SignalsStayOrdered::new(plan.may_conflict())),
+            Box::new(side_effects_match_history::SideEffectsMatchHistory::default()),
+            Box::new(closed_stays_closed::ClosedStaysClosed::default()),
+            Box::new(cron_repeats::CronRepeats),
+            Box::new(schedule_acts_once::ScheduleActsOnce),
+            Box::new(batch_progress_monotonic::BatchProgressMonotonic::default()),
+            Box::new(standalone_activity_outcome::StandaloneActivityOutcome),
+            Box::new(archived_before_removal::ArchivedBeforeRemoval::new(plan)),
+            Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(plan)),
+            Box::new(pinned_run_keeps_version::PinnedRunKeepsVersion::new(plan)),
+            Box::new(workflow_rules_enforced::WorkflowRulesEnforced { has_rule: plan.has_rule }),
+            Box::new(child_started_once::ChildStartedOnce::new(plan.may_conflict())),
+            Box::new(api_conformance::ApiConformance),
+            Box::new(chain_inheritance::ChainInheritance::new(!plan.old_wire.contains(&true))),
+            Box::new(describe_matches_history::DescribeMatchesHistory::every(5)),
+            Box::new(inputs_reapplied_in_order::InputsReappliedInOrder::default()),
+            Box::new(visibility_matches_state::VisibilityMatchesState::default()),
+            Box::new(only_intended_removals::OnlyIntendedRemovals::new(plan)),
+            Box::new(retries_follow_policy::RetriesFollowPolicy::default()),
+            Box::new(no_stuck_runs::NoStuckRuns),
         ])
     }
 
@@ -389,14 +389,14 @@ impl Checkers {
     #[must_use]
     pub fn of_stores(may_conflict: bool) -> Self {
         Self(vec![
-            Box::new(unbroken::Unbroken::default()),
+            Box::new(history_is_contiguous::HistoryIsContiguous::default()),
             Box::new(one_open_run::OneOpenRun::default()),
-            Box::new(zombies::Zombies::default()),
-            Box::new(rebuilt::Rebuilt::default()),
-            Box::new(tasks::Tasks::default()),
-            Box::new(timers::Timers::default()),
-            Box::new(agreement::Agreement::default()),
-            Box::new(acknowledged::Acknowledged::new(may_conflict)),
+            Box::new(zombies_are_passive::ZombiesArePassive::default()),
+            Box::new(state_matches_history::StateMatchesHistory::default()),
+            Box::new(queues_match_state::QueuesMatchState::default()),
+            Box::new(no_early_timers::NoEarlyTimers::default()),
+            Box::new(clusters_converge::ClustersConverge::default()),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(may_conflict)),
         ])
     }
 
@@ -404,17 +404,17 @@ impl Checkers {
     #[must_use]
     pub fn of_any_workflow() -> Self {
         Self(vec![
-            Box::new(branches::Branches),
-            Box::new(dispatched::Dispatched),
-            Box::new(described::Described::every(1)),
-            Box::new(given_again::GivenAgain::default()),
-            Box::new(listed::Listed::default()),
-            Box::new(retried::Retried::default()),
-            Box::new(unstuck::Unstuck),
-            Box::new(alone::Alone),
-            Box::new(answers::Answers),
-            Box::new(chained::Chained::new(true)),
-            Box::new(versioned::Versioned),
+            Box::new(branches_diverge::BranchesDiverge),
+            Box::new(only_pending_dispatched::OnlyPendingDispatched),
+            Box::new(describe_matches_history::DescribeMatchesHistory::every(1)),
+            Box::new(inputs_reapplied_in_order::InputsReappliedInOrder::default()),
+            Box::new(visibility_matches_state::VisibilityMatchesState::default()),
+            Box::new(retries_follow_policy::RetriesFollowPolicy::default()),
+            Box::new(no_stuck_runs::NoStuckRuns),
+            Box::new(standalone_activity_outcome::StandaloneActivityOutcome),
+            Box::new(api_conformance::ApiConformance),
+            Box::new(chain_inheritance::ChainInheritance::new(true)),
+            Box::new(versioning_matches_history::VersioningMatchesHistory),
         ])
     }
 
@@ -423,10 +423,11 @@ impl Checkers {
     /// # Errors
     ///
     /// Returns the violated invariant and the finding.
-    pub fn see(&mut self, seen: &Seen<'_>) -> Result<(), (&'static str, Finding)> {
-        let promised =
-            |checker: &mut Box<dyn Checker + Send>| checker.see(seen).map_err(|finding| (checker.promise(), finding));
-        self.0.iter_mut().try_for_each(promised)
+    pub fn observe(&mut self, observation: &Observation<'_>) -> Result<(), (&'static str, Finding)> {
+        let check = |checker: &mut Box<dyn Checker + Send>| {
+            checker.observe(observation).map_err(|finding| (checker.invariant(), finding))
+        };
+        self.0.iter_mut().try_for_each(check)
     }
 
     /// Replays a run's history and checks a cluster's decision about that run.
@@ -443,8 +444,8 @@ impl Checkers {
         if !is_ordinary(after) {
             return Ok(());
         }
-        let replay = Replay::of(after, store).map_err(|text| (replay::PROMISE, Finding::of(&after.run, text)))?;
-        self.see(&Seen::Decided { before, after, replay: &replay })
+        let replay = Replay::of(after, store).map_err(|text| (replay::INVARIANT, Finding::of(&after.run, text)))?;
+        self.observe(&Observation::Decided { before, after, replay: &replay })
     }
 
     /// Checks all clusters once the world is quiescent.
@@ -452,9 +453,10 @@ impl Checkers {
     /// # Errors
     ///
     /// Returns the violated invariant and the finding.
-    pub fn rest(&mut self, world: &AtRest<'_>) -> Result<(), (&'static str, Finding)> {
-        let promised =
-            |checker: &mut Box<dyn Checker + Send>| checker.rest(world).map_err(|finding| (checker.promise(), finding));
-        self.0.iter_mut().try_for_each(promised)
+    pub fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), (&'static str, Finding)> {
+        let check = |checker: &mut Box<dyn Checker + Send>| {
+            checker.check_quiescent(world).map_err(|finding| (checker.invariant(), finding))
+        };
+        self.0.iter_mut().try_for_each(check)
     }
 }

@@ -8,7 +8,7 @@ use replicator::{
     workflow::state::execution::Phase,
 };
 
-use super::{Checker, Finding, Seen};
+use super::{Checker, Finding, Observation};
 
 /// The open runs of each cluster's workflows.
 #[derive(Default)]
@@ -17,18 +17,18 @@ pub(super) struct OneOpenRun {
 }
 
 impl Checker for OneOpenRun {
-    fn promise(&self) -> &'static str {
+    fn invariant(&self) -> &'static str {
         "at most one run of a workflow is open"
     }
 
-    fn see(&mut self, seen: &Seen<'_>) -> Result<(), Finding> {
-        if let Seen::Restored { cluster, runs, .. } = seen {
+    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+        if let Observation::Restored { cluster, runs, .. } = seen {
             self.open.retain(|(of, _), _| of != cluster);
             for state in runs.iter().filter(|state| state.execution.phase == Phase::Running) {
                 self.open.entry((*cluster, state.run.workflow.clone())).or_default().insert(state.run.run);
             }
         }
-        let Seen::Committed { cluster, transaction, runs, store } = seen else { return Ok(()) };
+        let Observation::Committed { cluster, transaction, runs, store } = seen else { return Ok(()) };
         for state in *runs {
             let open = self.open.entry((*cluster, state.run.workflow.clone())).or_default();
             // A zombie is open only to replication, so it does not count as open here.

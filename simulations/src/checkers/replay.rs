@@ -21,7 +21,7 @@ use replicator::{
 use super::verdict::{Verdict, require, same};
 use crate::store::Store;
 
-pub(super) const PROMISE: &str = "an SDK can replay every history";
+pub(super) const INVARIANT: &str = "an SDK can replay every history";
 
 /// The state of a run according to its history. Events are identified by their ids.
 #[derive(Default)]
@@ -30,9 +30,9 @@ pub struct Replay<'a> {
     /// The pending workflow task: its scheduled event, and its started event or zero.
     pub(super) task: Option<(i64, i64)>,
     /// The started event of the last completed workflow task.
-    pub(super) seen: i64,
+    pub(super) last_seen_event: i64,
     /// The last event that a worker must see.
-    pub(super) news: i64,
+    pub(super) last_external_event: i64,
     /// The workflow task completion whose commands may follow.
     completed: i64,
     pub(super) activities: BTreeMap<i64, Activity<'a>>,
@@ -48,7 +48,7 @@ pub struct Replay<'a> {
     pub(super) memo: BTreeMap<&'a String, &'a Payload>,
     pub(super) attributes: BTreeMap<&'a String, &'a Payload>,
     /// Start requests that attached to the run.
-    pub(super) joined: BTreeSet<&'a String>,
+    pub(super) attached: BTreeSet<&'a String>,
     pub(super) priority: i32,
     pub(super) is_cancelled: bool,
     pub(super) is_paused: bool,
@@ -97,11 +97,11 @@ impl<'a> Replay<'a> {
             same("its id", event.event_id, self.events.len() as i64)?;
             require(self.close.is_none(), "the run is open")?;
             let was_started = self.task.is_some_and(|(_, started)| started != 0);
-            self.of_task(event, attributes)?;
+            self.apply_task_event(event, attributes)?;
             require(!was_started || self.task.is_none(), "the end of a workflow task follows its start")?;
-            self.of_command(event, attributes)?;
-            self.of_world(event, attributes)?;
-            self.of_run(event, attributes)
+            self.apply_command_event(event, attributes)?;
+            self.apply_external_event(event, attributes)?;
+            self.apply_run_event(event, attributes)
         };
         read().map_err(|text| format!("{:?} {}: {text}", event.event_type(), event.event_id))
     }
@@ -126,7 +126,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn of_task(&mut self, event: &HistoryEvent, attributes: &E) -> Verdict {
+    fn apply_task_event(&mut self, event: &HistoryEvent, attributes: &E) -> Verdict {
         let (id, now) = (event.event_id, time(event));
         let ended = match attributes {
             E::WorkflowTaskScheduledEventAttributes(a) => {
@@ -148,7 +148,7 @@ impl<'a> Replay<'a> {
                 );
             }
             E::WorkflowTaskCompletedEventAttributes(a) => {
-                (self.seen, self.completed) = (a.started_event_id, id);
+                (self.last_seen_event, self.completed) = (a.started_event_id, id);
                 let Some((E::WorkflowTaskStartedEventAttributes(start), _)) = self.event(a.started_event_id) else {
                     return Err("it has not started".into());
                 };
@@ -164,7 +164,7 @@ impl<'a> Replay<'a> {
                     let timeout = duration(self.start()?.workflow_execution_timeout.as_ref());
                     self.begin((now, now), self.expires[1].map(|_| now + timeout))?;
                 }
-                self.news = id;
+                self.last_external_event = id;
                 (a.scheduled_event_id, a.started_event_id)
             }
             E::WorkflowTaskTimedOutEventAttributes(a) => {
@@ -173,10 +173,11 @@ impl<'a> Replay<'a> {
                 if let (Some((E::WorkflowTaskScheduledEventAttributes(task), _)), Some((_, began))) =
                     (self.event(a.scheduled_event_id), started)
                 {
-                    let end = (began + duration(task.start_to_close_timeout.as_ref())).min(self.began.0 + LONGEST_TASK);
+                    let end =
+                        (began + duration(task.start_to_close_timeout.as_ref())).min(self.began.0 + MAX_TASK_DURATION);
                     require(end <= now, "its timeout has expired")?;
                 }
-                self.news = id;
+                self.last_external_event = id;
                 (a.scheduled_event_id, a.started_event_id)
             }
             _ => return Ok(()),
@@ -185,7 +186,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Applies events that result from a worker's commands.
-    fn of_command(&mut self, event: &HistoryEvent, attributes: &'a E) -> Verdict {
+    fn apply_command_event(&mut self, event: &HistoryEvent, attributes: &'a E) -> Verdict {
         let id = event.event_id;
         let completed = match attributes {
             E::ActivityTaskScheduledEventAttributes(a) => {
@@ -238,18 +239,24 @@ impl<'a> Replay<'a> {
             E::WorkflowExecutionContinuedAsNewEventAttributes(a) => a.workflow_task_completed_event_id,
             _ => return Ok(()),
         };
-        require(self.news <= self.seen && self.task.is_none(), "its worker has seen everything before it")?;
+        require(
+            self.last_external_event <= self.last_seen_event && self.task.is_none(),
+            "its worker has seen everything before it",
+        )?;
         same("its workflow task", completed, self.completed)
     }
 
     /// Applies events that a worker must see.
-    fn of_world(&mut self, event: &HistoryEvent, attributes: &E) -> Verdict {
+    fn apply_external_event(&mut self, event: &HistoryEvent, attributes: &E) -> Verdict {
         let id = event.event_id;
         match attributes {
             E::ActivityTaskStartedEventAttributes(a) => {
                 let activity = self.activities.get_mut(&a.scheduled_event_id).ok_or(NOT_PENDING)?;
-                let most = activity.scheduled.retry_policy.as_ref().map_or(0, |policy| policy.maximum_attempts);
-                require(1 <= a.attempt && (most == 0 || a.attempt <= most), "the policy allows the attempt")?;
+                let max_attempts = activity.scheduled.retry_policy.as_ref().map_or(0, |policy| policy.maximum_attempts);
+                require(
+                    1 <= a.attempt && (max_attempts == 0 || a.attempt <= max_attempts),
+                    "the policy allows the attempt",
+                )?;
                 require(
                     a.request_id == a.identity || !a.request_id.starts_with("poll"),
                     "it names the poll of its worker",
@@ -270,8 +277,8 @@ impl<'a> Replay<'a> {
                 let activity = self.end_activity(a.scheduled_event_id, a.started_event_id)?;
                 // The close may have been buffered during the workflow task that requested the cancellation again.
                 let requested = self.event(activity.cancel_requested).map(|(_, time)| time);
-                let has_waited = activity.earlier_request != 0 && requested.is_some_and(|it| time(event) <= it);
-                if !has_waited || a.latest_cancel_requested_event_id != activity.earlier_request {
+                let was_buffered = activity.earlier_request != 0 && requested.is_some_and(|it| time(event) <= it);
+                if !was_buffered || a.latest_cancel_requested_event_id != activity.earlier_request {
                     same("its cancellation request", a.latest_cancel_requested_event_id, activity.cancel_requested)?;
                 }
             }
@@ -326,7 +333,7 @@ impl<'a> Replay<'a> {
             | E::WorkflowExecutionStartedEventAttributes(_) => {}
             _ => return Ok(()),
         }
-        self.news = id;
+        self.last_external_event = id;
         Ok(())
     }
 
@@ -367,7 +374,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Applies events about the run as a whole.
-    fn of_run(&mut self, event: &HistoryEvent, attributes: &'a E) -> Verdict {
+    fn apply_run_event(&mut self, event: &HistoryEvent, attributes: &'a E) -> Verdict {
         let now = time(event);
         match attributes {
             E::WorkflowExecutionStartedEventAttributes(a) => {
@@ -379,7 +386,7 @@ impl<'a> Replay<'a> {
             }
             E::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 self.priority = a.priority.as_ref().map_or(self.priority, |priority| priority.priority_key);
-                self.joined.extend(Some(&a.attached_request_id).filter(|id| !id.is_empty()));
+                self.attached.extend(Some(&a.attached_request_id).filter(|id| !id.is_empty()));
             }
             E::WorkflowExecutionPausedEventAttributes(_) => {
                 require(!std::mem::replace(&mut self.is_paused, true), "the run is not paused already")?
@@ -419,7 +426,7 @@ fn upsert<'a>(all: &mut BTreeMap<&'a String, &'a Payload>, new: impl Iterator<It
 }
 
 /// The maximum time for which a worker may keep extending a workflow task.
-const LONGEST_TASK: Duration = Duration::from_mins(30);
+const MAX_TASK_DURATION: Duration = Duration::from_mins(30);
 
 const PENDING: &str = "what it ends is pending";
 const NOT_PENDING: &str = "what it refers to is not pending";

@@ -10,7 +10,10 @@ use proto::temporal::api::{
 };
 use replicator::time::proto_duration;
 
-use super::{Do, Errand, Facts, Program, activity, child, child_name, command, is_over, retry_policy, timer};
+use super::{
+    ActivityKind, HistoryView, Instruction, Program, activity, child, child_name, command, resolution_of, retry_policy,
+    timer,
+};
 
 /// A less common step, or a start option.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -18,23 +21,23 @@ pub enum Extra {
     /// A long timer and an activity race a short timer, and are cancelled when it fires.
     Race,
     /// An activity with few attempts or short timeouts. The program continues whatever the outcome.
-    Try,
+    FlakyActivity,
     /// Change the memo and a search attribute.
-    Note,
+    Upsert,
     /// Start a child, and do not wait for it to close.
-    Leave,
+    DetachedChild,
     /// Start a child, request its cancellation, and wait for it to close.
-    Stop,
+    CancelledChild,
     /// Wait for a child that fails, times out or continues as new.
-    Adopt,
+    FailingChild,
     /// The workflow's maximum number of attempts.
     Retry,
     /// The run timeout, in seconds.
-    Limit,
+    RunTimeout,
     /// The execution timeout, in units of two seconds.
-    Expire,
+    ExecutionTimeout,
     /// The start delay, in half seconds.
-    Delay,
+    StartDelay,
     /// The id may be reused: after any close (1), after an unsuccessful close (2), or immediately (3).
     Reuse,
     /// The client requests an eager start.
@@ -43,9 +46,11 @@ pub enum Extra {
 
 impl Extra {
     /// The steps, which a worker executes.
-    pub const STEPS: [Self; 6] = [Self::Race, Self::Try, Self::Note, Self::Leave, Self::Stop, Self::Adopt];
+    pub const STEPS: [Self; 6] =
+        [Self::Race, Self::FlakyActivity, Self::Upsert, Self::DetachedChild, Self::CancelledChild, Self::FailingChild];
     /// The start options.
-    pub const OPTIONS: [Self; 6] = [Self::Retry, Self::Limit, Self::Expire, Self::Delay, Self::Reuse, Self::Eager];
+    pub const OPTIONS: [Self; 6] =
+        [Self::Retry, Self::RunTimeout, Self::ExecutionTimeout, Self::StartDelay, Self::Reuse, Self::Eager];
 
     pub(super) fn name(self) -> &'static str {
         ["race", "try", "note", "leave", "stop", "adopt", "retry", "limit", "expire", "delay", "reuse", "eager"]
@@ -57,20 +62,28 @@ impl Extra {
     }
 
     /// Appends the step's commands. Returns whether the step is done.
-    pub(super) fn decide(self, step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+    pub(super) fn decide(
+        self,
+        step: usize,
+        variant: u32,
+        facts: &HistoryView<'_>,
+        commands: &mut Vec<Command>,
+    ) -> bool {
         match self {
             Self::Race => race(step, variant, facts, commands),
-            Self::Try => attempt(step, variant, facts, commands).is_some_and(|(_, is_over)| is_over),
-            Self::Note => note(step, variant, facts, commands),
-            Self::Leave => start_child(step, "timer:2500", variant, facts, commands),
-            Self::Stop => {
-                start_child(step, "timer:2500", variant, facts, commands) && stop_child(step, facts, commands)
+            Self::FlakyActivity => flaky_activity(step, variant, facts, commands).is_some_and(|(_, is_over)| is_over),
+            Self::Upsert => upsert_attributes(step, variant, facts, commands),
+            Self::DetachedChild => start_child(step, "timer:2500", variant, facts, commands),
+            Self::CancelledChild => {
+                start_child(step, "timer:2500", variant, facts, commands) && cancel_child(step, facts, commands)
             }
-            Self::Adopt => {
+            Self::FailingChild => {
                 let program = ["fail", "retry:2 fail", "limit:1 timer:2000", "again"][variant as usize % 4];
                 start_child(step, program, variant, facts, commands) && child(step, 0, "", facts, commands)
             }
-            Self::Retry | Self::Limit | Self::Expire | Self::Delay | Self::Reuse | Self::Eager => true,
+            Self::Retry | Self::RunTimeout | Self::ExecutionTimeout | Self::StartDelay | Self::Reuse | Self::Eager => {
+                true
+            }
         }
     }
 }
@@ -78,9 +91,9 @@ impl Extra {
 impl Program {
     /// The value of an option, if the program sets it.
     #[must_use]
-    pub fn option(&self, wanted: Extra) -> Option<u32> {
+    pub fn option(&self, option: Extra) -> Option<u32> {
         self.0.iter().find_map(|step| match step {
-            Do::Extra(extra, number) if *extra == wanted => Some(*number),
+            Instruction::Extra(extra, number) if *extra == option => Some(*number),
             _ => None,
         })
     }
@@ -101,12 +114,12 @@ impl Program {
             input: Some(self.to_input()),
             cron_schedule: self.schedule().into(),
             retry_policy: self.option(Extra::Retry).map(attempts),
-            workflow_run_timeout: time(Extra::Limit, 1_000),
-            workflow_execution_timeout: time(Extra::Expire, 2_000),
-            workflow_start_delay: time(Extra::Delay, 500),
+            workflow_run_timeout: time(Extra::RunTimeout, 1_000),
+            workflow_execution_timeout: time(Extra::ExecutionTimeout, 2_000),
+            workflow_start_delay: time(Extra::StartDelay, 500),
             request_eager_execution: self.option(Extra::Eager).is_some(),
-            memo: self.option(Extra::Note).map(|_| memo("started")),
-            search_attributes: self.option(Extra::Note).map(|_| noted("[\"started\"]")),
+            memo: self.option(Extra::Upsert).map(|_| memo("started")),
+            search_attributes: self.option(Extra::Upsert).map(|_| search_attributes_with("[\"started\"]")),
             workflow_id_reuse_policy: reuse.into(),
             workflow_id_conflict_policy: conflict.into(),
             ..Default::default()
@@ -114,11 +127,11 @@ impl Program {
     }
 }
 
-fn race(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+fn race(step: usize, variant: u32, facts: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
     let (timer_id, long) = (format!("{step}.long"), [50, 3_600_000][variant as usize % 2]);
     let short = Duration::from_millis(100) * (1 + variant);
     let is_long_over = timer(timer_id.clone(), short + Duration::from_millis(long), facts, commands);
-    let activity = attempt(step, 0, facts, commands);
+    let activity = flaky_activity(step, 0, facts, commands);
     if !timer(format!("{step}.short"), short, facts, commands) {
         return false;
     }
@@ -127,7 +140,7 @@ fn race(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command
         commands.push(command(CommandType::CancelTimer, cancel));
     }
     let Some((scheduled_event_id, false)) = activity else { return true };
-    if !facts.stopped.contains(&scheduled_event_id) {
+    if !facts.cancel_requests.contains(&scheduled_event_id) {
         let cancel = api::RequestCancelActivityTaskCommandAttributes { scheduled_event_id };
         commands.push(command(
             CommandType::RequestCancelActivityTask,
@@ -138,13 +151,18 @@ fn race(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command
 }
 
 /// Schedules an activity once. Returns its scheduled event and whether it is closed.
-fn attempt(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> Option<(i64, bool)> {
+fn flaky_activity(
+    step: usize,
+    variant: u32,
+    facts: &HistoryView<'_>,
+    commands: &mut Vec<Command>,
+) -> Option<(i64, bool)> {
     let id = format!("{step}.try");
     if let Some((event, _)) = facts.scheduled.iter().find(|(_, name)| *name == id) {
         return Some((*event, facts.ended.iter().any(|(ended, _)| ended == event)));
     }
-    let mut wanted = activity(id, Errand::Plain);
-    if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut wanted.attributes {
+    let mut schedule = activity(id, ActivityKind::Plain);
+    if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut schedule.attributes {
         let time = |millis| Some(proto_duration(Duration::from_millis(millis)));
         let retry = activity.retry_policy.get_or_insert_default();
         match variant {
@@ -159,20 +177,22 @@ fn attempt(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Comm
             _ => activity.schedule_to_close_timeout = time(500),
         }
     }
-    commands.push(wanted);
+    commands.push(schedule);
     None
 }
 
-fn note(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+fn upsert_attributes(step: usize, variant: u32, facts: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
     let key = format!("step {step}");
-    if !facts.noted.contains(&key.as_str()) {
+    if !facts.memo_keys.contains(&key.as_str()) {
         let memo = api::ModifyWorkflowPropertiesCommandAttributes { upserted_memo: Some(memo(&key)) };
         commands.push(command(
             CommandType::ModifyWorkflowProperties,
             Attributes::ModifyWorkflowPropertiesCommandAttributes(memo),
         ));
         if let Some(value) = ["[]", "[\"noted\"]"].get(variant as usize % 3) {
-            let upsert = api::UpsertWorkflowSearchAttributesCommandAttributes { search_attributes: Some(noted(value)) };
+            let upsert = api::UpsertWorkflowSearchAttributesCommandAttributes {
+                search_attributes: Some(search_attributes_with(value)),
+            };
             commands.push(command(
                 CommandType::UpsertWorkflowSearchAttributes,
                 Attributes::UpsertWorkflowSearchAttributesCommandAttributes(upsert),
@@ -183,10 +203,10 @@ fn note(step: usize, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command
 }
 
 /// Returns whether the child has started, or never will.
-fn start_child(step: usize, program: &str, variant: u32, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+fn start_child(step: usize, program: &str, variant: u32, facts: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
     let name = child_name(facts.run, step);
-    if let Some((event, _)) = facts.begun.iter().find(|(_, begun)| *begun == name) {
-        return facts.children.contains(event) || facts.over.contains(event);
+    if let Some((event, _)) = facts.initiated.iter().find(|(_, begun)| *begun == name) {
+        return facts.children.contains(event) || facts.resolved.contains(event);
     }
     child(step, 0, "", facts, commands);
     let last = commands.last_mut().and_then(|last| last.attributes.as_mut());
@@ -196,15 +216,15 @@ fn start_child(step: usize, program: &str, variant: u32, facts: &Facts<'_>, comm
         child.parent_close_policy = policies[variant as usize % 3].into();
         (child.input, child.retry_policy, child.workflow_run_timeout) =
             (start.input, start.retry_policy, start.workflow_run_timeout);
-        (child.memo, child.search_attributes) = (Some(memo("child")), Some(noted("[\"child\"]")));
+        (child.memo, child.search_attributes) = (Some(memo("child")), Some(search_attributes_with("[\"child\"]")));
     }
     false
 }
 
-fn stop_child(step: usize, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+fn cancel_child(step: usize, facts: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
     let reason = format!("stop {step}");
-    let is_told = is_over(&reason, facts);
-    if is_told.is_none() {
+    let is_delivered = resolution_of(&reason, facts);
+    if is_delivered.is_none() {
         let workflow_id = child_name(facts.run, step);
         let cancel = api::RequestCancelExternalWorkflowExecutionCommandAttributes {
             workflow_id,
@@ -217,15 +237,15 @@ fn stop_child(step: usize, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bo
             Attributes::RequestCancelExternalWorkflowExecutionCommandAttributes(cancel),
         ));
     }
-    is_told == Some(true) && child(step, 0, "", facts, commands)
+    is_delivered == Some(true) && child(step, 0, "", facts, commands)
 }
 
 pub(super) fn memo(key: &str) -> Memo {
     Memo { fields: [(key.into(), json("true"))].into() }
 }
 
-fn noted(value: &'static str) -> SearchAttributes {
-    SearchAttributes { indexed_fields: [(NOTE.into(), json(value))].into() }
+fn search_attributes_with(value: &'static str) -> SearchAttributes {
+    SearchAttributes { indexed_fields: [(SEARCH_ATTRIBUTE.into(), json(value))].into() }
 }
 
 /// JSON as a payload.
@@ -234,4 +254,4 @@ pub(crate) fn json(text: &'static str) -> Payload {
 }
 
 /// The search attribute that programs set. Every namespace has it.
-pub(crate) const NOTE: &str = "TemporalChangeVersion";
+pub(crate) const SEARCH_ATTRIBUTE: &str = "TemporalChangeVersion";

@@ -9,18 +9,18 @@ use super::{json, payloads};
 use crate::random::Random;
 
 /// The binary checksum that marks a deliberately invalid completion for the checkers.
-pub(crate) const CARELESS: &str = "careless";
+pub(crate) const INVALID_CHECKSUM_MARKER: &str = "careless";
 /// The maximum payload size in simulated clusters, in bytes.
-pub(crate) const LARGEST: usize = 2_000;
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 2_000;
 
 /// Makes one of the commands invalid. Returns whether that was possible.
-pub(crate) fn spoil(commands: &mut Vec<Command>, random: &mut Random) -> bool {
+pub(crate) fn corrupt(commands: &mut Vec<Command>, random: &mut Random) -> bool {
     if commands.is_empty() {
         return false;
     }
     let at = random.index(commands.len());
     let name = if random.chance(500_000) { String::new() } else { "x".repeat(1_001) };
-    let large = Some(payloads(vec![0; LARGEST + 1]));
+    let large = Some(payloads(vec![0; MAX_PAYLOAD_BYTES + 1]));
     let unknown = Some(SearchAttributes { indexed_fields: [("Unknown".into(), json("1"))].into() });
     let Some(attributes) = &mut commands[at].attributes else { return false };
     match (attributes, random.below(7)) {
@@ -33,7 +33,7 @@ pub(crate) fn spoil(commands: &mut Vec<Command>, random: &mut Random) -> bool {
         ) => {
             commands.insert(at, commands[at].clone());
         }
-        (Attributes::ScheduleActivityTaskCommandAttributes(activity), how) => match how {
+        (Attributes::ScheduleActivityTaskCommandAttributes(activity), variant) => match variant {
             0 => activity.activity_id = name,
             1 => activity.activity_type.get_or_insert_default().name = name,
             2 => (activity.start_to_close_timeout, activity.schedule_to_close_timeout) = (None, None),
@@ -41,7 +41,7 @@ pub(crate) fn spoil(commands: &mut Vec<Command>, random: &mut Random) -> bool {
             4 => activity.retry_policy = bad_policy(random),
             _ => activity.input = large,
         },
-        (Attributes::StartChildWorkflowExecutionCommandAttributes(child), how) => match how {
+        (Attributes::StartChildWorkflowExecutionCommandAttributes(child), variant) => match variant {
             0 => child.workflow_id = name,
             1 => child.workflow_type.get_or_insert_default().name = name,
             2 => child.cron_schedule = "61 * * * *".into(),
@@ -50,7 +50,7 @@ pub(crate) fn spoil(commands: &mut Vec<Command>, random: &mut Random) -> bool {
             5 => child.search_attributes = unknown,
             _ => child.input = large,
         },
-        (Attributes::ContinueAsNewWorkflowExecutionCommandAttributes(next), how) => match how {
+        (Attributes::ContinueAsNewWorkflowExecutionCommandAttributes(next), variant) => match variant {
             0 | 1 => next.backoff_start_interval.get_or_insert_default().nanos = -1,
             2 | 3 => next.retry_policy = bad_policy(random),
             4 | 5 => next.search_attributes = unknown,

@@ -29,26 +29,26 @@ use proto::temporal::api::{
     workflowservice::v1::StartActivityExecutionRequest,
 };
 use replicator::{
-    history::event::{self, OperationNews, TieNews},
+    history::event::{self, ExternalEvent, OperationEvent},
     time::proto_duration,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::plan::{tenant_name, workflow_name};
+use crate::plan::{namespace_name, workflow_name};
 
 pub use extras::Extra;
-pub(crate) use extras::{NOTE, json};
+pub(crate) use extras::{SEARCH_ATTRIBUTE, json};
 
 /// The queue that every worker polls.
 pub const QUEUE: &str = "errands";
 
 /// A workflow's program.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Program(pub Vec<Do>);
+pub struct Program(pub Vec<Instruction>);
 
 /// One step of a program. The next step starts when it is done.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Do {
+pub enum Instruction {
     /// Run this many activities in parallel.
     Activities(u32),
     /// Wait for a timer.
@@ -58,25 +58,25 @@ pub enum Do {
     /// Record a marker.
     Mark,
     /// Continue as new with the remaining steps.
-    Again,
+    ContinueAsNew,
     /// Transfer this amount at the bank: one activity withdraws it, and then another deposits it.
-    Pay(u32),
+    Transfer(u32),
     /// Signal the workflow with this number, from an activity.
-    Pass(u32),
+    SignalFromActivity(u32),
     /// Start a child that runs this many activities, and wait for it to close.
     Child(u32),
     /// Signal the workflow with this number, and wait until the signal is delivered or has failed.
-    Tell(u32),
+    SignalExternal(u32),
     /// Start a child in another namespace, and wait for it to close.
-    ChildIn(Abroad),
+    ChildIn(RemoteTarget),
     /// Signal a workflow in another namespace, and wait until the signal is delivered or has failed.
-    TellIn(Abroad),
+    SignalExternalIn(RemoteTarget),
     /// Call a Nexus handler of a namespace, and wait for the operation to end. The number selects one of [`HANDLERS`].
-    Operation(Abroad),
+    Operation(RemoteTarget),
     /// Start this many timers in parallel, at multiples of a tenth of a second, and wait for all of them.
-    Lattice(u32),
+    ParallelTimers(u32),
     /// The workflow has a cron schedule, and ends with the run of this number.
-    Repeat(u32),
+    Cron(u32),
     /// A less common step, or a start option. The number selects among its variants.
     Extra(Extra, u32),
     /// Fail.
@@ -85,36 +85,36 @@ pub enum Do {
 
 /// A target in another namespace, written as one number: `20003` is 3 in namespace 2.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Abroad {
+pub struct RemoteTarget {
     /// The number of the namespace.
     pub namespace: u32,
     /// The step's argument in that namespace.
     pub number: u32,
 }
 
-impl Abroad {
+impl RemoteTarget {
     fn read(number: u32) -> Self {
-        Self { namespace: number / APART, number: number % APART }
+        Self { namespace: number / NAMESPACE_FACTOR, number: number % NAMESPACE_FACTOR }
     }
 }
 
-impl fmt::Display for Abroad {
+impl fmt::Display for RemoteTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        (self.namespace * APART + self.number).fmt(f)
+        (self.namespace * NAMESPACE_FACTOR + self.number).fmt(f)
     }
 }
 
-const APART: u32 = 10_000;
+const NAMESPACE_FACTOR: u32 = 10_000;
 
 /// Workers reject an update whose id has this suffix.
 pub(crate) const BAD_UPDATE: &str = "-bad";
 
 /// The type of activities without side effects.
-pub const ORDINARY: &str = "errand";
+pub const PLAIN_ACTIVITY_TYPE: &str = "errand";
 
 /// What an activity does: its type and its input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Errand {
+pub enum ActivityKind {
     /// No side effect.
     Plain,
     /// Withdraw this amount from an account.
@@ -122,10 +122,10 @@ pub enum Errand {
     /// Deposit this amount into an account.
     Deposit(u32),
     /// Signal the workflow with this number.
-    Pass(u32),
+    Signal(u32),
 }
 
-impl Errand {
+impl ActivityKind {
     /// The kind of an activity that was scheduled with this type and input.
     #[must_use]
     pub fn of(activity_type: &str, input: Option<&Payloads>) -> Self {
@@ -133,24 +133,24 @@ impl Errand {
         match activity_type {
             "withdraw" => Self::Withdraw(number),
             "deposit" => Self::Deposit(number),
-            "pass" => Self::Pass(number),
+            "pass" => Self::Signal(number),
             _ => Self::Plain,
         }
     }
 
     fn name(self) -> &'static str {
         match self {
-            Self::Plain => ORDINARY,
+            Self::Plain => PLAIN_ACTIVITY_TYPE,
             Self::Withdraw(_) => "withdraw",
             Self::Deposit(_) => "deposit",
-            Self::Pass(_) => "pass",
+            Self::Signal(_) => "pass",
         }
     }
 
     fn input(self) -> Option<Payloads> {
         match self {
             Self::Plain => None,
-            Self::Withdraw(number) | Self::Deposit(number) | Self::Pass(number) => {
+            Self::Withdraw(number) | Self::Deposit(number) | Self::Signal(number) => {
                 Some(payloads(number.to_string().into_bytes()))
             }
         }
@@ -161,15 +161,15 @@ impl Program {
     /// The program's cron schedule; empty if it has none.
     #[must_use]
     pub fn schedule(&self) -> &'static str {
-        if self.0.iter().any(|step| matches!(step, Do::Repeat(_))) { "@every 1s" } else { "" }
+        if self.0.iter().any(|step| matches!(step, Instruction::Cron(_))) { "@every 1s" } else { "" }
     }
 
     /// The commands with which a worker completes a workflow task with this history.
     #[must_use]
     pub fn decide<'a>(&self, history: impl IntoIterator<Item = &'a HistoryEvent>) -> Vec<Command> {
-        let facts = Facts::of(history);
-        let is_last = self.0.iter().any(|step| matches!(step, Do::Repeat(runs) if facts.repeated + 1 >= *runs));
-        if facts.cancel_requested || is_last {
+        let view = HistoryView::of(history);
+        let is_last = self.0.iter().any(|step| matches!(step, Instruction::Cron(runs) if view.cron_runs + 1 >= *runs));
+        if view.cancel_requested || is_last {
             let attributes = CancelWorkflowExecutionCommandAttributes::default();
             return vec![command(
                 CommandType::CancelWorkflowExecution,
@@ -179,31 +179,38 @@ impl Program {
         let mut commands = Vec::new();
         for (number, step) in self.0.iter().enumerate() {
             let is_done = match step {
-                Do::Activities(count) => {
-                    let all = (0..*count).map(|place| errand((number, place), Errand::Plain, &facts, &mut commands));
+                Instruction::Activities(count) => {
+                    let all = (0..*count)
+                        .map(|place| run_activity((number, place), ActivityKind::Plain, &view, &mut commands));
                     all.fold(true, |all, is_done| all & is_done)
                 }
-                Do::Pay(amount) => {
-                    errand((number, 0), Errand::Withdraw(*amount), &facts, &mut commands)
-                        && errand((number, 1), Errand::Deposit(*amount), &facts, &mut commands)
+                Instruction::Transfer(amount) => {
+                    run_activity((number, 0), ActivityKind::Withdraw(*amount), &view, &mut commands)
+                        && run_activity((number, 1), ActivityKind::Deposit(*amount), &view, &mut commands)
                 }
-                Do::Pass(to) => errand((number, 0), Errand::Pass(*to), &facts, &mut commands),
-                Do::Child(size) => child(number, *size, "", &facts, &mut commands),
-                Do::Tell(to) => tell(number, *to, "", &facts, &mut commands),
-                Do::ChildIn(there) => child(number, there.number, &tenant_name(there.namespace), &facts, &mut commands),
-                Do::TellIn(there) => tell(number, there.number, &tenant_name(there.namespace), &facts, &mut commands),
-                Do::Operation(there) => operation(number, *there, &facts, &mut commands),
-                Do::Timer(time) => timer(number.to_string(), *time, &facts, &mut commands),
-                Do::Lattice(count) => {
+                Instruction::SignalFromActivity(to) => {
+                    run_activity((number, 0), ActivityKind::Signal(*to), &view, &mut commands)
+                }
+                Instruction::Child(size) => child(number, *size, "", &view, &mut commands),
+                Instruction::SignalExternal(to) => signal_external(number, *to, "", &view, &mut commands),
+                Instruction::ChildIn(target) => {
+                    child(number, target.number, &namespace_name(target.namespace), &view, &mut commands)
+                }
+                Instruction::SignalExternalIn(target) => {
+                    signal_external(number, target.number, &namespace_name(target.namespace), &view, &mut commands)
+                }
+                Instruction::Operation(target) => operation(number, *target, &view, &mut commands),
+                Instruction::Timer(time) => timer(number.to_string(), *time, &view, &mut commands),
+                Instruction::ParallelTimers(count) => {
                     let all = (1..=*count)
-                        .map(|place| timer(format!("{number}.{place}"), GRID * place, &facts, &mut commands));
+                        .map(|place| timer(format!("{number}.{place}"), GRID * place, &view, &mut commands));
                     all.fold(true, |all, is_done| all & is_done)
                 }
-                Do::Signals(count) => facts.signals >= *count,
-                Do::Repeat(_) => true,
-                Do::Extra(extra, variant) => extra.decide(number, *variant, &facts, &mut commands),
-                Do::Mark => {
-                    if facts.markers <= self.0[..number].iter().filter(|step| **step == Do::Mark).count() {
+                Instruction::Signals(count) => view.signals >= *count,
+                Instruction::Cron(_) => true,
+                Instruction::Extra(extra, variant) => extra.decide(number, *variant, &view, &mut commands),
+                Instruction::Mark => {
+                    if view.markers <= self.0[..number].iter().filter(|step| **step == Instruction::Mark).count() {
                         let attributes =
                             RecordMarkerCommandAttributes { marker_name: "mark".into(), ..Default::default() };
                         commands.push(command(
@@ -213,11 +220,11 @@ impl Program {
                     }
                     true
                 }
-                Do::Again => {
-                    commands.push(again(&Self(self.0[number + 1..].into())));
+                Instruction::ContinueAsNew => {
+                    commands.push(continue_as_new(&Self(self.0[number + 1..].into())));
                     return commands;
                 }
-                Do::Fail => {
+                Instruction::Fail => {
                     let attributes = FailWorkflowExecutionCommandAttributes { failure: Some(failure("it had to")) };
                     commands.push(command(
                         CommandType::FailWorkflowExecution,
@@ -230,8 +237,8 @@ impl Program {
                 return commands;
             }
         }
-        let told = if self.schedule().is_empty() { facts.signals } else { facts.repeated + 1 };
-        let result = Some(payloads(told.to_string().into_bytes()));
+        let count_to_return = if self.schedule().is_empty() { view.signals } else { view.cron_runs + 1 };
+        let result = Some(payloads(count_to_return.to_string().into_bytes()));
         let attributes = CompleteWorkflowExecutionCommandAttributes { result };
         commands.push(command(
             CommandType::CompleteWorkflowExecution,
@@ -263,25 +270,25 @@ impl Program {
                 let (name, number) = word.split_once(':').unwrap_or((word, "1"));
                 let number: u32 = number.parse().ok()?;
                 Some(match name {
-                    "act" => Do::Activities(number),
-                    "timer" => Do::Timer(Duration::from_millis(u64::from(number))),
-                    "signals" => Do::Signals(number),
-                    "mark" => Do::Mark,
-                    "again" => Do::Again,
-                    "pay" => Do::Pay(number),
-                    "pass" => Do::Pass(number),
-                    "lattice" => Do::Lattice(number),
-                    "child" => Do::Child(number),
-                    "tell" => Do::Tell(number),
-                    "child-in" => Do::ChildIn(Abroad::read(number)),
-                    "tell-in" => Do::TellIn(Abroad::read(number)),
-                    "nexus" => Do::Operation(Abroad::read(number)),
-                    "repeat" => Do::Repeat(number),
-                    "fail" => Do::Fail,
-                    name => Do::Extra(Extra::named(name)?, number),
+                    "act" => Instruction::Activities(number),
+                    "timer" => Instruction::Timer(Duration::from_millis(u64::from(number))),
+                    "signals" => Instruction::Signals(number),
+                    "mark" => Instruction::Mark,
+                    "again" => Instruction::ContinueAsNew,
+                    "pay" => Instruction::Transfer(number),
+                    "pass" => Instruction::SignalFromActivity(number),
+                    "lattice" => Instruction::ParallelTimers(number),
+                    "child" => Instruction::Child(number),
+                    "tell" => Instruction::SignalExternal(number),
+                    "child-in" => Instruction::ChildIn(RemoteTarget::read(number)),
+                    "tell-in" => Instruction::SignalExternalIn(RemoteTarget::read(number)),
+                    "nexus" => Instruction::Operation(RemoteTarget::read(number)),
+                    "repeat" => Instruction::Cron(number),
+                    "fail" => Instruction::Fail,
+                    name => Instruction::Extra(Extra::named(name)?, number),
                 })
             })
-            .collect::<Option<Vec<Do>>>()
+            .collect::<Option<Vec<Instruction>>>()
             .map(Self)
     }
 }
@@ -303,22 +310,22 @@ impl fmt::Display for Program {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.0 {
             match step {
-                Do::Activities(count) => write!(f, "act:{count} ")?,
-                Do::Timer(time) => write!(f, "timer:{} ", time.as_millis())?,
-                Do::Signals(count) => write!(f, "signals:{count} ")?,
-                Do::Mark => f.write_str("mark ")?,
-                Do::Again => f.write_str("again ")?,
-                Do::Pay(amount) => write!(f, "pay:{amount} ")?,
-                Do::Pass(to) => write!(f, "pass:{to} ")?,
-                Do::Lattice(count) => write!(f, "lattice:{count} ")?,
-                Do::Child(size) => write!(f, "child:{size} ")?,
-                Do::Tell(to) => write!(f, "tell:{to} ")?,
-                Do::ChildIn(there) => write!(f, "child-in:{there} ")?,
-                Do::TellIn(there) => write!(f, "tell-in:{there} ")?,
-                Do::Operation(there) => write!(f, "nexus:{there} ")?,
-                Do::Repeat(runs) => write!(f, "repeat:{runs} ")?,
-                Do::Extra(extra, variant) => write!(f, "{}:{variant} ", extra.name())?,
-                Do::Fail => f.write_str("fail ")?,
+                Instruction::Activities(count) => write!(f, "act:{count} ")?,
+                Instruction::Timer(time) => write!(f, "timer:{} ", time.as_millis())?,
+                Instruction::Signals(count) => write!(f, "signals:{count} ")?,
+                Instruction::Mark => f.write_str("mark ")?,
+                Instruction::ContinueAsNew => f.write_str("again ")?,
+                Instruction::Transfer(amount) => write!(f, "pay:{amount} ")?,
+                Instruction::SignalFromActivity(to) => write!(f, "pass:{to} ")?,
+                Instruction::ParallelTimers(count) => write!(f, "lattice:{count} ")?,
+                Instruction::Child(size) => write!(f, "child:{size} ")?,
+                Instruction::SignalExternal(to) => write!(f, "tell:{to} ")?,
+                Instruction::ChildIn(target) => write!(f, "child-in:{target} ")?,
+                Instruction::SignalExternalIn(target) => write!(f, "tell-in:{target} ")?,
+                Instruction::Operation(target) => write!(f, "nexus:{target} ")?,
+                Instruction::Cron(runs) => write!(f, "repeat:{runs} ")?,
+                Instruction::Extra(extra, variant) => write!(f, "{}:{variant} ", extra.name())?,
+                Instruction::Fail => f.write_str("fail ")?,
             }
         }
         f.write_str("end")
@@ -327,9 +334,9 @@ impl fmt::Display for Program {
 
 /// What a program reads from its history.
 #[derive(Default)]
-struct Facts<'a> {
+struct HistoryView<'a> {
     /// The number of cron runs that completed before this one.
-    repeated: u32,
+    cron_runs: u32,
     signals: u32,
     markers: usize,
     cancel_requested: bool,
@@ -344,132 +351,136 @@ struct Facts<'a> {
     /// The original run id, from the first event.
     run: &'a str,
     /// The initiating events and names of children, operations and external signals.
-    begun: Vec<(i64, &'a str)>,
+    initiated: Vec<(i64, &'a str)>,
     /// The initiating events whose outcome is known.
-    over: Vec<i64>,
+    resolved: Vec<i64>,
     /// The scheduled events of operations and activities whose cancellation was requested.
-    stopped: Vec<i64>,
+    cancel_requests: Vec<i64>,
     /// The initiating events of children that have started.
     children: Vec<i64>,
     /// Keys of the memo that were changed.
-    noted: Vec<&'a str>,
+    memo_keys: Vec<&'a str>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> HistoryView<'a> {
     fn of(history: impl IntoIterator<Item = &'a HistoryEvent>) -> Self {
-        let mut facts = Self::default();
+        let mut view = Self::default();
         for event in history {
             match event.attributes.as_ref() {
                 Some(Event::WorkflowExecutionStartedEventAttributes(a)) => {
-                    facts.repeated = number(a.last_completion_result.as_ref());
-                    facts.run = &a.original_execution_run_id;
+                    view.cron_runs = number(a.last_completion_result.as_ref());
+                    view.run = &a.original_execution_run_id;
                 }
-                Some(Event::WorkflowExecutionSignaledEventAttributes(_)) => facts.signals += 1,
-                Some(Event::MarkerRecordedEventAttributes(_)) => facts.markers += 1,
-                Some(Event::WorkflowExecutionCancelRequestedEventAttributes(_)) => facts.cancel_requested = true,
+                Some(Event::WorkflowExecutionSignaledEventAttributes(_)) => view.signals += 1,
+                Some(Event::MarkerRecordedEventAttributes(_)) => view.markers += 1,
+                Some(Event::WorkflowExecutionCancelRequestedEventAttributes(_)) => view.cancel_requested = true,
                 Some(Event::ActivityTaskScheduledEventAttributes(a)) => {
-                    facts.scheduled.push((event.event_id, &a.activity_id));
+                    view.scheduled.push((event.event_id, &a.activity_id));
                 }
                 Some(Event::ActivityTaskCompletedEventAttributes(a)) => {
-                    facts.ended.push((a.scheduled_event_id, true));
+                    view.ended.push((a.scheduled_event_id, true));
                 }
-                Some(Event::ActivityTaskFailedEventAttributes(a)) => facts.ended.push((a.scheduled_event_id, false)),
-                Some(Event::ActivityTaskTimedOutEventAttributes(a)) => facts.ended.push((a.scheduled_event_id, false)),
-                Some(Event::ActivityTaskCanceledEventAttributes(a)) => facts.ended.push((a.scheduled_event_id, false)),
+                Some(Event::ActivityTaskFailedEventAttributes(a)) => view.ended.push((a.scheduled_event_id, false)),
+                Some(Event::ActivityTaskTimedOutEventAttributes(a)) => view.ended.push((a.scheduled_event_id, false)),
+                Some(Event::ActivityTaskCanceledEventAttributes(a)) => view.ended.push((a.scheduled_event_id, false)),
                 Some(Event::StartChildWorkflowExecutionInitiatedEventAttributes(a)) => {
-                    facts.begun.push((event.event_id, &a.workflow_id));
+                    view.initiated.push((event.event_id, &a.workflow_id));
                 }
                 Some(Event::SignalExternalWorkflowExecutionInitiatedEventAttributes(a)) => {
-                    facts.begun.push((event.event_id, &a.signal_name));
+                    view.initiated.push((event.event_id, &a.signal_name));
                 }
                 Some(attributes)
-                    if event::of_tie(attributes).is_some_and(|(_, news)| news != TieNews::ChildStarted) =>
+                    if event::external_event(attributes)
+                        .is_some_and(|(_, update)| update != ExternalEvent::ChildStarted) =>
                 {
-                    facts.over.extend(event::of_tie(attributes).map(|(begun, _)| begun.0));
+                    view.resolved.extend(event::external_event(attributes).map(|(begun, _)| begun.0));
                 }
                 Some(Event::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(a)) => {
-                    facts.begun.push((event.event_id, &a.reason))
+                    view.initiated.push((event.event_id, &a.reason))
                 }
                 Some(Event::ChildWorkflowExecutionStartedEventAttributes(a)) => {
-                    facts.children.push(a.initiated_event_id)
+                    view.children.push(a.initiated_event_id)
                 }
-                Some(Event::ActivityTaskCancelRequestedEventAttributes(a)) => facts.stopped.push(a.scheduled_event_id),
+                Some(Event::ActivityTaskCancelRequestedEventAttributes(a)) => {
+                    view.cancel_requests.push(a.scheduled_event_id)
+                }
                 Some(Event::WorkflowPropertiesModifiedEventAttributes(a)) => {
-                    facts.noted.extend(a.upserted_memo.iter().flat_map(|memo| memo.fields.keys()).map(String::as_str));
+                    view.memo_keys
+                        .extend(a.upserted_memo.iter().flat_map(|memo| memo.fields.keys()).map(String::as_str));
                 }
-                Some(Event::TimerCanceledEventAttributes(a)) => facts.fired.push(&a.timer_id),
-                Some(Event::TimerStartedEventAttributes(a)) => facts.timers.push(&a.timer_id),
-                Some(Event::TimerFiredEventAttributes(a)) => facts.fired.push(&a.timer_id),
+                Some(Event::TimerCanceledEventAttributes(a)) => view.fired.push(&a.timer_id),
+                Some(Event::TimerStartedEventAttributes(a)) => view.timers.push(&a.timer_id),
+                Some(Event::TimerFiredEventAttributes(a)) => view.fired.push(&a.timer_id),
                 Some(Event::NexusOperationScheduledEventAttributes(a)) => {
-                    facts.begun.push((event.event_id, &a.service))
+                    view.initiated.push((event.event_id, &a.service))
                 }
                 Some(Event::NexusOperationCancelRequestedEventAttributes(a)) => {
-                    facts.stopped.push(a.scheduled_event_id)
+                    view.cancel_requests.push(a.scheduled_event_id)
                 }
                 other => {
-                    if let Some((scheduled, OperationNews::Closed(_))) = other.and_then(event::of_operation) {
-                        facts.over.push(scheduled.0);
+                    if let Some((scheduled, OperationEvent::Closed(_))) = other.and_then(event::operation_event) {
+                        view.resolved.push(scheduled.0);
                     }
                 }
             }
         }
-        facts
+        view
     }
 }
 
 /// Schedules an activity of a step unless it is in progress, and again if it failed. Returns whether it is done.
-fn errand(at: (usize, u32), errand: Errand, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+fn run_activity(at: (usize, u32), kind: ActivityKind, view: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
     let (step, place) = at;
     let prefix = format!("{step}.{place}.");
-    let tries = facts.scheduled.iter().filter(|(_, name)| name.starts_with(&prefix));
+    let tries = view.scheduled.iter().filter(|(_, name)| name.starts_with(&prefix));
     let ends: Vec<Option<bool>> = tries
-        .map(|(event, _)| facts.ended.iter().find(|(scheduled, _)| scheduled == event).map(|(_, well)| *well))
+        .map(|(event, _)| view.ended.iter().find(|(scheduled, _)| scheduled == event).map(|(_, succeeded)| *succeeded))
         .collect();
     match ends.last() {
         Some(Some(true)) => return true,
         Some(None) => {}
-        Some(Some(false)) | None => commands.push(activity(format!("{prefix}{}", ends.len()), errand)),
+        Some(Some(false)) | None => commands.push(activity(format!("{prefix}{}", ends.len()), kind)),
     }
     false
 }
 
 /// Whether a child or an external signal has an outcome; `None` if it was not initiated.
-fn is_over(name: &str, facts: &Facts<'_>) -> Option<bool> {
-    let begun = facts.begun.iter().find(|(_, begun)| *begun == name);
-    begun.map(|(event, _)| facts.over.contains(event))
+fn resolution_of(name: &str, view: &HistoryView<'_>) -> Option<bool> {
+    let begun = view.initiated.iter().find(|(_, begun)| *begun == name);
+    begun.map(|(event, _)| view.resolved.contains(event))
 }
 
 /// Starts a child in `namespace`, or in the run's own if that is empty. Returns whether the child is closed.
-fn child(step: usize, size: u32, namespace: &str, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
-    let workflow_id = child_name(facts.run, step);
-    let is_over = is_over(&workflow_id, facts);
-    if is_over.is_none() {
+fn child(step: usize, size: u32, namespace: &str, view: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
+    let workflow_id = child_name(view.run, step);
+    let is_resolved = resolution_of(&workflow_id, view);
+    if is_resolved.is_none() {
         let attributes = StartChildWorkflowExecutionCommandAttributes {
             namespace: namespace.into(),
             workflow_id,
             workflow_type: Some(WorkflowType { name: "errand".into() }),
             task_queue: Some(queue()),
-            input: Some(Program(vec![Do::Activities(size)]).to_input()),
-            workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
+            input: Some(Program(vec![Instruction::Activities(size)]).to_input()),
+            workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIMEOUT)),
             ..StartChildWorkflowExecutionCommandAttributes::default()
         };
         let attributes = Attributes::StartChildWorkflowExecutionCommandAttributes(attributes);
         commands.push(command(CommandType::StartChildWorkflowExecution, attributes));
     }
-    is_over.unwrap_or_default()
+    is_resolved.unwrap_or_default()
 }
 
 /// The workflow id of a child, unique across runs.
 pub(crate) fn child_name(run: &str, step: usize) -> String {
     let number = run.bytes().fold(step as u64 + 1, |sum, byte| sum.wrapping_mul(1_000_003) ^ u64::from(byte));
-    workflow_name(CHILDREN + (number % u64::from(CHILDREN)) as u32)
+    workflow_name(FIRST_CHILD + (number % u64::from(FIRST_CHILD)) as u32)
 }
 
 /// Signals another workflow; `namespace` is as in [`child`]. Returns whether the outcome is known.
-fn tell(step: usize, to: u32, namespace: &str, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
+fn signal_external(step: usize, to: u32, namespace: &str, view: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
     let signal_name = format!("told {step}");
-    let is_over = is_over(&signal_name, facts);
-    if is_over.is_none() {
+    let is_resolved = resolution_of(&signal_name, view);
+    if is_resolved.is_none() {
         let attributes = SignalExternalWorkflowExecutionCommandAttributes {
             namespace: namespace.into(),
             execution: Some(WorkflowExecution { workflow_id: workflow_name(to), run_id: String::new() }),
@@ -479,28 +490,28 @@ fn tell(step: usize, to: u32, namespace: &str, facts: &Facts<'_>, commands: &mut
         let attributes = Attributes::SignalExternalWorkflowExecutionCommandAttributes(attributes);
         commands.push(command(CommandType::SignalExternalWorkflowExecution, attributes));
     }
-    is_over.unwrap_or_default()
+    is_resolved.unwrap_or_default()
 }
 
 /// The operations that handlers offer. Most are named after the program of the workflow that they start.
-pub const HANDLERS: [&str; 6] = [AT_ONCE, "act:1", "timer:2000 again act:1", "timer:500 fail", STOPPED, NEVER];
+pub const HANDLERS: [&str; 6] = [SYNCHRONOUS, "act:1", "timer:2000 again act:1", "timer:500 fail", CANCELLED, NEVER];
 /// An operation that completes synchronously, with its request id as the result.
-pub const AT_ONCE: &str = "at once";
+pub const SYNCHRONOUS: &str = "at once";
 /// An operation whose caller requests its cancellation.
-pub const STOPPED: &str = "timer:8000";
+pub const CANCELLED: &str = "timer:8000";
 /// An operation that starts and never calls back. Its caller waits for the timeout below.
 pub const NEVER: &str = "never";
-pub(crate) const OPERATION_TIME: Duration = Duration::from_secs(3);
+pub(crate) const OPERATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Calls a handler. Returns whether the operation has ended.
-fn operation(step: usize, there: Abroad, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
-    let (service, handler) = (format!("service {step}"), HANDLERS[there.number as usize % HANDLERS.len()]);
-    let Some(&(scheduled_event_id, _)) = facts.begun.iter().find(|(_, begun)| *begun == service) else {
+fn operation(step: usize, target: RemoteTarget, view: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
+    let (service, handler) = (format!("service {step}"), HANDLERS[target.number as usize % HANDLERS.len()]);
+    let Some(&(scheduled_event_id, _)) = view.initiated.iter().find(|(_, begun)| *begun == service) else {
         let attributes = ScheduleNexusOperationCommandAttributes {
-            endpoint: tenant_name(there.namespace),
+            endpoint: namespace_name(target.namespace),
             service,
             operation: handler.into(),
-            schedule_to_close_timeout: (handler == NEVER).then(|| proto_duration(OPERATION_TIME)),
+            schedule_to_close_timeout: (handler == NEVER).then(|| proto_duration(OPERATION_TIMEOUT)),
             ..ScheduleNexusOperationCommandAttributes::default()
         };
         commands.push(command(
@@ -509,36 +520,36 @@ fn operation(step: usize, there: Abroad, facts: &Facts<'_>, commands: &mut Vec<C
         ));
         return false;
     };
-    let is_over = facts.over.contains(&scheduled_event_id);
-    if handler == STOPPED && !is_over && !facts.stopped.contains(&scheduled_event_id) {
+    let is_resolved = view.resolved.contains(&scheduled_event_id);
+    if handler == CANCELLED && !is_resolved && !view.cancel_requests.contains(&scheduled_event_id) {
         let attributes = RequestCancelNexusOperationCommandAttributes { scheduled_event_id };
         commands.push(command(
             CommandType::RequestCancelNexusOperation,
             Attributes::RequestCancelNexusOperationCommandAttributes(attributes),
         ));
     }
-    is_over
+    is_resolved
 }
 
 /// Starts a timer. Returns whether it has fired.
-fn timer(id: String, time: Duration, facts: &Facts<'_>, commands: &mut Vec<Command>) -> bool {
-    if !facts.timers.contains(&id.as_str()) {
+fn timer(id: String, time: Duration, view: &HistoryView<'_>, commands: &mut Vec<Command>) -> bool {
+    if !view.timers.contains(&id.as_str()) {
         let attributes =
             StartTimerCommandAttributes { timer_id: id.clone(), start_to_fire_timeout: Some(proto_duration(time)) };
         commands.push(command(CommandType::StartTimer, Attributes::StartTimerCommandAttributes(attributes)));
     }
-    facts.fired.contains(&id.as_str())
+    view.fired.contains(&id.as_str())
 }
 
 /// The start request of a standalone activity without side effects.
 #[must_use]
-pub fn alone(id: &str, identity: String, request_id: String) -> StartActivityExecutionRequest {
+pub fn standalone_activity(id: &str, identity: String, request_id: String) -> StartActivityExecutionRequest {
     StartActivityExecutionRequest {
         activity_id: id.to_owned(),
-        activity_type: Some(ActivityType { name: Errand::Plain.name().into() }),
+        activity_type: Some(ActivityType { name: ActivityKind::Plain.name().into() }),
         task_queue: Some(queue()),
-        start_to_close_timeout: Some(proto_duration(ACTIVITY_TIME)),
-        heartbeat_timeout: Some(proto_duration(HEARTBEAT_TIME)),
+        start_to_close_timeout: Some(proto_duration(ACTIVITY_TIMEOUT)),
+        heartbeat_timeout: Some(proto_duration(HEARTBEAT_TIMEOUT)),
         retry_policy: Some(retry_policy()),
         identity,
         request_id,
@@ -548,34 +559,34 @@ pub fn alone(id: &str, identity: String, request_id: String) -> StartActivityExe
 
 fn retry_policy() -> RetryPolicy {
     RetryPolicy {
-        initial_interval: Some(proto_duration(FIRST_RETRY)),
-        maximum_interval: Some(proto_duration(LAST_RETRY)),
+        initial_interval: Some(proto_duration(INITIAL_BACKOFF)),
+        maximum_interval: Some(proto_duration(MAX_BACKOFF)),
         backoff_coefficient: 2.0,
         ..RetryPolicy::default()
     }
 }
 
-fn activity(id: String, errand: Errand) -> Command {
+fn activity(id: String, kind: ActivityKind) -> Command {
     let attributes = ScheduleActivityTaskCommandAttributes {
         activity_id: id,
-        activity_type: Some(ActivityType { name: errand.name().into() }),
-        input: errand.input(),
+        activity_type: Some(ActivityType { name: kind.name().into() }),
+        input: kind.input(),
         task_queue: Some(queue()),
-        start_to_close_timeout: Some(proto_duration(ACTIVITY_TIME)),
-        heartbeat_timeout: Some(proto_duration(HEARTBEAT_TIME)),
+        start_to_close_timeout: Some(proto_duration(ACTIVITY_TIMEOUT)),
+        heartbeat_timeout: Some(proto_duration(HEARTBEAT_TIMEOUT)),
         retry_policy: Some(retry_policy()),
         ..ScheduleActivityTaskCommandAttributes::default()
     };
     command(CommandType::ScheduleActivityTask, Attributes::ScheduleActivityTaskCommandAttributes(attributes))
 }
 
-fn again(rest: &Program) -> Command {
+fn continue_as_new(remaining: &Program) -> Command {
     let attributes = ContinueAsNewWorkflowExecutionCommandAttributes {
         workflow_type: Some(WorkflowType { name: "errand".into() }),
         task_queue: Some(queue()),
-        input: Some(rest.to_input()),
+        input: Some(remaining.to_input()),
         memo: Some(extras::memo("continued")),
-        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
+        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIMEOUT)),
         ..ContinueAsNewWorkflowExecutionCommandAttributes::default()
     };
     command(
@@ -624,18 +635,18 @@ pub fn events(batch: &[u8]) -> Vec<HistoryEvent> {
 }
 
 /// Children are numbered from here, and other workflows below.
-const CHILDREN: u32 = 1 << 30;
+const FIRST_CHILD: u32 = 1 << 30;
 /// The start-to-close timeout of an activity.
-const ACTIVITY_TIME: Duration = Duration::from_secs(4);
+const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Parallel timers are multiples of this, so that many are due at the same time.
 const GRID: Duration = Duration::from_millis(100);
 /// The heartbeat timeout of an activity.
-const HEARTBEAT_TIME: Duration = Duration::from_secs(2);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The initial and the maximum retry interval of an activity.
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const LAST_RETRY: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// The timeout of a workflow task.
-pub const WORKFLOW_TASK_TIME: Duration = Duration::from_secs(2);
+pub const WORKFLOW_TASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,8 @@ use std::{
 
 use bytes::Bytes;
 use quorum::{
-    Decisions, Identity, Malformed, Member, MemberId, Output, Peer, Standing, Steady, Tenure, What, decisions::Versions,
+    Action, Decisions, Identity, LeaseState, Malformed, Member, MemberId, MonotonicTime, NamespaceStatus, Output, Peer,
+    decisions::Versions,
 };
 use replicator::{
     ids::{ClusterId, NamespaceId},
@@ -16,7 +17,7 @@ use replicator::{
     version::{ClusterName, FailoverVersion},
 };
 
-use super::{BEGIN, copies::Copies, namespace, plan::Plan, steady};
+use super::{BEGIN, drifted_time, namespace, plan::Plan, writes::Writes};
 use crate::random::Random;
 
 pub(super) struct Host {
@@ -28,29 +29,29 @@ pub(super) struct Host {
     disk: Option<Bytes>,
     backup: Option<Bytes>,
     /// The store incarnation.
-    store: u64,
+    store_incarnation: u64,
     ids: Random,
     rate: i64,
     /// The process incarnation: counts the starts of the process.
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     pub(super) is_up: bool,
     pub(super) is_asleep: bool,
     /// Whether the host is permanently down.
-    pub(super) is_gone: bool,
+    pub(super) is_permanently_down: bool,
     /// Whether its store has failed permanently while its process keeps running.
-    pub(super) is_storeless: bool,
+    pub(super) has_lost_store: bool,
     pub(super) buffered: Vec<proto::meridian::quorum::v1::Packet>,
     /// The members that its packets do not reach.
     pub(super) cut: BTreeSet<usize>,
     /// The extra delay of packets to this host.
     pub(super) lag: Duration,
-    pub(super) sick_since: Option<Timestamp>,
+    pub(super) unhealthy_since: Option<Timestamp>,
     /// Each namespace's active cluster and failover version, as this cluster knows them. Durable.
     pub(super) records: Vec<(ClusterName, FailoverVersion)>,
     /// The cluster's writes, by namespace. Durable.
-    pub(super) copies: Vec<Copies>,
+    pub(super) writes: Vec<Writes>,
     clusters: Vec<ClusterName>,
-    tenure: Tenure,
+    lease_state: LeaseState,
 }
 
 impl Host {
@@ -65,49 +66,49 @@ impl Host {
             member: None,
             disk: None,
             backup: None,
-            store: 1,
+            store_incarnation: 1,
             ids: Random::of(seed, "quorum's ids", number as u64),
             rate: plan.rates[number],
-            life: 0,
+            incarnation: 0,
             is_up: false,
             is_asleep: false,
-            is_gone: false,
-            is_storeless: false,
+            is_permanently_down: false,
+            has_lost_store: false,
             buffered: Vec::new(),
             cut: BTreeSet::new(),
             lag: Duration::ZERO,
-            sick_since: None,
+            unhealthy_since: None,
             records: vec![(name(0), FailoverVersion(1)); plan.namespaces],
-            copies: vec![Copies::new(plan.clusters); plan.namespaces],
+            writes: vec![Writes::new(plan.clusters); plan.namespaces],
             clusters: (0..plan.clusters).map(name).collect(),
-            tenure: Tenure::default(),
+            lease_state: LeaseState::default(),
         }
     }
 
-    fn clock(&self, now: Timestamp) -> Steady {
-        steady(now.since(BEGIN), self.rate)
+    fn clock(&self, now: Timestamp) -> MonotonicTime {
+        drifted_time(now.since(BEGIN), self.rate)
     }
 
     /// Whether both its process and its store are up.
     pub(super) fn can_write(&self) -> bool {
-        self.is_up && !self.is_storeless
+        self.is_up && !self.has_lost_store
     }
 
     /// Whether its lease lasts beyond `time`.
     pub(super) fn is_leased_at(&self, time: Timestamp) -> bool {
-        Some(self.clock(time)) < self.tenure.lease
+        Some(self.clock(time)) < self.lease_state.lease
     }
 
     /// Whether it would still know after a restart that a namespace needs a lease at a revision.
-    pub(super) fn has_stored_need(&self, id: NamespaceId, revision: u64) -> bool {
+    pub(super) fn has_stored_lease_requirement(&self, id: NamespaceId, revision: u64) -> bool {
         let known = self.member.as_ref().and_then(|member| member.decisions().namespaces.get(&id));
         let since = known.map(|governed| governed.governed_from).filter(|since| *since <= revision);
-        since.is_none_or(|since| since <= self.tenure.decisions.index)
+        since.is_none_or(|since| since <= self.lease_state.decisions.index)
     }
 
     /// Starts the process. Returns the new process incarnation.
     pub(super) fn start(&mut self, now: Timestamp, seed: u64) -> u64 {
-        self.life += 1;
+        self.incarnation += 1;
         self.is_up = true;
         let id = MemberId(self.ids.number() | 1);
         let me = Peer {
@@ -117,7 +118,8 @@ impl Host {
             versions: self.versions,
             joined: 0,
         };
-        let identity = Identity { me, life: self.store, is_restored: self.store > 1 };
+        let identity =
+            Identity { me, store_incarnation: self.store_incarnation, is_restored: self.store_incarnation > 1 };
         let member = Member::new(identity, self.disk.as_deref(), seed, self.clock(now));
         let mut member = member.expect("the member can read its own state");
         if self.versions.is_some() {
@@ -125,9 +127,9 @@ impl Host {
                 member.handle_record(namespace(number), Some(record.clone()));
             }
         }
-        self.tenure = member.tenure();
+        self.lease_state = member.lease_state();
         self.member = Some(member);
-        self.life
+        self.incarnation
     }
 
     pub(super) fn stop(&mut self) {
@@ -140,53 +142,53 @@ impl Host {
     /// Replaces the disk with an old backup. The store knows that it was restored.
     pub(super) fn restore(&mut self) {
         self.disk = self.backup.take();
-        self.store += 1;
+        self.store_incarnation += 1;
     }
 
-    pub(super) fn found(&mut self) {
-        self.with(|member| _ = member.found());
+    pub(super) fn bootstrap(&mut self) {
+        self.with(|member| _ = member.bootstrap());
     }
 
     fn with<T>(&mut self, act: impl FnOnce(&mut Member) -> T) -> Option<T> {
         let member = self.member.as_mut()?;
         let done = act(member);
-        self.tenure = member.tenure();
+        self.lease_state = member.lease_state();
         Some(done)
     }
 
     pub(super) fn tick(&mut self, now: Timestamp) {
         // A store that stays slow for long fails.
-        let is_down = |lasted: Duration| self.is_storeless || 8 <= lasted.as_secs();
-        let trouble = |lasted| quorum::Trouble { text: "sick".to_owned(), lasted, is_down: is_down(lasted) };
-        let (steady, sick) = (self.clock(now), self.sick_since.map(|since| trouble(now.since(since))));
-        let mut standings: BTreeMap<NamespaceId, Standing> = BTreeMap::new();
+        let is_down = |lasted: Duration| self.has_lost_store || 8 <= lasted.as_secs();
+        let fault_after = |lasted| quorum::ClusterFault { text: "sick".to_owned(), lasted, is_down: is_down(lasted) };
+        let (monotonic_now, fault) = (self.clock(now), self.unhealthy_since.map(|since| fault_after(now.since(since))));
+        let mut statuses: BTreeMap<NamespaceId, NamespaceStatus> = BTreeMap::new();
         if self.versions.is_some() {
-            for (number, copies) in self.copies.iter_mut().enumerate() {
-                standings.insert(namespace(number), copies.standing(now, &self.clusters));
+            for (number, writes) in self.writes.iter_mut().enumerate() {
+                statuses.insert(namespace(number), writes.status(now, &self.clusters));
             }
         }
         self.with(|member| {
-            member.handle_state(sick, standings);
-            member.handle_time(steady, now);
+            member.handle_state(fault, statuses);
+            member.handle_time(monotonic_now, now);
         });
-        for number in 0..self.copies.len() {
-            if self.can_write() && self.answers(number, now).is_some() {
-                self.copies[number].write(now, &self.clusters);
+        for number in 0..self.writes.len() {
+            if self.can_write() && self.serving_version(number, now).is_some() {
+                self.writes[number].write(now, &self.clusters);
             }
         }
     }
 
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         now: Timestamp,
         packet: &proto::meridian::quorum::v1::Packet,
     ) -> Result<(), Malformed> {
-        let steady = self.clock(now);
-        self.with(|member| member.handle_packet(steady, packet)).unwrap_or(Ok(()))
+        let monotonic_now = self.clock(now);
+        self.with(|member| member.handle_packet(monotonic_now, packet)).unwrap_or(Ok(()))
     }
 
     pub(super) fn written(&mut self, bytes: Bytes) {
-        if self.life.is_multiple_of(2) || self.backup.is_none() {
+        if self.incarnation.is_multiple_of(2) || self.backup.is_none() {
             self.backup = self.disk.replace(bytes);
         } else {
             self.disk = Some(bytes);
@@ -198,14 +200,14 @@ impl Host {
         self.with(Member::poll).flatten()
     }
 
-    pub(super) fn wish(&mut self, what: What, is_yielded: bool) {
-        self.with(|member| member.wish("operator".into(), "a wish".into(), what, is_yielded));
+    pub(super) fn submit(&mut self, action: Action, has_stepped_down: bool) {
+        self.with(|member| member.submit("operator".into(), "a wish".into(), action, has_stepped_down));
     }
 
     /// Sets or clears the synchronous replica for which callers wait.
-    pub(super) fn pair(&mut self, number: usize, partner: Option<ClusterName>) {
-        self.copies[number].pair(partner);
-        self.with(|member| member.handle_paired(namespace(number)));
+    pub(super) fn set_sync_replica(&mut self, number: usize, sync_replica: Option<ClusterName>) {
+        self.writes[number].set_sync_replica(sync_replica);
+        self.with(|member| member.handle_sync_replica_set(namespace(number)));
     }
 
     /// Applies a namespace record from another cluster or from the quorum.
@@ -221,22 +223,22 @@ impl Host {
         if self.versions.is_none() {
             return Vec::new();
         }
-        let mut news = Vec::new();
+        let mut changed = Vec::new();
         for number in 0..self.records.len() {
             let Some(governed) = decisions.namespaces.get(&namespace(number)) else { continue };
             if self.records[number].1 < governed.version {
-                let record = (governed.holder.clone(), governed.version);
+                let record = (governed.active_cluster.clone(), governed.version);
                 self.learn(number, record.clone());
-                news.push((number, record));
+                changed.push((number, record));
             }
         }
-        news
+        changed
     }
 
     /// The failover version under which this cluster serves a namespace, if it does.
-    pub(super) fn answers(&self, number: usize, now: Timestamp) -> Option<FailoverVersion> {
+    pub(super) fn serving_version(&self, number: usize, now: Timestamp) -> Option<FailoverVersion> {
         let (active, version) = &self.records[number];
-        let may = self.tenure.check(&self.name, namespace(number), *version, self.clock(now)).is_ok();
+        let may = self.lease_state.check(&self.name, namespace(number), *version, self.clock(now)).is_ok();
         (self.is_up && !self.is_asleep && *active == self.name && may).then_some(*version)
     }
 
@@ -253,11 +255,11 @@ impl Host {
     }
 
     /// The names of the members that this one has lost contact with while it leads.
-    pub(super) fn misses(&self) -> Vec<ClusterName> {
+    pub(super) fn silent_members(&self) -> Vec<ClusterName> {
         self.member.iter().flat_map(Member::silent).map(|peer| peer.name.clone()).collect()
     }
 
-    pub(super) fn is_led(&self) -> bool {
+    pub(super) fn has_leader(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.leader().is_some())
     }
 
@@ -267,10 +269,10 @@ impl Host {
     }
 
     /// Explains why this cluster does not serve a namespace.
-    pub(super) fn excuse(&self, number: usize, now: Timestamp) -> String {
+    pub(super) fn explain_unserved(&self, number: usize, now: Timestamp) -> String {
         let Some(member) = &self.member else { return format!("{} is dead", self.name) };
         let (active, version) = &self.records[number];
-        let may = self.tenure.check(&self.name, namespace(number), *version, self.clock(now));
+        let may = self.lease_state.check(&self.name, namespace(number), *version, self.clock(now));
         let leader = member.leader().map(|leader| leader.name.to_string());
         format!("{}: {active} is active under {version}, {may:?}, {leader:?} leads, {:?}", self.name, member.findings())
     }

@@ -102,18 +102,18 @@ impl Plan {
         if self.rates.len() != members {
             return Err(format!("quorum.rates: {} clocks, and there are {members} members", self.rates.len()));
         }
-        let is_there = |fault: &Fault| match *fault {
+        let is_valid = |fault: &Fault| match *fault {
             Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Clog(one, _) => one < members,
             Fault::Cut(one, other, _) => one.max(other) < members,
             Fault::Sick(one, _) => one < clusters,
         };
-        match self.faults.iter().position(|(_, fault)| !is_there(fault)) {
+        match self.faults.iter().position(|(_, fault)| !is_valid(fault)) {
             Some(number) => Err(format!("quorum.faults: fault {number} names a member that does not exist")),
             None => Ok(()),
         }
     }
 
-    pub(crate) fn draw(seed: u64) -> Self {
+    pub(crate) fn generate(seed: u64) -> Self {
         let mut random = Random::of(seed, "quorum", 0);
         let (clusters, witnesses) = *random.pick(&[(2, 1), (2, 1), (3, 0), (3, 2), (2, 3)]);
         let members = clusters + witnesses;
@@ -121,8 +121,8 @@ impl Plan {
         // Any two clocks differ by less than 2%.
         let rates = (0..members).map(|_| i64::try_from(random.below(19_000)).unwrap_or(0) - 9_500).collect();
         let mut faults = Vec::new();
-        let is_calm = random.chance(100_000);
-        for _ in 0..if is_calm { 0 } else { 2 + random.below(10) } {
+        let is_faultless = random.chance(100_000);
+        for _ in 0..if is_faultless { 0 } else { 2 + random.below(10) } {
             let at = random.duration(Range(Duration::from_secs(3), duration));
             let lasts = random.duration(Range::millis(50, 12_000));
             let (one, other) = (random.index(members), random.index(members));
@@ -173,7 +173,7 @@ impl Plan {
             }
         }
         let mut voters = Random::of(seed, "quorum's voters", 0);
-        let restarts_voters = !is_calm && voters.chance(150_000);
+        let restarts_voters = !is_faultless && voters.chance(150_000);
         for _ in 0..if restarts_voters { 6 } else { 0 } {
             // A power failure of all members forces an election.
             let at = voters.duration(Range(Duration::from_secs(3), duration));
@@ -198,7 +198,7 @@ impl Plan {
             ]),
             latency: *random.pick(&[Range::millis(0, 3), Range::millis(10, 30), Range::millis(60, 120)]),
             disk: *random.pick(&[Range::millis(0, 2), Range::millis(1, 40)]),
-            lost: if is_calm { 0 } else { *random.pick(&[0, 10_000, 100_000]) },
+            lost: if is_faultless { 0 } else { *random.pick(&[0, 10_000, 100_000]) },
             doubled: *random.pick(&[0, 20_000]),
             rates,
             faults,

@@ -1,4 +1,4 @@
 //! Human-readable reports of a run.
 
+pub mod excerpt;
 pub mod page;
-pub mod story;

@@ -1,7 +1,7 @@
 //! The worked examples of how histories diverge and converge, run on whole clusters.
 
 use super::{A, B, C, Scenario, Script};
-use crate::plan::Kind;
+use crate::plan::FailoverKind;
 
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
@@ -25,7 +25,7 @@ pub(super) const ALL: &[Scenario] = &[
 ];
 
 fn conflict() -> Script {
-    let mut t = Script::of(3, Kind::Forced);
+    let mut t = Script::of(3, FailoverKind::Forced);
     t.at(1.0).starts(A, 1, "signals:3 act end");
     t.at(2.0).fails_over(B);
     t.at(3.0).signals(B, 1);
@@ -38,18 +38,18 @@ fn conflict() -> Script {
 }
 
 fn zombie() -> Script {
-    let mut t = Script::of(2, Kind::Forced);
+    let mut t = Script::of(2, FailoverKind::Forced);
     t.at(1.0).cut(A, B, 5.0);
     t.at(2.0).starts(A, 1, "signals:2 end");
     t.at(3.0).fails_over(B);
     t.at(4.0).starts(B, 1, "signals:1 end");
     t.at(4.5).signals(A, 1);
-    t.ends(1, "completed").ends_beside(1, "terminated");
+    t.ends(1, "completed").other_run_ends(1, "terminated");
     t
 }
 
 fn stale_task() -> Script {
-    let mut t = Script::of(2, Kind::Forced);
+    let mut t = Script::of(2, FailoverKind::Forced);
     t.at(1.0).starts(A, 1, "signals:1 act end");
     t.at(2.0).cut(A, B, 5.0);
     t.at(2.5).fails_over(B);

@@ -1,7 +1,7 @@
 //! Incidents that users of existing systems reported in public, which must not happen here.
 
 use super::{A, B, C, Scenario, Script};
-use crate::plan::Kind;
+use crate::plan::FailoverKind;
 
 pub(super) const ALL: &[Scenario] = &[
     Scenario {
@@ -43,7 +43,7 @@ pub(super) const ALL: &[Scenario] = &[
 ];
 
 fn buffered_events() -> Script {
-    let mut t = Script::of(2, Kind::Heard);
+    let mut t = Script::of(2, FailoverKind::Heard);
     t.workers_think(1.0);
     t.at(1.0).starts(A, 1, "signals:2 end");
     t.at(1.5).signals(A, 1);
@@ -54,7 +54,7 @@ fn buffered_events() -> Script {
 }
 
 fn ping_pong() -> Script {
-    let mut t = Script::of(2, Kind::Forced);
+    let mut t = Script::of(2, FailoverKind::Forced);
     t.at(1.0).starts(A, 1, "signals:3 act end");
     t.at(2.0).cut(A, B, 6.0);
     t.at(2.2).fails_over(B);
@@ -68,19 +68,19 @@ fn ping_pong() -> Script {
 }
 
 fn stale_backlog() -> Script {
-    let mut t = Script::of(2, Kind::Heard);
+    let mut t = Script::of(2, FailoverKind::Heard);
     for workflow in 0..40 {
         t.at(1.0 + f64::from(workflow) * 0.1).starts(A, workflow, "act:3 act:3 end");
     }
     t.at(1.0).starts(A, 99, "signals:1 end");
     t.at(8.0).fails_over(B);
     t.at(8.1).signals(B, 99);
-    t.ends(99, "completed").ends(39, "completed").rests_within(10.0);
+    t.ends(99, "completed").ends(39, "completed").quiesces_within(10.0);
     t
 }
 
 fn clocks_apart() -> Script {
-    let mut t = Script::of(2, Kind::Heard);
+    let mut t = Script::of(2, FailoverKind::Heard);
     t.at(0.5).clock_jumps(B, -3.0);
     t.at(1.0).starts(A, 1, "timer:4000 act end");
     t.at(3.0).fails_over(B);
@@ -89,7 +89,7 @@ fn clocks_apart() -> Script {
 }
 
 fn clocks_apart_ahead() -> Script {
-    let mut t = Script::of(2, Kind::Heard);
+    let mut t = Script::of(2, FailoverKind::Heard);
     t.at(0.5).clock_jumps(B, 3.0);
     t.at(1.0).starts(A, 1, "timer:4000 act end");
     t.at(3.0).fails_over(B);
@@ -99,7 +99,7 @@ fn clocks_apart_ahead() -> Script {
 }
 
 fn offline_peer() -> Script {
-    let mut t = Script::of(3, Kind::Heard);
+    let mut t = Script::of(3, FailoverKind::Heard);
     t.at(1.0).starts(A, 1, "signals:1 act end");
     t.at(2.0).crashes(C, 40.0);
     for workflow in 10..30 {

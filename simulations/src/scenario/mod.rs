@@ -48,7 +48,7 @@ pub fn named(name: &str) -> Option<&'static Scenario> {
 impl Scenario {
     /// Runs the scenario. An unmet expectation is a violation like any other.
     #[must_use]
-    pub fn play(&self) -> Outcome {
+    pub fn run(&self) -> Outcome {
         let script = (self.script)();
         let mut outcome = run::run(script.plan(), true, None);
         if outcome.violation.is_none()
@@ -56,8 +56,8 @@ impl Scenario {
         {
             outcome.violation = Some(Violation {
                 at: outcome.elapsed,
-                promise: "the scenario has its expected outcome",
-                finding: Finding::of_all(text),
+                invariant: "the scenario has its expected outcome",
+                finding: Finding::global(text),
             });
         }
         outcome
@@ -71,17 +71,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_story_ends_as_told() {
-        let play = |scenario: &Scenario| {
-            let violation = scenario.play().violation?;
-            Some(format!("{}: {}: {} at {:?}", scenario.name, violation.promise, violation.finding.text, violation.at))
+    fn every_scenario_has_its_expected_outcome() {
+        let violation_of = |scenario: &Scenario| {
+            let violation = scenario.run().violation?;
+            Some(format!(
+                "{}: {}: {} at {:?}",
+                scenario.name, violation.invariant, violation.finding.text, violation.at
+            ))
         };
-        let broken: Vec<String> = all().filter_map(play).collect();
+        let broken: Vec<String> = all().filter_map(violation_of).collect();
         assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
     }
 
     #[test]
-    fn names_are_given_once() {
+    fn names_are_unique() {
         let names: BTreeSet<&str> = all().map(|scenario| scenario.name).collect();
         assert_eq!(names.len(), all().count());
         assert!(named("conflict").is_some() && named("nothing").is_none());

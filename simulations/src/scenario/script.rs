@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use crate::{
-    plan::{Ask, Kind, NetworkShape, Plan, Step, StoreShape, What, Wish, WorkerShape, workflow_name},
+    plan::{
+        ClientCall, ClientRequest, FailoverKind, NetworkShape, Plan, Step, StepKind, StoreShape, WorkerShape,
+        workflow_name,
+    },
     program::Program,
     random::Range,
-    world::{Ending, Outcome},
+    world::{FinalRun, Outcome},
 };
 
 /// The first cluster, in which namespaces are initially active.
@@ -22,30 +25,30 @@ pub struct Script {
     plan: Plan,
     /// The time of the next step.
     now: Duration,
-    musts: Vec<Must>,
+    expectations: Vec<Expectation>,
 }
 
 /// An expectation about a scenario's outcome.
 #[derive(Clone, Debug)]
-enum Must {
+enum Expectation {
     /// This coverage point was hit.
-    Happen(&'static str),
+    Covered(&'static str),
     /// The workflow's current run ended in this phase, in every cluster.
     End(u32, &'static str),
     /// A run of the workflow other than the current one ended in this phase, in every cluster.
-    EndBeside(u32, &'static str),
+    OtherRunEnd(u32, &'static str),
     /// A run of the workflow has this many branches, in every cluster.
-    Branch(u32, usize),
+    BranchCount(u32, usize),
     /// The workflow's current run has this many events of a type, in every cluster.
-    Hold(u32, &'static str, usize),
+    EventCount(u32, &'static str, usize),
     /// The world is quiescent within this time.
-    Rest(Duration),
+    QuiescentWithin(Duration),
 }
 
 impl Script {
     /// A fault-free world of `clusters` clusters with one shard each, 5 ms apart.
     #[must_use]
-    pub fn of(clusters: usize, kind: Kind) -> Self {
+    pub fn of(clusters: usize, kind: FailoverKind) -> Self {
         let quick = Range::micros(100, 100);
         let plan = Plan {
             seed: 1,
@@ -84,9 +87,9 @@ impl Script {
             memory: None,
             archives: false,
             duration: Duration::from_secs(1),
-            steps: vec![Step { at: Duration::ZERO, what: What::Register(0) }],
+            steps: vec![Step { at: Duration::ZERO, what: StepKind::Register(0) }],
         };
-        Self { plan, now: Duration::ZERO, musts: Vec::new() }
+        Self { plan, now: Duration::ZERO, expectations: Vec::new() }
     }
 
     /// Sets the time of the following steps, in seconds since the beginning.
@@ -102,46 +105,46 @@ impl Script {
         &self.plan
     }
 
-    fn happens(&mut self, what: What) -> &mut Self {
+    fn add_step(&mut self, what: StepKind) -> &mut Self {
         self.plan.steps.push(Step { at: self.now, what });
         self.plan.steps.sort_by_key(|step| step.at);
         self
     }
 
-    fn asks(&mut self, from: usize, workflow: u32, call: Ask) -> &mut Self {
-        self.happens(What::Client(Wish { from, namespace: 0, workflow, call }))
+    fn add_request(&mut self, from: usize, workflow: u32, call: ClientCall) -> &mut Self {
+        self.add_step(StepKind::Client(ClientRequest { from, namespace: 0, workflow, call }))
     }
 
     /// A client of a cluster starts a workflow.
     pub fn starts(&mut self, from: usize, workflow: u32, program: &str) -> &mut Self {
         let program = Program::parse(program).expect("the scenario's program is valid");
-        self.asks(from, workflow, Ask::Start(program))
+        self.add_request(from, workflow, ClientCall::Start(program))
     }
 
     /// A client of a cluster signals a workflow.
     pub fn signals(&mut self, from: usize, workflow: u32) -> &mut Self {
-        self.asks(from, workflow, Ask::Signal)
+        self.add_request(from, workflow, ClientCall::Signal)
     }
 
     /// An operator fails the namespace over.
     pub fn fails_over(&mut self, to: usize) -> &mut Self {
-        self.happens(What::FailOver { namespace: 0, to, by: to })
+        self.add_step(StepKind::FailOver { namespace: 0, to, by: to })
     }
 
     /// Cuts the link in both directions for `seconds`.
     pub fn cut(&mut self, one: usize, other: usize, seconds: f64) -> &mut Self {
         let time = Duration::from_secs_f64(seconds);
-        self.happens(What::Cut(one, other, time)).happens(What::Cut(other, one, time))
+        self.add_step(StepKind::Cut(one, other, time)).add_step(StepKind::Cut(other, one, time))
     }
 
     /// A cluster is down for `seconds`.
     pub fn crashes(&mut self, cluster: usize, seconds: f64) -> &mut Self {
-        self.happens(What::Crash(cluster, Duration::from_secs_f64(seconds)))
+        self.add_step(StepKind::Crash(cluster, Duration::from_secs_f64(seconds)))
     }
 
     /// A cluster's clock jumps by `seconds`.
     pub fn clock_jumps(&mut self, cluster: usize, seconds: f64) -> &mut Self {
-        self.happens(What::Skew(cluster, (seconds * 1_000.0) as i64))
+        self.add_step(StepKind::Skew(cluster, (seconds * 1_000.0) as i64))
     }
 
     /// Workers take `seconds` for a workflow task.
@@ -153,74 +156,76 @@ impl Script {
 
     /// Expects this coverage point to be hit.
     pub fn exercises(&mut self, what: &'static str) -> &mut Self {
-        self.musts.push(Must::Happen(what));
+        self.expectations.push(Expectation::Covered(what));
         self
     }
 
     /// Expects the workflow's current run to end in this phase, in every cluster.
     pub fn ends(&mut self, workflow: u32, phase: &'static str) -> &mut Self {
-        self.musts.push(Must::End(workflow, phase));
+        self.expectations.push(Expectation::End(workflow, phase));
         self
     }
 
     /// Expects a run of the workflow other than the current one to end in this phase, in every cluster.
-    pub fn ends_beside(&mut self, workflow: u32, phase: &'static str) -> &mut Self {
-        self.musts.push(Must::EndBeside(workflow, phase));
+    pub fn other_run_ends(&mut self, workflow: u32, phase: &'static str) -> &mut Self {
+        self.expectations.push(Expectation::OtherRunEnd(workflow, phase));
         self
     }
 
     /// Expects a run of the workflow to have `count` branches, in every cluster.
     pub fn branches(&mut self, workflow: u32, count: usize) -> &mut Self {
-        self.musts.push(Must::Branch(workflow, count));
+        self.expectations.push(Expectation::BranchCount(workflow, count));
         self
     }
 
     /// Expects the workflow's current run to have `count` events of a type, in every cluster.
     pub fn holds(&mut self, workflow: u32, event: &'static str, count: usize) -> &mut Self {
-        self.musts.push(Must::Hold(workflow, event, count));
+        self.expectations.push(Expectation::EventCount(workflow, event, count));
         self
     }
 
     /// Expects the world to be quiescent within `seconds`.
-    pub fn rests_within(&mut self, seconds: f64) -> &mut Self {
-        self.musts.push(Must::Rest(Duration::from_secs_f64(seconds)));
+    pub fn quiesces_within(&mut self, seconds: f64) -> &mut Self {
+        self.expectations.push(Expectation::QuiescentWithin(Duration::from_secs_f64(seconds)));
         self
     }
 
     /// The first unmet expectation.
     pub(super) fn unmet(&self, outcome: &Outcome) -> Option<String> {
-        self.musts.iter().find_map(|must| self.unmet_one(must, outcome))
+        self.expectations.iter().find_map(|expectation| self.unmet_one(expectation, outcome))
     }
 
-    fn unmet_one(&self, must: &Must, outcome: &Outcome) -> Option<String> {
+    fn unmet_one(&self, expectation: &Expectation, outcome: &Outcome) -> Option<String> {
         // Checks that every cluster has a run that satisfies a condition.
-        let everywhere = |workflow: u32, holds: &dyn Fn(&Ending) -> bool, what: String| {
+        let everywhere = |workflow: u32, holds: &dyn Fn(&FinalRun) -> bool, what: String| {
             let name = workflow_name(workflow);
             let lacks = |cluster: &usize| {
-                let mut runs = outcome.endings.iter().filter(|ending| ending.cluster == *cluster);
+                let mut runs = outcome.final_runs.iter().filter(|ending| ending.cluster == *cluster);
                 !runs.any(|ending| ending.run.workflow.workflow.as_str() == name && holds(ending))
             };
             let cluster = (0..self.plan.clusters()).find(lacks)?;
             Some(format!("in {} no run of {name} {what}", crate::trace::name(cluster)))
         };
-        match must {
-            Must::Happen(what) => (outcome.coverage.of(what) == 0).then(|| format!("it never happened: {what}")),
-            Must::End(workflow, phase) => {
+        match expectation {
+            Expectation::Covered(what) => {
+                (outcome.coverage.of(what) == 0).then(|| format!("it never happened: {what}"))
+            }
+            Expectation::End(workflow, phase) => {
                 everywhere(*workflow, &|ending| ending.is_current && ending.phase == *phase, format!("is {phase}"))
             }
-            Must::EndBeside(workflow, phase) => {
-                let holds = |ending: &Ending| !ending.is_current && ending.phase == *phase;
+            Expectation::OtherRunEnd(workflow, phase) => {
+                let holds = |ending: &FinalRun| !ending.is_current && ending.phase == *phase;
                 everywhere(*workflow, &holds, format!("is {phase} beside the current one"))
             }
-            Must::Branch(workflow, count) => {
+            Expectation::BranchCount(workflow, count) => {
                 everywhere(*workflow, &|ending| ending.branches.len() == *count, format!("has {count} branches"))
             }
-            Must::Hold(workflow, event, count) => {
-                let held = |ending: &Ending| ending.events.iter().filter(|held| held == event).count();
-                let holds = |ending: &Ending| ending.is_current && held(ending) == *count;
+            Expectation::EventCount(workflow, event, count) => {
+                let held = |ending: &FinalRun| ending.events.iter().filter(|held| held == event).count();
+                let holds = |ending: &FinalRun| ending.is_current && held(ending) == *count;
                 everywhere(*workflow, &holds, format!("holds {event} {count} times"))
             }
-            Must::Rest(time) => {
+            Expectation::QuiescentWithin(time) => {
                 let took = outcome.elapsed;
                 (took > *time).then(|| format!("it became quiescent after {took:?}, later than {time:?}"))
             }

@@ -12,7 +12,7 @@ mod users;
 use std::time::Duration;
 
 use crate::{
-    plan::{Kind, Plan},
+    plan::{FailoverKind, Plan},
     random::Random,
 };
 
@@ -35,20 +35,20 @@ pub fn plan(seed: u64) -> Plan {
 /// The seed of the quorum that runs in addition to a seed's world, if there is one.
 #[must_use]
 pub fn quorum(seed: u64) -> Option<u64> {
-    let is_drawn = QUORUMS <= seed || Random::of(seed, "size", 1).chance(100_000);
-    is_drawn.then(|| seed.checked_sub(LARGE).unwrap_or(seed))
+    let has_quorum = QUORUMS <= seed || Random::of(seed, "size", 1).chance(100_000);
+    has_quorum.then(|| seed.checked_sub(LARGE).unwrap_or(seed))
 }
 
 /// A plan without steps. Its cluster count is picked from `clusters`.
 fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
     let kind = match random.below(10) {
-        0..2 => Kind::Heard,
-        2..5 => Kind::HandedOver,
-        _ => Kind::Forced,
+        0..2 => FailoverKind::Heard,
+        2..5 => FailoverKind::HandedOver,
+        _ => FailoverKind::Forced,
     };
-    let is_calm = kind == Kind::Heard;
+    let is_calm = kind == FailoverKind::Heard;
     let clusters = *random.pick(clusters);
-    let shards = shapes::draw_shards(random, clusters);
+    let shards = shapes::generate_shards(random, clusters);
     let namespaces = (0..1 + random.index(2)).map(|_| random.index(clusters)).collect();
     Plan {
         seed,
@@ -57,9 +57,9 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         shards,
         namespaces,
         late: Vec::new(),
-        network: shapes::draw_network(random, is_calm),
-        store: shapes::draw_store(random, is_calm),
-        workers: shapes::draw_workers(random),
+        network: shapes::generate_network(random, is_calm),
+        store: shapes::generate_store(random, is_calm),
+        workers: shapes::generate_workers(random),
         backlog: (!is_calm && random.chance(150_000)).then(|| pick(random, [32, 64, 200])),
         retention: None,
         is_paired: false,
@@ -89,7 +89,7 @@ const RING: u32 = 80;
 /// The workflow that closes while a cluster is away.
 const RETURN: u32 = 98;
 /// The cron workflow.
-const SCHEDULE: u32 = 97;
+const CRON: u32 = 97;
 /// The first schedule that starts workflows.
 const SCHEDULES: u32 = 90;
 /// The first number of standalone activities.
@@ -97,12 +97,12 @@ const ACTIVITIES: u32 = 190;
 /// The first workflow number of batch jobs.
 const BATCHES: u32 = 170;
 /// The workflow that is updated in a cluster that is partitioned from the new active one.
-const UNHEARD: u32 = 96;
+const PARTITIONED_UPDATE: u32 = 96;
 /// The first workflow that has children.
 const FAMILY: u32 = 100;
 
 /// The workflows that call others in another namespace.
-const NEIGHBOUR: u32 = 110;
+const CROSS_NAMESPACE: u32 = 110;
 /// The first of the callers of Nexus handlers.
 const CALLERS: u32 = 210;
 /// The workflow that is reserved for a split brain.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{pick, scaled};
 use crate::{
-    plan::{Ask, Kind, Plan, Step, What, Wish},
-    program::Do,
+    plan::{ClientCall, ClientRequest, FailoverKind, Plan, Step, StepKind},
+    program::Instruction,
     random::{Random, Range},
 };
 
@@ -18,17 +18,17 @@ pub(super) fn add_failovers(plan: &mut Plan, random: &mut Random) {
         let kind = plan.kind;
         let fail_over = |random: &mut Random| {
             let to = random.index(clusters);
-            if kind == Kind::HandedOver || kind == Kind::Forced && random.chance(200_000) {
-                return What::HandOver { namespace, to };
+            if kind == FailoverKind::HandedOver || kind == FailoverKind::Forced && random.chance(200_000) {
+                return StepKind::HandOver { namespace, to };
             }
             let by = if random.chance(300_000) { random.index(clusters) } else { to };
-            What::FailOver { namespace, to, by }
+            StepKind::FailOver { namespace, to, by }
         };
         plan.steps.push(Step { at, what: fail_over(random) });
         // The operator aborts the handover.
-        if plan.kind == Kind::HandedOver && random.chance(100_000) {
+        if plan.kind == FailoverKind::HandedOver && random.chance(100_000) {
             let at = at + random.duration(Range::micros(0, 200_000));
-            plan.steps.push(Step { at, what: What::AbortHandover(namespace) });
+            plan.steps.push(Step { at, what: StepKind::AbortHandover(namespace) });
         }
         // Another operator acts concurrently.
         if random.chance(200_000) {
@@ -37,7 +37,7 @@ pub(super) fn add_failovers(plan: &mut Plan, random: &mut Random) {
         }
         // A failback within seconds. If the plan requires replication to catch up first, it gets the time for that.
         if random.chance(400_000) {
-            let soonest = if plan.kind == Kind::Heard { 1_500 } else { 10 };
+            let soonest = if plan.kind == FailoverKind::Heard { 1_500 } else { 10 };
             let at = at + random.duration(Range::millis(soonest, 4_000));
             plan.steps.push(Step { at, what: fail_over(random) });
         }
@@ -45,25 +45,25 @@ pub(super) fn add_failovers(plan: &mut Plan, random: &mut Random) {
 }
 
 pub(super) fn add_edits(plan: &mut Plan, random: &mut Random) {
-    let (clusters, most) = (plan.shards.len(), pick(random, [1, 1, 6]));
-    for _ in 0..random.below(most) {
+    let (clusters, max_edits) = (plan.shards.len(), pick(random, [1, 1, 6]));
+    for _ in 0..random.below(max_edits) {
         let namespace = random.index(plan.namespaces.len());
         let at = random.duration(Range(Duration::ZERO, plan.duration));
         // Sometimes two clusters are edited concurrently.
         for _ in 0..1 + u64::from(random.chance(300_000)) {
             let by = random.index(clusters);
-            plan.steps.push(Step { at, what: What::Edit { namespace, by } });
+            plan.steps.push(Step { at, what: StepKind::Edit { namespace, by } });
         }
     }
 }
 
 /// A cluster in which no namespace starts joins late.
-pub(super) fn add_late(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_late_cluster(plan: &mut Plan, random: &mut Random) {
     let cluster = random.index(plan.clusters());
     if random.chance(150_000) && !plan.namespaces.contains(&cluster) {
         plan.late.push(cluster);
         let at = random.duration(Range(Duration::from_secs(5), plan.duration));
-        plan.steps.push(Step { at, what: What::Join(cluster) });
+        plan.steps.push(Step { at, what: StepKind::Join(cluster) });
     }
 }
 
@@ -73,8 +73,8 @@ pub(super) fn add_leaving(plan: &mut Plan, random: &mut Random) {
     if random.chance(100_000) && !plan.late.contains(&cluster) {
         let at = random.duration(Range(Duration::from_secs(3), plan.duration));
         let away = random.duration(Range::millis(500, scaled(plan, 30_000)));
-        plan.steps.push(Step { at, what: What::Leave(cluster) });
-        plan.steps.push(Step { at: at + away, what: What::Join(cluster) });
+        plan.steps.push(Step { at, what: StepKind::Leave(cluster) });
+        plan.steps.push(Step { at: at + away, what: StepKind::Join(cluster) });
     }
 }
 
@@ -83,17 +83,17 @@ pub(super) fn add_removal(plan: &mut Plan, random: &mut Random) {
     // A workflow that calls into a missing namespace makes no progress.
     let is_called = |namespace: usize| {
         let programs = plan.steps.iter().filter_map(|step| match &step.what {
-            What::Client(Wish { call: Ask::Start(program), .. }) => Some(program),
+            StepKind::Client(ClientRequest { call: ClientCall::Start(program), .. }) => Some(program),
             _ => None,
         });
         let mut steps = programs.flat_map(|program| &program.0);
         steps
-            .any(|step| matches!(step, Do::ChildIn(there) | Do::TellIn(there) if there.namespace as usize == namespace))
+            .any(|step| matches!(step, Instruction::ChildIn(target) | Instruction::SignalExternalIn(target) if target.namespace as usize == namespace))
     };
     let namespace = random.index(plan.namespaces.len());
     if random.chance(80_000) && !is_called(namespace) {
         let at = random.duration(Range(plan.duration / 4, plan.duration));
-        plan.steps.push(Step { at, what: What::Remove(namespace) });
+        plan.steps.push(Step { at, what: StepKind::Remove(namespace) });
     }
 }
 
@@ -102,8 +102,8 @@ pub(super) fn add_retention(plan: &mut Plan, random: &mut Random) {
     if random.chance(200_000) {
         // Of three clusters, one may be partitioned from just one other, and continue a run that closed there. A close
         // is only certain to be known if the partition is shorter than the retention.
-        let shortest = if plan.clusters() == 2 { 500 } else { 15_000 };
-        plan.retention = Some(pick(random, [500, 2_000, 6_000, 15_000]).max(shortest));
+        let min_retention = if plan.clusters() == 2 { 500 } else { 15_000 };
+        plan.retention = Some(pick(random, [500, 2_000, 6_000, 15_000]).max(min_retention));
     }
 }
 
@@ -117,15 +117,15 @@ pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
     let ages = pick(random, [Range::millis(1, 300), Range::millis(300, 10_000)]);
     let age = random.duration(ages);
     let down = random.duration(Range::millis(10, 5_000));
-    plan.steps.push(Step { at: backup, what: What::BackUp(cluster) });
-    plan.steps.push(Step { at: backup + age, what: What::Restore(cluster, down) });
+    plan.steps.push(Step { at: backup, what: StepKind::BackUp(cluster) });
+    plan.steps.push(Step { at: backup + age, what: StepKind::Restore(cluster, down) });
 }
 
 /// Whether both clusters retain what they receive, so that the standby can be a synchronous replica.
-pub(super) fn may_be_paired(plan: &Plan) -> bool {
+pub(super) fn may_have_sync_replica(plan: &Plan) -> bool {
     let forgets = |step: &Step| match &step.what {
-        What::Restore(..) | What::Leave(_) | What::Join(_) | What::Remove(_) => true,
-        What::Client(wish) => wish.call == Ask::Delete,
+        StepKind::Restore(..) | StepKind::Leave(_) | StepKind::Join(_) | StepKind::Remove(_) => true,
+        StepKind::Client(request) => request.call == ClientCall::Delete,
         _ => false,
     };
     plan.clusters() == 2

@@ -6,13 +6,13 @@ use crate::{
 };
 
 /// The shard counts of clusters that replicate to each other are multiples of one another.
-pub(super) fn draw_shards(random: &mut Random, clusters: usize) -> Vec<u32> {
+pub(super) fn generate_shards(random: &mut Random, clusters: usize) -> Vec<u32> {
     let base = *random.pick(&[1, 1, 2]);
     let is_mixed = random.chance(300_000);
     (0..clusters).map(|_| if is_mixed { base * *random.pick(&[1, 2]) } else { base }).collect()
 }
 
-pub(super) fn draw_network(random: &mut Random, is_calm: bool) -> NetworkShape {
+pub(super) fn generate_network(random: &mut Random, is_calm: bool) -> NetworkShape {
     if is_calm {
         return NetworkShape { latency: Range::micros(200, *random.pick(&[500, 5_000, 20_000])), loss: 0 };
     }
@@ -21,7 +21,7 @@ pub(super) fn draw_network(random: &mut Random, is_calm: bool) -> NetworkShape {
     NetworkShape { latency, loss: *random.pick(&[0, 0, 500, 5_000, 20_000]) }
 }
 
-pub(super) fn draw_store(random: &mut Random, is_calm: bool) -> StoreShape {
+pub(super) fn generate_store(random: &mut Random, is_calm: bool) -> StoreShape {
     let unknown = *random.pick(&[0, 0, 1_000, 10_000]);
     let failed = *random.pick(&[0, 0, 2_000, 20_000]);
     StoreShape {
@@ -35,7 +35,7 @@ pub(super) fn draw_store(random: &mut Random, is_calm: bool) -> StoreShape {
     }
 }
 
-pub(super) fn draw_workers(random: &mut Random) -> WorkerShape {
+pub(super) fn generate_workers(random: &mut Random) -> WorkerShape {
     WorkerShape {
         poll: *random.pick(&[Range::micros(100, 1_000), Range::millis(0, 50), Range::millis(0, 1_000)]),
         think: *random.pick(&[Range::micros(200, 5_000), Range::millis(1, 100), Range::millis(1, 2_500)]),

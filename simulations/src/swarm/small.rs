@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{empty, faults, operators, pick, staged, users};
 use crate::{
-    plan::{Ask, Kind, Plan, Step, What, Wish},
-    program::{Do, Extra, Program},
+    plan::{ClientCall, ClientRequest, FailoverKind, Plan, Step, StepKind},
+    program::{Extra, Instruction, Program},
     random::{Random, Range},
 };
 
@@ -16,21 +16,21 @@ pub(super) fn plan(seed: u64) -> Plan {
     plan.memory = random.chance(200_000).then(|| pick(random, [0, 4_000]));
     plan.archives = random.chance(100_000);
     plan.backlog = plan.backlog.map(|rows| rows / 2);
-    let is_calm = plan.kind == Kind::Heard || plan.kind == Kind::HandedOver && random.chance(400_000);
+    let is_calm = plan.kind == FailoverKind::Heard || plan.kind == FailoverKind::HandedOver && random.chance(400_000);
     if is_calm {
-        plan.network = super::shapes::draw_network(random, true);
-        plan.store = super::shapes::draw_store(random, true);
+        plan.network = super::shapes::generate_network(random, true);
+        plan.store = super::shapes::generate_store(random, true);
         plan.backlog = None;
     }
     if is_calm || random.chance(600_000) {
         plan.old_wire.fill(false);
     }
     plan.steps
-        .extend((0..plan.namespaces.len()).map(|number| Step { at: Duration::ZERO, what: What::Register(number) }));
+        .extend((0..plan.namespaces.len()).map(|number| Step { at: Duration::ZERO, what: StepKind::Register(number) }));
     operators::add_failovers(&mut plan, random);
     operators::add_edits(&mut plan, random);
     if !is_calm {
-        add_troubles(&mut plan, random);
+        add_disruptions(&mut plan, random);
     }
     if plan.old_wire.contains(&true) {
         plan.backlog = None;
@@ -40,43 +40,44 @@ pub(super) fn plan(seed: u64) -> Plan {
     add_workflow(&mut plan, 0, random);
     add_theme(&mut plan, random);
     if is_restored(&plan) {
-        plan.steps.retain(|step| !matches!(&step.what, What::Client(wish) if wish.call == Ask::Delete));
+        plan.steps
+            .retain(|step| !matches!(&step.what, StepKind::Client(request) if request.call == ClientCall::Delete));
     }
     users::add_versions(&mut plan, random);
     plan.steps.sort_by_key(|step| step.at);
-    plan.is_paired = operators::may_be_paired(&plan) && random.chance(200_000);
+    plan.is_paired = operators::may_have_sync_replica(&plan) && random.chance(200_000);
     plan
 }
 
 /// The time and namespace of each failover.
-fn moves(plan: &Plan) -> Vec<(Duration, usize)> {
-    let moved = |step: &Step| match step.what {
-        What::FailOver { namespace, .. } | What::HandOver { namespace, .. } => Some((step.at, namespace)),
+fn failovers(plan: &Plan) -> Vec<(Duration, usize)> {
+    let failover = |step: &Step| match step.what {
+        StepKind::FailOver { namespace, .. } | StepKind::HandOver { namespace, .. } => Some((step.at, namespace)),
         _ => None,
     };
-    plan.steps.iter().filter_map(moved).collect()
+    plan.steps.iter().filter_map(failover).collect()
 }
 
 fn is_restored(plan: &Plan) -> bool {
-    plan.steps.iter().any(|step| matches!(step.what, What::Restore(..)))
+    plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..)))
 }
 
-fn add_troubles(plan: &mut Plan, random: &mut Random) {
-    staged::add_silences(plan, random);
+fn add_disruptions(plan: &mut Plan, random: &mut Random) {
+    staged::add_cuts_at_switch(plan, random);
     faults::add_faults(plan, random);
-    for (moved, _) in moves(plan) {
-        let at = moved.saturating_sub(random.duration(Range::millis(0, 1_000)));
+    for (failover, _) in failovers(plan) {
+        let at = failover.saturating_sub(random.duration(Range::millis(0, 1_000)));
         let (one, time) = (random.index(plan.clusters()), random.duration(Range::millis(500, 4_000)));
         let others = (0..plan.clusters()).filter(|other| *other != one);
-        let troubles = match random.below(10) {
+        let disruptions = match random.below(10) {
             0..4 if plan.may_conflict() => {
-                others.flat_map(|other| [What::Cut(one, other, time), What::Cut(other, one, time)]).collect()
+                others.flat_map(|other| [StepKind::Cut(one, other, time), StepKind::Cut(other, one, time)]).collect()
             }
-            4 => vec![What::ForgetOffers(one)],
-            5 => vec![What::Doubt(one)],
+            4 => vec![StepKind::ForgetOffers(one)],
+            5 => vec![StepKind::Doubt(one)],
             _ => Vec::new(),
         };
-        plan.steps.extend(troubles.into_iter().map(|what| Step { at, what }));
+        plan.steps.extend(disruptions.into_iter().map(|what| Step { at, what }));
     }
 }
 
@@ -85,7 +86,7 @@ fn add_membership(plan: &mut Plan, random: &mut Random) {
     if plan.may_conflict() {
         operators::add_restore(plan, random);
     }
-    operators::add_late(plan, random);
+    operators::add_late_cluster(plan, random);
     if !is_restored(plan) {
         operators::add_leaving(plan, random);
         operators::add_retention(plan, random);
@@ -97,17 +98,17 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
     let (is_whole, is_forced) = (is_new && !is_restored(plan), plan.may_conflict());
     let add: fn(&mut Plan, &mut Random) = match random.below(28) {
         0 => users::add_ring,
-        1 => users::add_schedule,
+        1 => users::add_cron,
         2 => users::add_schedules,
         3 => users::add_batches,
         4 => users::add_activities,
-        5 => users::add_families,
+        5 => users::add_parents,
         6..9 => users::add_operations,
-        9 if is_new && plan.late.is_empty() => users::add_neighbours,
+        9 if is_new && plan.late.is_empty() => users::add_cross_namespace_calls,
         10 if is_whole => operators::add_removal,
-        11 if is_forced => staged::add_unheard_updates,
-        12..15 if is_forced && 2 < plan.clusters() => staged::add_splits,
-        12..15 if is_forced && is_whole => staged::add_return,
+        11 if is_forced => staged::add_partitioned_updates,
+        12..15 if is_forced && 2 < plan.clusters() => staged::add_split_brain,
+        12..15 if is_forced && is_whole => staged::add_returning_cluster,
         15..19 => |plan, random| add_workflow(plan, 1, random),
         _ => return,
     };
@@ -122,63 +123,71 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
 
 /// A workflow that is running when its namespace fails over, and calls to it from clients in every region.
 fn add_workflow(plan: &mut Plan, workflow: u32, random: &mut Random) {
-    let (moved, namespace) = *random.pick(&moves(plan));
+    let (failover, namespace) = *random.pick(&failovers(plan));
     let lead = pick(random, [100, 1_500, 3_000]);
-    let start = moved.saturating_sub(random.duration(Range::millis(0, lead)));
-    let mut calls = vec![(start, draw_start(random))];
-    let wanted: Vec<&Ask> = (0..3).flat_map(|_| *random.pick(&WANTS)).collect();
+    let start = failover.saturating_sub(random.duration(Range::millis(0, lead)));
+    let mut calls = vec![(start, generate_start(random))];
+    let candidates: Vec<&ClientCall> = (0..3).flat_map(|_| *random.pick(&CALL_GROUPS)).collect();
     let spread = lead + pick(random, [100, 1_000, 3_000]);
     for _ in 0..2 + random.below(12) {
         let call = match random.below(16) {
-            0 => draw_start(random),
-            1..5 => Ask::Signal,
-            5..8 => Ask::Describe,
-            _ => (*random.pick(&wanted)).clone(),
+            0 => generate_start(random),
+            1..5 => ClientCall::Signal,
+            5..8 => ClientCall::Describe,
+            _ => (*random.pick(&candidates)).clone(),
         };
         calls.push((start + random.duration(Range::millis(0, spread)), call));
     }
     for (at, call) in calls {
-        let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
-        plan.steps.push(Step { at, what: What::Client(wish) });
+        let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
+        plan.steps.push(Step { at, what: StepKind::Client(request) });
     }
 }
 
-fn draw_start(random: &mut Random) -> Ask {
-    let mut steps = users::draw_program(random).0;
+fn generate_start(random: &mut Random) -> ClientCall {
+    let mut steps = users::generate_program(random).0;
     steps.truncate(2);
     for _ in 0..random.below(3) {
-        let extra = Do::Extra(pick(random, Extra::STEPS), random.below(12) as u32);
+        let extra = Instruction::Extra(pick(random, Extra::STEPS), random.below(12) as u32);
         steps.insert(random.index(steps.len() + 1), extra);
     }
     match random.below(8) {
-        0 => steps.push(Do::Fail),
-        1..5 => steps.push(Do::Signals(1 + random.below(4) as u32)),
+        0 => steps.push(Instruction::Fail),
+        1..5 => steps.push(Instruction::Signals(1 + random.below(4) as u32)),
         _ => {}
     }
     for option in Extra::OPTIONS {
         if random.chance(120_000) {
-            steps.insert(0, Do::Extra(option, 1 + random.below(3) as u32));
+            steps.insert(0, Instruction::Extra(option, 1 + random.below(3) as u32));
         }
     }
-    pick(random, [Ask::Start, Ask::Start, Ask::Start, Ask::SignalWithStart, Ask::Join, Ask::UpdateWithStart])(Program(
-        steps,
-    ))
+    pick(
+        random,
+        [
+            ClientCall::Start,
+            ClientCall::Start,
+            ClientCall::Start,
+            ClientCall::SignalWithStart,
+            ClientCall::Join,
+            ClientCall::UpdateWithStart,
+        ],
+    )(Program(steps))
 }
 
 /// Groups of client calls. A world uses three of them.
-const WANTS: [&[Ask]; 12] = [
-    &[Ask::Signal, Ask::Signal],
-    &[Ask::Signal, Ask::Query],
-    &[Ask::Query, Ask::Unstick],
-    &[Ask::Update, Ask::Update],
-    &[Ask::AwaitUpdate, Ask::BadUpdate],
-    &[Ask::Pause, Ask::Unpause, Ask::Anew],
-    &[Ask::Retune, Ask::Prioritize],
-    &[Ask::Rest, Ask::GoOn],
-    &[Ask::Reset, Ask::ResetFirst],
-    &[Ask::Cancel],
-    &[Ask::Terminate],
-    &[Ask::Delete],
+const CALL_GROUPS: [&[ClientCall]; 12] = [
+    &[ClientCall::Signal, ClientCall::Signal],
+    &[ClientCall::Signal, ClientCall::Query],
+    &[ClientCall::Query, ClientCall::Unstick],
+    &[ClientCall::Update, ClientCall::Update],
+    &[ClientCall::AwaitUpdate, ClientCall::BadUpdate],
+    &[ClientCall::Pause, ClientCall::Unpause, ClientCall::Anew],
+    &[ClientCall::Retune, ClientCall::Prioritize],
+    &[ClientCall::Rest, ClientCall::GoOn],
+    &[ClientCall::Reset, ClientCall::ResetFirst],
+    &[ClientCall::Cancel],
+    &[ClientCall::Terminate],
+    &[ClientCall::Delete],
 ];
 
 const DURATION: Duration = Duration::from_secs(8);

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::{CALLERS, RETURN, SPLIT, UNHEARD, pick, scaled};
+use super::{CALLERS, PARTITIONED_UPDATE, RETURN, SPLIT, pick, scaled};
 use crate::{
-    plan::{Ask, Plan, Step, What, Wish},
-    program::{Abroad, Do, Program},
+    plan::{ClientCall, ClientRequest, Plan, Step, StepKind},
+    program::{Instruction, Program, RemoteTarget},
     random::{Random, Range},
 };
 
 /// Runs close and are removed while a cluster that has them open is away, and that cluster becomes active when it
 /// returns.
-pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_returning_cluster(plan: &mut Plan, random: &mut Random) {
     if !random.chance(250_000) {
         return;
     }
@@ -23,36 +23,42 @@ pub(super) fn add_return(plan: &mut Plan, random: &mut Random) {
     let mut at = |milliseconds: u64, what| {
         plan.steps.push(Step { at: Duration::from_millis(begin + milliseconds), what });
     };
-    let asks = |from, call| What::Client(Wish { from, namespace, workflow: RETURN, call });
+    let request = |from, call| StepKind::Client(ClientRequest { from, namespace, workflow: RETURN, call });
     // Either one run closes, or two continue as new. The successor of a short run starts after a backoff, and until
     // then only its predecessor refers to the third run.
     let program = match random.below(2) {
-        0 => vec![Do::Signals(1)],
-        _ => vec![Do::Signals(1), Do::Again, Do::Signals(1), Do::Again, Do::Signals(9)],
+        0 => vec![Instruction::Signals(1)],
+        _ => vec![
+            Instruction::Signals(1),
+            Instruction::ContinueAsNew,
+            Instruction::Signals(1),
+            Instruction::ContinueAsNew,
+            Instruction::Signals(9),
+        ],
     };
     let back = pick(random, [4_100, 8_000]);
-    at(0, What::FailOver { namespace, to: active, by: active });
-    at(500, asks(active, Ask::Start(Program(program))));
+    at(0, StepKind::FailOver { namespace, to: active, by: active });
+    at(500, request(active, ClientCall::Start(Program(program))));
     if random.chance(500_000) {
-        at(2_000, What::Leave(away));
-        at(back, What::Join(away));
+        at(2_000, StepKind::Leave(away));
+        at(back, StepKind::Join(away));
     } else {
         let time = Duration::from_millis(back - 2_000);
-        at(2_000, What::Cut(active, away, time));
-        at(2_000, What::Cut(away, active, time));
+        at(2_000, StepKind::Cut(active, away, time));
+        at(2_000, StepKind::Cut(away, active, time));
     }
     // Sometimes the cluster that is away was the active one.
     if random.chance(300_000) {
-        at(1_900, What::FailOver { namespace, to: away, by: away });
-        at(2_200, What::FailOver { namespace, to: active, by: active });
+        at(1_900, StepKind::FailOver { namespace, to: away, by: away });
+        at(2_200, StepKind::FailOver { namespace, to: active, by: active });
     }
-    at(3_350, asks(active, Ask::Signal));
-    at(3_450, asks(active, Ask::Signal));
-    at(back + pick(random, [100, 2_000]), What::FailOver { namespace, to: away, by: away });
+    at(3_350, request(active, ClientCall::Signal));
+    at(3_450, request(active, ClientCall::Signal));
+    at(back + pick(random, [100, 2_000]), StepKind::FailOver { namespace, to: away, by: away });
 }
 
 /// Two regions start the same workflow id, and the losing run is written to again.
-pub(super) fn add_splits(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_split_brain(plan: &mut Plan, random: &mut Random) {
     if !random.chance(300_000) {
         return;
     }
@@ -64,54 +70,61 @@ pub(super) fn add_splits(plan: &mut Plan, random: &mut Random) {
         let at = Duration::from_millis(begin + milliseconds);
         steps.push(Step { at, what });
     };
-    let cut = |one, other| What::Cut(one, other, Duration::from_millis(2_500));
-    let moves = |to, by| What::FailOver { namespace, to, by };
-    let asks = |from, call| What::Client(Wish { from, namespace, workflow: SPLIT, call });
-    let program = || Program(vec![Do::Timer(Duration::from_millis(1_000)), Do::Signals(3), Do::Again, Do::Signals(9)]);
-    at(0, moves(a, a));
+    let cut = |one, other| StepKind::Cut(one, other, Duration::from_millis(2_500));
+    let fail_over = |to, by| StepKind::FailOver { namespace, to, by };
+    let request = |from, call| StepKind::Client(ClientRequest { from, namespace, workflow: SPLIT, call });
+    let program = || {
+        Program(vec![
+            Instruction::Timer(Duration::from_millis(1_000)),
+            Instruction::Signals(3),
+            Instruction::ContinueAsNew,
+            Instruction::Signals(9),
+        ])
+    };
+    at(0, fail_over(a, a));
     let both = |one, other| [cut(one, other), cut(other, one)];
     both(a, b).into_iter().for_each(|cut| at(1_000, cut));
-    at(1_050, asks(a, Ask::Start(program())));
+    at(1_050, request(a, ClientCall::Start(program())));
     if random.chance(500_000) {
         // `c` fails the namespace over to `b` and back to `a`, which has not received the run that `b` started: the
         // first run is the newer one again.
-        at(1_300, moves(b, c));
-        at(1_700, asks(b, Ask::Start(program())));
-        at(2_000, moves(a, c));
-        (0..3).for_each(|signal| at(2_400 + signal * 300, asks(a, Ask::Signal)));
+        at(1_300, fail_over(b, c));
+        at(1_700, request(b, ClientCall::Start(program())));
+        at(2_000, fail_over(a, c));
+        (0..3).for_each(|signal| at(2_400 + signal * 300, request(a, ClientCall::Signal)));
     } else {
         // All three are partitioned. `c` continues the run that `a` started, and `b` starts another under a higher
         // version.
         [both(a, c), both(b, c)].into_iter().flatten().for_each(|cut| at(1_400, cut));
-        at(1_450, moves(c, c));
-        at(1_450, moves(b, b));
-        at(1_500, moves(c, b));
-        at(1_550, moves(b, b));
-        at(1_600, asks(b, Ask::Start(program())));
-        [a, c, a, c].into_iter().for_each(|region| at(1_700, asks(region, Ask::Signal)));
+        at(1_450, fail_over(c, c));
+        at(1_450, fail_over(b, b));
+        at(1_500, fail_over(c, b));
+        at(1_550, fail_over(b, b));
+        at(1_600, request(b, ClientCall::Start(program())));
+        [a, c, a, c].into_iter().for_each(|region| at(1_700, request(region, ClientCall::Signal)));
     }
     plan.steps.extend(steps);
 }
 
 /// A worker accepts an update in a cluster that is partitioned from the new active one.
-pub(super) fn add_unheard_updates(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_partitioned_updates(plan: &mut Plan, random: &mut Random) {
     if !random.chance(250_000) {
         return;
     }
     let begin = 3_000 + random.below(scaled(plan, 45_000));
     let namespace = random.index(plan.namespaces.len());
     let [a, b] = [0, 1].map(|place| (place + namespace) % plan.clusters());
-    let asks = |from, call| What::Client(Wish { from, namespace, workflow: UNHEARD, call });
-    let cut = |one, other| What::Cut(one, other, Duration::from_millis(2_500));
+    let request = |from, call| StepKind::Client(ClientRequest { from, namespace, workflow: PARTITIONED_UPDATE, call });
+    let cut = |one, other| StepKind::Cut(one, other, Duration::from_millis(2_500));
     let alone = (0..plan.clusters()).filter(|other| *other != a).flat_map(|other| [cut(a, other), cut(other, a)]);
     let alone: Vec<_> = alone.map(|cut| (2_500, cut)).collect();
     let steps = [
-        (0, What::FailOver { namespace, to: a, by: a }),
-        (1_000, asks(a, Ask::Start(Program(vec![Do::Signals(3)])))),
-        (2_550, What::FailOver { namespace, to: b, by: b }),
-        (2_600, asks(a, Ask::Update)),
-        (2_700, asks(b, Ask::Signal)),
-        (2_800, asks(a, Ask::Update)),
+        (0, StepKind::FailOver { namespace, to: a, by: a }),
+        (1_000, request(a, ClientCall::Start(Program(vec![Instruction::Signals(3)])))),
+        (2_550, StepKind::FailOver { namespace, to: b, by: b }),
+        (2_600, request(a, ClientCall::Update)),
+        (2_700, request(b, ClientCall::Signal)),
+        (2_800, request(a, ClientCall::Update)),
     ];
     let steps = steps.into_iter().chain(alone);
     let steps = steps.map(|(at, what)| Step { at: Duration::from_millis(begin + at), what });
@@ -120,33 +133,34 @@ pub(super) fn add_unheard_updates(plan: &mut Plan, random: &mut Random) {
 
 /// A handler calls back while its caller fails over to a disconnected cluster: the callback lands on the losing branch,
 /// or arrives before the caller's events.
-pub(super) fn add_unheard_operations(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_partitioned_operations(plan: &mut Plan, random: &mut Random) {
     let (begin, a, b) = (3_000 + random.below(scaled(plan, 40_000)), 0, 1);
-    let asks = |from, number, call| What::Client(Wish { from, namespace: 0, workflow: CALLERS - number, call });
-    let start = || Ask::Start(Program(vec![Do::Operation(Abroad { namespace: 1, number: 2 })]));
+    let request =
+        |from, number, call| StepKind::Client(ClientRequest { from, namespace: 0, workflow: CALLERS - number, call });
+    let start = || ClientCall::Start(Program(vec![Instruction::Operation(RemoteTarget { namespace: 1, number: 2 })]));
     let steps = [
-        (0, What::FailOver { namespace: 0, to: a, by: a }),
-        (0, What::FailOver { namespace: 1, to: *random.pick(&[a, b]), by: a }),
-        (1_500, asks(a, 1, start())),
-        (2_600, asks(a, 2, start())),
-        (3_500, What::FailOver { namespace: 0, to: b, by: b }),
-        (4_000, asks(b, 1, Ask::Signal)),
+        (0, StepKind::FailOver { namespace: 0, to: a, by: a }),
+        (0, StepKind::FailOver { namespace: 1, to: *random.pick(&[a, b]), by: a }),
+        (1_500, request(a, 1, start())),
+        (2_600, request(a, 2, start())),
+        (3_500, StepKind::FailOver { namespace: 0, to: b, by: b }),
+        (4_000, request(b, 1, ClientCall::Signal)),
     ];
-    let apart = (2_500, What::Disconnect(a, b, Duration::from_secs(8)));
+    let apart = (2_500, StepKind::Disconnect(a, b, Duration::from_secs(8)));
     plan.steps.extend(
         steps.into_iter().chain([apart]).map(|(at, what)| Step { at: Duration::from_millis(begin + at), what }),
     );
 }
 
 /// The link is cut at the very moment when a handover switches.
-pub(super) fn add_silences(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_cuts_at_switch(plan: &mut Plan, random: &mut Random) {
     let handovers = plan.steps.iter().filter_map(|step| match step.what {
-        What::HandOver { namespace, .. } => Some((step.at, namespace)),
+        StepKind::HandOver { namespace, .. } => Some((step.at, namespace)),
         _ => None,
     });
-    let silences = handovers.filter_map(|(at, namespace)| {
+    let cuts = handovers.filter_map(|(at, namespace)| {
         let time = random.duration(Range(Duration::from_secs(2), Duration::from_secs(14)));
-        random.chance(100_000).then_some(Step { at, what: What::CutAtSwitch { namespace, time } })
+        random.chance(100_000).then_some(Step { at, what: StepKind::CutAtSwitch { namespace, time } })
     });
-    plan.steps.extend(silences.collect::<Vec<Step>>());
+    plan.steps.extend(cuts.collect::<Vec<Step>>());
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{
-    ACTIVITIES, BATCHES, CALLERS, FAMILY, NEIGHBOUR, RING, SCHEDULE, SCHEDULES, pick, scaled,
-    staged::add_unheard_operations,
+    ACTIVITIES, BATCHES, CALLERS, CRON, CROSS_NAMESPACE, FAMILY, RING, SCHEDULES, pick, scaled,
+    staged::add_partitioned_operations,
 };
 use crate::{
-    plan::{Ask, Plan, Step, What, Wish},
-    program::{Abroad, Do, HANDLERS, Program},
+    plan::{ClientCall, ClientRequest, Plan, Step, StepKind},
+    program::{HANDLERS, Instruction, Program, RemoteTarget},
     random::{Random, Range},
 };
 
@@ -17,69 +17,75 @@ pub(super) fn add_clients(plan: &mut Plan, random: &mut Random) {
     let until = plan.duration.as_millis() as u64;
     for workflow in 0..workflows {
         let namespace = random.index(plan.namespaces.len());
-        let mut wish = |random: &mut Random, at: u64, call| {
+        let mut request = |random: &mut Random, at: u64, call| {
             let from = random.index(plan.shards.len());
-            let what = What::Client(Wish { from, namespace, workflow, call });
+            let what = StepKind::Client(ClientRequest { from, namespace, workflow, call });
             plan.steps.push(Step { at: Duration::from_millis(at) + random.duration(Range::micros(0, 999)), what });
         };
         let start = random.below(until * 3 / 4);
-        let program = draw_program(random);
-        let first = if random.chance(200_000) { Ask::SignalWithStart } else { Ask::Start };
-        wish(random, start, first(program.clone()));
+        let program = generate_program(random);
+        let first = if random.chance(200_000) { ClientCall::SignalWithStart } else { ClientCall::Start };
+        request(random, start, first(program.clone()));
         // Another client starts the same id, perhaps in another region, perhaps at the same time.
         if random.chance(250_000) {
             let soon = pick(random, [5, 500, 20_000]);
             let later = start + random.below(soon);
-            let other = draw_program(random);
-            wish(random, later, Ask::Start(other));
+            let other = generate_program(random);
+            request(random, later, ClientCall::Start(other));
         }
         let signals = random.below(12);
         let spread = *random.pick(&[50, 2_000, 20_000]);
         for _ in 0..signals {
             let at = start + random.below(spread);
-            wish(random, at, Ask::Signal);
+            request(random, at, ClientCall::Signal);
         }
-        let calls = [(60_000, Ask::Cancel), (60_000, Ask::Terminate), (60_000, Ask::Reset), (40_000, Ask::Delete)];
+        let calls = [
+            (60_000, ClientCall::Cancel),
+            (60_000, ClientCall::Terminate),
+            (60_000, ClientCall::Reset),
+            (40_000, ClientCall::Delete),
+        ];
         for (chance, call) in calls {
             if random.chance(chance) {
                 let at = start + random.below(10_000);
-                wish(random, at, call);
+                request(random, at, call);
             }
         }
     }
 }
 
-pub(super) fn draw_program(random: &mut Random) -> Program {
+pub(super) fn generate_program(random: &mut Random) -> Program {
     let steps = 1 + random.index(6);
     let step = |random: &mut Random| match random.below(12) {
-        0..4 => Do::Activities(1 + random.below(3) as u32),
-        4..6 => Do::Timer(Duration::from_millis(*random.pick(&[1, 100, 1_000, 8_000]))),
-        6..8 => Do::Signals(1 + random.below(4) as u32),
-        8 => Do::Mark,
-        9 => Do::Pay(1 + random.below(100) as u32),
-        10 => Do::Lattice(1 + random.below(8) as u32),
-        _ => Do::Again,
+        0..4 => Instruction::Activities(1 + random.below(3) as u32),
+        4..6 => Instruction::Timer(Duration::from_millis(*random.pick(&[1, 100, 1_000, 8_000]))),
+        6..8 => Instruction::Signals(1 + random.below(4) as u32),
+        8 => Instruction::Mark,
+        9 => Instruction::Transfer(1 + random.below(100) as u32),
+        10 => Instruction::ParallelTimers(1 + random.below(8) as u32),
+        _ => Instruction::ContinueAsNew,
     };
-    let mut program: Vec<Do> = (0..steps).map(|_| step(random)).collect();
+    let mut program: Vec<Instruction> = (0..steps).map(|_| step(random)).collect();
     if random.chance(50_000) {
-        program.push(Do::Fail);
+        program.push(Instruction::Fail);
     }
     Program(program)
 }
 
 /// Some workflows are updated soon after they start.
 pub(super) fn add_updates(plan: &mut Plan, random: &mut Random) {
-    let is_start = |call: &Ask| matches!(call, Ask::Start(_) | Ask::SignalWithStart(_));
+    let is_start = |call: &ClientCall| matches!(call, ClientCall::Start(_) | ClientCall::SignalWithStart(_));
     let starts = plan.steps.iter().filter_map(|step| match &step.what {
-        What::Client(wish) if is_start(&wish.call) => Some((step.at, wish.namespace, wish.workflow)),
+        StepKind::Client(request) if is_start(&request.call) => Some((step.at, request.namespace, request.workflow)),
         _ => None,
     });
     let starts: Vec<_> = starts.collect();
     for (start, namespace, workflow) in starts.into_iter().filter(|_| random.chance(250_000)).collect::<Vec<_>>() {
         for _ in 0..=random.below(4) {
             let at = start + random.duration(Range::millis(0, 8_000));
-            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call: Ask::Update };
-            plan.steps.push(Step { at, what: What::Client(wish) });
+            let request =
+                ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call: ClientCall::Update };
+            plan.steps.push(Step { at, what: StepKind::Client(request) });
         }
     }
 }
@@ -87,14 +93,16 @@ pub(super) fn add_updates(plan: &mut Plan, random: &mut Random) {
 /// The time, namespace and workflow of each start.
 pub(super) fn starts(plan: &Plan) -> Vec<(Duration, usize, u32)> {
     let starts = plan.steps.iter().filter_map(|step| match &step.what {
-        What::Client(wish) if matches!(wish.call, Ask::Start(_)) => Some((step.at, wish.namespace, wish.workflow)),
+        StepKind::Client(request) if matches!(request.call, ClientCall::Start(_)) => {
+            Some((step.at, request.namespace, request.workflow))
+        }
         _ => None,
     });
     starts.collect()
 }
 
 /// Start requests that attach to an existing workflow.
-pub(super) fn add_joins(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_attaching_starts(plan: &mut Plan, random: &mut Random) {
     let joins = if random.chance(300_000) { 2 + random.below(12) } else { 0 };
     let starts = starts(plan);
     // All workflows may have been started by signal-with-start.
@@ -103,14 +111,14 @@ pub(super) fn add_joins(plan: &mut Plan, random: &mut Random) {
     }
     for _ in 0..joins {
         let (start, namespace, workflow) = *random.pick(&starts);
-        let call = Ask::Join(Program(vec![Do::Signals(1)]));
-        let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
-        plan.steps.push(Step { at: start + random.duration(Range::millis(0, 3_000)), what: What::Client(wish) });
+        let call = ClientCall::Join(Program(vec![Instruction::Signals(1)]));
+        let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
+        plan.steps.push(Step { at: start + random.duration(Range::millis(0, 3_000)), what: StepKind::Client(request) });
     }
 }
 
 /// Operators pause, unpause and reset the activities of some workflows.
-pub(super) fn add_pauses(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_activity_pauses(plan: &mut Plan, random: &mut Random) {
     if !random.chance(200_000) {
         return;
     }
@@ -119,9 +127,10 @@ pub(super) fn add_pauses(plan: &mut Plan, random: &mut Random) {
         let mut at = start;
         for _ in 0..1 + random.below(4) {
             at += random.duration(Range::millis(0, 3_000));
-            let call = random.pick(&[Ask::Pause, Ask::Pause, Ask::Unpause, Ask::Anew]).clone();
-            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
-            plan.steps.push(Step { at, what: What::Client(wish) });
+            let call =
+                random.pick(&[ClientCall::Pause, ClientCall::Pause, ClientCall::Unpause, ClientCall::Anew]).clone();
+            let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: StepKind::Client(request) });
         }
     }
 }
@@ -139,25 +148,25 @@ pub(super) fn add_versions(plan: &mut Plan, random: &mut Random) {
     for (mut at, namespace, workflow) in starts(plan) {
         while random.chance(300_000) {
             at += random.duration(Range::millis(0, 3_000));
-            let call = Ask::Pin(random.chance(700_000).then(|| random.below(3) as u32));
-            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
-            plan.steps.push(Step { at, what: What::Client(wish) });
+            let call = ClientCall::Pin(random.chance(700_000).then(|| random.below(3) as u32));
+            let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: StepKind::Client(request) });
         }
     }
 }
 
 /// Operators pause some workflows.
-pub(super) fn add_rests(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_workflow_pauses(plan: &mut Plan, random: &mut Random) {
     if !random.chance(200_000) {
         return;
     }
     for (start, namespace, workflow) in starts(plan).into_iter().filter(|_| random.chance(400_000)).collect::<Vec<_>>()
     {
         let mut at = start;
-        for call in [Ask::Rest, Ask::GoOn, Ask::Rest].into_iter().take(1 + random.index(3)) {
+        for call in [ClientCall::Rest, ClientCall::GoOn, ClientCall::Rest].into_iter().take(1 + random.index(3)) {
             at += random.duration(Range::millis(0, 4_000));
-            let wish = Wish { from: random.index(plan.clusters()), namespace, workflow, call };
-            plan.steps.push(Step { at, what: What::Client(wish) });
+            let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
+            plan.steps.push(Step { at, what: StepKind::Client(request) });
         }
     }
 }
@@ -172,24 +181,26 @@ pub(super) fn add_ring(plan: &mut Plan, random: &mut Random) {
     let start = Duration::from_millis(2_000 + random.below(scaled(plan, 40_000)));
     for member in 0..members {
         let next = RING + (member + 1) % members;
-        let program = Program((1..=laps).flat_map(|lap| [Do::Signals(lap), Do::Pass(next)]).collect());
+        let program = Program(
+            (1..=laps).flat_map(|lap| [Instruction::Signals(lap), Instruction::SignalFromActivity(next)]).collect(),
+        );
         let from = random.index(plan.clusters());
-        let call = if member == 0 { Ask::SignalWithStart(program) } else { Ask::Start(program) };
+        let call = if member == 0 { ClientCall::SignalWithStart(program) } else { ClientCall::Start(program) };
         // The other members start before the first one forwards a signal.
         let at = start + if member == 0 { Duration::from_secs(1) } else { random.duration(Range::millis(0, 500)) };
-        let wish = Wish { from, namespace, workflow: RING + member, call };
-        plan.steps.push(Step { at, what: What::Client(wish) });
+        let request = ClientRequest { from, namespace, workflow: RING + member, call };
+        plan.steps.push(Step { at, what: StepKind::Client(request) });
     }
 }
 
 /// A cron workflow that repeats, whatever happens, for a number of runs.
-pub(super) fn add_schedule(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_cron(plan: &mut Plan, random: &mut Random) {
     if random.chance(125_000) {
         let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
-        let program = Program(vec![Do::Repeat(2 + random.below(8) as u32), Do::Activities(1)]);
+        let program = Program(vec![Instruction::Cron(2 + random.below(8) as u32), Instruction::Activities(1)]);
         let at = random.duration(Range(Duration::from_secs(2), plan.duration));
-        let wish = Wish { from, namespace, workflow: SCHEDULE, call: Ask::Start(program) };
-        plan.steps.push(Step { at, what: What::Client(wish) });
+        let request = ClientRequest { from, namespace, workflow: CRON, call: ClientCall::Start(program) };
+        plan.steps.push(Step { at, what: StepKind::Client(request) });
     }
 }
 
@@ -199,8 +210,8 @@ pub(super) fn add_schedules(plan: &mut Plan, random: &mut Random) {
     for number in 0..schedules {
         let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
         let at = random.duration(Range::millis(2_000, scaled(plan, 30_000)));
-        let wish = Wish { from, namespace, workflow: SCHEDULES + number, call: Ask::Schedule };
-        plan.steps.push(Step { at, what: What::Client(wish) });
+        let request = ClientRequest { from, namespace, workflow: SCHEDULES + number, call: ClientCall::Schedule };
+        plan.steps.push(Step { at, what: StepKind::Client(request) });
     }
 }
 
@@ -210,8 +221,8 @@ pub(super) fn add_batches(plan: &mut Plan, random: &mut Random) {
     for number in 0..jobs {
         let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
         let at = random.duration(Range(Duration::from_secs(2), plan.duration));
-        let wish = Wish { from, namespace, workflow: BATCHES + number, call: Ask::Batch };
-        plan.steps.push(Step { at, what: What::Client(wish) });
+        let request = ClientRequest { from, namespace, workflow: BATCHES + number, call: ClientCall::Batch };
+        plan.steps.push(Step { at, what: StepKind::Client(request) });
     }
 }
 
@@ -221,32 +232,32 @@ pub(super) fn add_activities(plan: &mut Plan, random: &mut Random) {
     for number in 0..activities {
         let (from, namespace) = (random.index(plan.clusters()), random.index(plan.namespaces.len()));
         let at = random.duration(Range(Duration::from_secs(2), plan.duration));
-        let wish = Wish { from, namespace, workflow: ACTIVITIES + number, call: Ask::Activity };
-        plan.steps.push(Step { at, what: What::Client(wish) });
+        let request = ClientRequest { from, namespace, workflow: ACTIVITIES + number, call: ClientCall::Activity };
+        plan.steps.push(Step { at, what: StepKind::Client(request) });
     }
 }
 
 /// Workflows that start children, and signal each other and the workflows of clients.
-pub(super) fn add_families(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_parents(plan: &mut Plan, random: &mut Random) {
     let families = if random.chance(250_000) { 1 + random.below(3) as u32 } else { 0 };
     let namespace = random.index(plan.namespaces.len());
     for family in 0..families {
         let step = |random: &mut Random| match random.below(8) {
-            0..3 => Do::Child(1 + random.below(2) as u32),
-            3 => Do::Tell(FAMILY + random.below(3) as u32),
-            4 => Do::Tell(random.below(6) as u32),
-            5 => Do::Activities(1),
-            6 => Do::Timer(Duration::from_millis(*random.pick(&[1, 1_000, 8_000]))),
-            _ => Do::Again,
+            0..3 => Instruction::Child(1 + random.below(2) as u32),
+            3 => Instruction::SignalExternal(FAMILY + random.below(3) as u32),
+            4 => Instruction::SignalExternal(random.below(6) as u32),
+            5 => Instruction::Activities(1),
+            6 => Instruction::Timer(Duration::from_millis(*random.pick(&[1, 1_000, 8_000]))),
+            _ => Instruction::ContinueAsNew,
         };
         let program = Program((0..1 + random.index(6)).map(|_| step(random)).collect());
         let from = random.index(plan.clusters());
-        let wish = |call| What::Client(Wish { from, namespace, workflow: FAMILY + family, call });
+        let request = |call| StepKind::Client(ClientRequest { from, namespace, workflow: FAMILY + family, call });
         let at = random.duration(Range(Duration::from_secs(2), plan.duration));
-        plan.steps.push(Step { at, what: wish(Ask::Start(program)) });
-        for call in [Ask::Cancel, Ask::Terminate, Ask::Reset] {
+        plan.steps.push(Step { at, what: request(ClientCall::Start(program)) });
+        for call in [ClientCall::Cancel, ClientCall::Terminate, ClientCall::Reset] {
             if random.chance(60_000) {
-                plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: wish(call) });
+                plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: request(call) });
             }
         }
     }
@@ -255,73 +266,76 @@ pub(super) fn add_families(plan: &mut Plan, random: &mut Random) {
 /// Workflows and clients that call Nexus handlers, in their own namespace and in others.
 pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
     // A caller would wait forever for a handler that is permanently lost.
-    let may_lose = plan.steps.iter().any(|step| matches!(step.what, What::Restore(..) | What::Remove(_)));
+    let may_lose = plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..) | StepKind::Remove(_)));
     if may_lose || plan.old_wire.contains(&true) || !random.chance(250_000) {
         return;
     }
     let namespaces = plan.namespaces.len();
     if plan.may_conflict() && 1 < namespaces && plan.late.is_empty() && random.chance(300_000) {
-        add_unheard_operations(plan, random);
+        add_partitioned_operations(plan, random);
     }
-    let moved = |step: &Step| match step.what {
-        What::FailOver { namespace, .. } | What::HandOver { namespace, .. } => Some((step.at, namespace)),
+    let failover = |step: &Step| match step.what {
+        StepKind::FailOver { namespace, .. } | StepKind::HandOver { namespace, .. } => Some((step.at, namespace)),
         _ => None,
     };
-    let moves: Vec<_> = plan.steps.iter().filter_map(moved).collect();
+    let failovers: Vec<_> = plan.steps.iter().filter_map(failover).collect();
     for workflow in CALLERS..CALLERS + 1 + random.below(scaled(plan, 8).max(2)) as u32 {
         let handler = |random: &mut Random| random.index(HANDLERS.len()) as u32;
         let step = |random: &mut Random| match random.below(6) {
-            0 => Do::Timer(Duration::from_secs(1)),
-            _ => Do::Operation(Abroad { namespace: random.index(namespaces) as u32, number: handler(random) }),
+            0 => Instruction::Timer(Duration::from_secs(1)),
+            _ => Instruction::Operation(RemoteTarget {
+                namespace: random.index(namespaces) as u32,
+                number: handler(random),
+            }),
         };
         let (begin, ends) = match random.below(8) {
-            0 => (Ask::Activity, vec![Ask::CancelActivity]),
-            1 | 2 => (Ask::Operation(handler(random)), vec![Ask::TerminateOperation]),
+            0 => (ClientCall::Activity, vec![ClientCall::CancelActivity]),
+            1 | 2 => (ClientCall::Operation(handler(random)), vec![ClientCall::TerminateOperation]),
             _ => (
-                Ask::Start(Program((0..1 + random.index(4)).map(|_| step(random)).collect())),
-                vec![Ask::Cancel, Ask::Terminate, Ask::Signal],
+                ClientCall::Start(Program((0..1 + random.index(4)).map(|_| step(random)).collect())),
+                vec![ClientCall::Cancel, ClientCall::Terminate, ClientCall::Signal],
             ),
         };
         // Most operations are in flight when their namespace fails over.
-        let (end, namespace) = match !moves.is_empty() && random.chance(800_000) {
-            true => *random.pick(&moves),
+        let (end, namespace) = match !failovers.is_empty() && random.chance(800_000) {
+            true => *random.pick(&failovers),
             false => (random.duration(Range(Duration::from_secs(2), plan.duration)), random.index(namespaces)),
         };
         let lead = *random.pick(&[100, 1_000, 3_000]);
         let (at, from) = (end.saturating_sub(random.duration(Range::millis(0, lead))), random.index(plan.clusters()));
-        let wish = |call| What::Client(Wish { from, namespace, workflow, call });
-        plan.steps.push(Step { at, what: wish(begin) });
+        let request = |call| StepKind::Client(ClientRequest { from, namespace, workflow, call });
+        plan.steps.push(Step { at, what: request(begin) });
         if random.chance(400_000) {
             let at = at + random.duration(Range::millis(0, 3_000));
-            plan.steps.push(Step { at, what: wish(random.pick(&ends).clone()) });
+            plan.steps.push(Step { at, what: request(random.pick(&ends).clone()) });
         }
     }
 }
 
 /// Workflows that start and signal workflows in another namespace, which fails over independently.
-pub(super) fn add_neighbours(plan: &mut Plan, random: &mut Random) {
+pub(super) fn add_cross_namespace_calls(plan: &mut Plan, random: &mut Random) {
     if plan.namespaces.len() < 2 || !random.chance(250_000) {
         return;
     }
-    for workflow in NEIGHBOUR..NEIGHBOUR + 1 + random.below(3) as u32 {
+    for workflow in CROSS_NAMESPACE..CROSS_NAMESPACE + 1 + random.below(3) as u32 {
         let namespace = random.index(2);
         let step = |random: &mut Random| {
-            let there = |number| Abroad { namespace: 1 - namespace as u32, number };
+            let target = |number| RemoteTarget { namespace: 1 - namespace as u32, number };
             match random.below(6) {
-                0..3 => Do::ChildIn(there(1 + random.below(2) as u32)),
-                3 => Do::TellIn(there(NEIGHBOUR + random.below(3) as u32)),
-                4 => Do::TellIn(there(random.below(6) as u32)),
-                _ => Do::Timer(Duration::from_millis(*random.pick(&[1, 1_000, 8_000]))),
+                0..3 => Instruction::ChildIn(target(1 + random.below(2) as u32)),
+                3 => Instruction::SignalExternalIn(target(CROSS_NAMESPACE + random.below(3) as u32)),
+                4 => Instruction::SignalExternalIn(target(random.below(6) as u32)),
+                _ => Instruction::Timer(Duration::from_millis(*random.pick(&[1, 1_000, 8_000]))),
             }
         };
         let program = Program((0..1 + random.index(4)).map(|_| step(random)).collect());
         let from = random.index(plan.clusters());
-        let wish = |call| What::Client(Wish { from, namespace, workflow, call });
+        let request = |call| StepKind::Client(ClientRequest { from, namespace, workflow, call });
         let at = random.duration(Range(Duration::from_secs(2), plan.duration));
-        plan.steps.push(Step { at, what: wish(Ask::Start(program)) });
-        for call in [Ask::Cancel, Ask::Terminate, Ask::Reset] {
+        plan.steps.push(Step { at, what: request(ClientCall::Start(program)) });
+        for call in [ClientCall::Cancel, ClientCall::Terminate, ClientCall::Reset] {
             if random.chance(60_000) {
-                plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: wish(call) });
+                plan.steps.push(Step { at: at + random.duration(Range::millis(0, 10_000)), what: request(call) });
             }
         }
     }

@@ -4,7 +4,7 @@ use proto::temporal::api::enums::v1::ArchivalState;
 use replicator::{ids::RunKey, namespace::Archival, task::TaskKey, workflow::MutableState};
 
 use super::{Event, World, shards::NodeId};
-use crate::{checkers::Seen, random::Range};
+use crate::{checkers::Observation, random::Range};
 
 /// The archival setting of a namespace that uses the archive.
 pub(super) fn enabled() -> Archival {
@@ -18,7 +18,7 @@ impl World {
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());
         if let Some(state) = stored.filter(|state| is_archived && !state.is_open()) {
             self.coverage.hit("path: run archived");
-            self.show(&Seen::Archived { state: &state });
+            self.observe(&Observation::Archived { state: &state });
         }
         let delay = self.random.workers.duration(Range::millis(1, 300));
         self.after(delay, Event::Archived(node, run.workflow.namespace, key, is_archived));

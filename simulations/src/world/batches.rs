@@ -18,16 +18,16 @@ use replicator::{
 };
 
 use super::{Event, World, calls::Purpose, offers::Offer, requests::signal};
-use crate::{checkers::Seen, plan::workflow_name, trace::Place};
+use crate::{checkers::Observation, plan::workflow_name, trace::Place};
 
 /// One step of a job that a host executes.
 #[derive(Clone)]
-pub(super) struct Part {
+pub(super) struct BatchStep {
     /// The offer through which the host got the job.
     offer: Offer,
     /// The job's progress after this step, and whether the job is then done.
     progress: Progress,
-    is_over: bool,
+    is_done: bool,
 }
 
 /// The call that starts a job which signals the first client workflows.
@@ -47,7 +47,7 @@ pub(super) fn request(workflow_id: &str) -> Call {
 
 impl World {
     /// Executes the next step of a job that is offered to a host.
-    pub(super) fn carry_on(&mut self, offer: Offer) {
+    pub(super) fn continue_batch(&mut self, offer: Offer) {
         let Offer { cluster, ref run, scheduled, ticket, .. } = offer;
         let stored = self.clusters[cluster].store.run(run).and_then(|stored| MutableState::decode(stored).ok());
         let Some(mut progress) = stored.filter(MutableState::is_open).and_then(|state| state.batch_progress()) else {
@@ -56,17 +56,17 @@ impl World {
         let target = workflow_name(u32::try_from(progress.named).expect("few"));
         let workflow = WorkflowKey { namespace: run.workflow.namespace, workflow: target.as_str().into() };
         (progress.named, progress.complete) = (progress.named + 1, progress.complete + 1);
-        let is_over = progress.named == progress.total;
+        let is_done = progress.named == progress.total;
         // A repeated signal from the same job is deduplicated.
         let request_id = format!("{} {target}", run.workflow.workflow);
-        self.show(&Seen::Asked { workflow: &workflow, request_id: &request_id });
+        self.observe(&Observation::SignalSent { workflow: &workflow, request_id: &request_id });
         let request = Request { call: signal(&workflow, &request_id), workflow, run: None };
-        self.call(cluster, cluster, request, Purpose::Batch(Part { offer, progress, is_over }, false));
+        self.call(cluster, cluster, request, Purpose::Batch(BatchStep { offer, progress, is_done }, false));
     }
 
     /// Handles the reply to a job's signal or progress report.
-    pub(super) fn on_part_answered(&mut self, part: Part, is_noted: bool, reply: Option<Reply>) {
-        let offer = part.offer.clone();
+    pub(super) fn on_batch_reply(&mut self, step: BatchStep, is_progress_report: bool, reply: Option<Reply>) {
+        let offer = step.offer.clone();
         let Offer { cluster, incarnation, ref run, .. } = offer;
         if self.clusters[cluster].incarnation != incarnation {
             return;
@@ -75,16 +75,16 @@ impl World {
             // Shards learn of a failover one after the other. A host of the new active cluster gets the job, too.
             None
             | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. } | Failure::NotActive { .. })) => {
-                self.after(PUT_OFF, Event::Offer(offer));
+                self.after(RETRY_DELAY, Event::Offer(offer));
             }
             // A missing workflow counts as done.
-            Some(_) if !is_noted => {
-                let call = Call::TellBatch { progress: part.progress.clone(), is_over: part.is_over };
+            Some(_) if !is_progress_report => {
+                let call = Call::ReportBatchProgress { progress: step.progress.clone(), is_done: step.is_done };
                 let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-                self.call(cluster, cluster, request, Purpose::Batch(part, true));
+                self.call(cluster, cluster, request, Purpose::Batch(step, true));
             }
             Some(_) => {
-                if part.is_over {
+                if step.is_done {
                     self.coverage.hit("path: batch job done");
                     self.note(Place::World, "batch", Some(&run.workflow.workflow), format_args!("is done"));
                 }
@@ -101,4 +101,4 @@ const TARGETS: u32 = 8;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The delay before a workflow is retried.
-const PUT_OFF: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);

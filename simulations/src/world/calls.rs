@@ -13,21 +13,21 @@ use proto::temporal::{
 };
 use replicator::{
     ids::{ClusterId, NamespaceId, RunKey},
-    io::{self, Answer, Call as What, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
-    stream::outgoing::items,
+    io::{self, Call as What, CallOutcome, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
+    stream::outgoing::versions_to_wire,
     version::{VersionHistoryItem, histories::BranchHistory},
 };
 
 use super::{
     Event, World,
-    batches::Part,
-    exchanges::Arrived,
-    handlers::Trip,
+    batches::BatchStep,
+    exchanges::PendingRequest,
+    handlers::OutboundCall,
     number_of,
     shards::NodeId,
-    workers::{Job, Take},
+    workers::{Job, TaskStart},
 };
-use crate::{checkers::Seen, network::Verdict, trace::name};
+use crate::{checkers::Observation, network::SendOutcome, trace::name};
 
 /// Identifies a call.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -41,27 +41,27 @@ pub(super) struct Call {
     request: Option<Request>,
     purpose: Purpose,
     /// Set while a shard is handling the call.
-    pub(super) arrived: Option<Box<Arrived>>,
+    pub(super) arrived: Option<Box<PendingRequest>>,
 }
 
 /// What the reply is for.
 pub(super) enum Purpose {
     /// A client's request.
-    Order(usize),
+    Client(usize),
     /// A step of a batch job: a call to a workflow, or a progress report.
-    Batch(Part, bool),
+    Batch(BatchStep, bool),
     /// A host deletes a run of a removed namespace.
     Sweep,
     /// A worker starts a task that matching offered.
-    Take(Take),
+    StartTask(TaskStart),
     /// A worker reports a result.
     Job(Box<Job>),
     /// A shard fetches events from a peer.
     PeerHistory(Box<PeerHistory>),
     /// An external request from one workflow to another.
-    Errand(NodeId, io::CallId),
+    ExternalRequest(NodeId, io::CallId),
     /// A run calls a Nexus handler, or sends a callback.
-    Outbound(Box<Trip>),
+    Outbound(Box<OutboundCall>),
 }
 
 /// A shard's request to a peer for missing events.
@@ -77,12 +77,12 @@ pub(super) struct PeerHistory {
 impl World {
     /// Sends a request to a cluster.
     pub(super) fn call(&mut self, from: usize, to: usize, request: Request, purpose: Purpose) {
-        let id = CallId(self.fresh());
+        let id = CallId(self.new_id());
         self.calls.insert(id, Call { from, request: Some(request), purpose, arrived: None });
-        if let Verdict::Deliver(time) = self.network.send(self.now, from, to) {
+        if let SendOutcome::Deliver(time) = self.network.send(self.now, from, to) {
             self.after(time, Event::Request(id, to));
         }
-        self.after(PATIENCE, Event::Deadline(id));
+        self.after(CALL_TIMEOUT, Event::Deadline(id));
     }
 
     pub(super) fn on_request(&mut self, id: CallId, to: usize) {
@@ -95,15 +95,15 @@ impl World {
         let Some(node_id) = self.owner_of(to, &request.workflow) else {
             return self.reply(id, to, Box::new(Err(Failure::Unavailable("the shard has no owner".into()))));
         };
-        let number = RequestId(self.fresh());
+        let number = RequestId(self.new_id());
         if let Some(node) = self.nodes.get_mut(&node_id) {
             node.callers.insert(number, id);
         }
-        self.note_arrival(id, node_id, number, &request);
+        self.record_request(id, node_id, number, &request);
         let (routings, writes) = (self.routings(to), self.clusters[to].writing.len());
-        self.tell(node_id, |core, now| {
+        self.drive(node_id, |core, now| {
             if let Some(routings) = routings {
-                core.know_routings(routings);
+                core.set_routings(routings);
             }
             core.handle_request(now, number, request);
         });
@@ -114,7 +114,7 @@ impl World {
 
     /// The cluster that receives an external request. For a target in another namespace, this is that namespace's
     /// active cluster as the caller knows it.
-    pub(super) fn home_of(&mut self, cluster: usize, call: &io::CallId, request: &Request) -> usize {
+    pub(super) fn target_cluster(&mut self, cluster: usize, call: &io::CallId, request: &Request) -> usize {
         let namespace = request.workflow.namespace;
         if namespace == call.run.workflow.namespace {
             return cluster;
@@ -131,9 +131,9 @@ impl World {
 
     /// Notifies the checkers if an external request is a signal.
     pub(super) fn note_signal(&mut self, request: &Request) {
-        let What::Errand(errand) = &request.call else { return };
-        if let Some(errand::What::Signal(Signal { request: Some(signal), .. })) = &errand.what {
-            self.show(&Seen::Asked { workflow: &request.workflow, request_id: &signal.request_id });
+        let What::ExternalRequest(external) = &request.call else { return };
+        if let Some(errand::What::Signal(Signal { request: Some(signal), .. })) = &external.what {
+            self.observe(&Observation::SignalSent { workflow: &request.workflow, request_id: &signal.request_id });
         }
     }
 
@@ -141,56 +141,57 @@ impl World {
     pub(super) fn reply(&mut self, id: CallId, cluster: usize, mut reply: Box<Reply>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let from = call.from;
-        if let Purpose::PeerHistory(ask) = &mut call.purpose {
+        if let Purpose::PeerHistory(fetch) = &mut call.purpose {
             let store = &self.clusters[cluster].store;
-            ask.found = Some(match *reply {
-                Ok(Response::View(view)) => peer_history(store, &view, ask.after, ask.before),
+            fetch.found = Some(match *reply {
+                Ok(Response::View(view)) => peer_history(store, &view, fetch.after, fetch.before),
                 Err(Failure::NotFound(_)) => Loaded::PeerNotFound,
                 other => Loaded::Failed(format!("{other:?}")),
             });
             reply = Box::new(Ok(Response::Done));
         }
-        if let Verdict::Deliver(time) = self.network.send(self.now, cluster, from) {
-            self.after(time, Event::Answer(id, reply));
+        if let SendOutcome::Deliver(time) = self.network.send(self.now, cluster, from) {
+            self.after(time, Event::Reply(id, reply));
         }
     }
 
     /// A caller receives the reply, or times out.
-    pub(super) fn on_answer(&mut self, id: CallId, reply: Option<Reply>) {
+    pub(super) fn on_reply(&mut self, id: CallId, reply: Option<Reply>) {
         let Some(call) = self.calls.remove(&id) else { return };
         if let Some(arrived) = call.arrived.filter(|_| self.plan.is_varied) {
-            self.tell(arrived.node, |core, _| core.handle_gone(&arrived.request.workflow, arrived.id));
+            self.drive(arrived.node, |core, _| core.handle_caller_gone(&arrived.request.workflow, arrived.id));
             // The shard need not reply to a read, or to a caller that was waiting for a third party.
-            let is_excused = self.plan.is_paired || arrived.waits_for_worker() || !arrived.request.call.promises();
-            if let Some(node) = self.nodes.get_mut(&arrived.node).filter(|_| is_excused) {
+            let needs_no_reply =
+                self.plan.is_paired || arrived.waits_for_worker() || !arrived.request.call.acknowledges_write();
+            if let Some(node) = self.nodes.get_mut(&arrived.node).filter(|_| needs_no_reply) {
                 node.callers.remove(&arrived.id);
             }
         }
         match call.purpose {
-            Purpose::Order(order) => self.on_order_answered(order, reply),
-            Purpose::Batch(part, is_noted) => self.on_part_answered(part, is_noted, reply),
+            Purpose::Client(client) => self.on_client_reply(client, reply),
+            Purpose::Batch(step, is_progress_report) => self.on_batch_reply(step, is_progress_report, reply),
             // The sweep runs again in any case.
             Purpose::Sweep => {}
-            Purpose::Outbound(trip) => self.on_outbound_answered(*trip, reply),
-            Purpose::Take(take) => self.on_taken(take, reply),
-            Purpose::Job(job) => self.on_job_answered(*job, reply),
-            Purpose::PeerHistory(ask) => {
-                let loaded = match (reply, ask.found) {
+            Purpose::Outbound(outbound) => self.on_outbound_reply(*outbound, reply),
+            Purpose::StartTask(start) => self.on_start_reply(start, reply),
+            Purpose::Job(job) => self.on_job_reply(*job, reply),
+            Purpose::PeerHistory(fetch) => {
+                let loaded = match (reply, fetch.found) {
                     (Some(_), Some(found)) => found,
                     _ => Loaded::Failed("the peer does not respond".into()),
                 };
-                self.on_loaded(ask.node, ask.load, loaded);
+                self.on_loaded(fetch.node, fetch.load, loaded);
             }
-            Purpose::Errand(node, id) => {
+            Purpose::ExternalRequest(node, id) => {
                 let is_lost = !self.is_healed && self.random.clients.chance(50_000);
-                let answer = reply.as_ref().filter(|_| !is_lost).and_then(Answer::of);
-                self.tell(node, |core, now| core.handle_called(now, id, answer));
+                let outcome = reply.as_ref().filter(|_| !is_lost).and_then(CallOutcome::from_reply);
+                self.drive(node, |core, now| core.handle_call_outcome(now, id, outcome));
             }
         }
     }
 
     /// A shard fetches events from a peer.
-    pub(super) fn ask_peer_history(
+    pub(super) fn fetch_peer_history(
         &mut self,
         node: NodeId,
         load: LoadId,
@@ -201,12 +202,12 @@ impl World {
     ) {
         self.coverage.hit("path: peer history fetched");
         let Some(cluster) = self.nodes.get(&node).map(|node| node.cluster) else { return };
-        if self.are_apart(cluster, number_of(from)) {
+        if self.are_disconnected(cluster, number_of(from)) {
             return self.after(Duration::ZERO, Event::Loaded(node, load, Loaded::Failed("disconnected".into()).into()));
         }
         let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call: What::View };
-        let ask = PeerHistory { node, load, after, before, found: None };
-        self.call(cluster, number_of(from), request, Purpose::PeerHistory(Box::new(ask)));
+        let fetch = PeerHistory { node, load, after, before, found: None };
+        self.call(cluster, number_of(from), request, Purpose::PeerHistory(Box::new(fetch)));
     }
 }
 
@@ -219,11 +220,14 @@ pub fn peer_history(
     after: Option<VersionHistoryItem>,
     before: Option<VersionHistoryItem>,
 ) -> Loaded {
-    let (BranchHistory { branch, versions }, events) = view.histories.filling((after, before));
+    let (BranchHistory { branch, versions }, events) = view.histories.events_for_gap((after, before));
     let blob = |data| DataBlob { encoding_type: EncodingType::Proto3.into(), data };
     Loaded::PeerHistory(Box::new(admin::GetWorkflowExecutionRawHistoryV2Response {
         history_batches: store.history(branch, events.start, events.end).into_iter().map(blob).collect(),
-        version_history: Some(history::VersionHistory { branch_token: branch.token(), items: items(versions) }),
+        version_history: Some(history::VersionHistory {
+            branch_token: branch.token(),
+            items: versions_to_wire(versions),
+        }),
         meridian: Some(HistoryExtension {
             start_request_id: view.start_request_id.clone(),
             reset_request_id: view.reset_request_id.clone(),
@@ -233,4 +237,4 @@ pub fn peer_history(
 }
 
 /// How long a caller waits for a reply.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);

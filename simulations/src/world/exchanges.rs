@@ -14,10 +14,10 @@ use super::{
     calls::CallId,
     shards::{NodeId, limits},
 };
-use crate::checkers::{Exchange, Seen, Setting};
+use crate::checkers::{ClusterContext, Exchange, Observation};
 
 /// A request to which a shard has not replied yet.
-pub(super) struct Arrived {
+pub(super) struct PendingRequest {
     pub(super) node: NodeId,
     pub(super) id: RequestId,
     pub(super) request: Request,
@@ -30,7 +30,7 @@ pub(super) struct Arrived {
     removed: u64,
 }
 
-impl Arrived {
+impl PendingRequest {
     pub(super) fn waits_for_worker(&self) -> bool {
         matches!(self.request.call, Call::Update(_) | Call::UpdateWithStart(..) | Call::Query { .. })
     }
@@ -44,26 +44,33 @@ impl Cluster {
 }
 
 impl World {
-    pub(super) fn note_arrival(&mut self, call: CallId, node: NodeId, id: RequestId, request: &Request) {
+    pub(super) fn record_request(&mut self, call: CallId, node: NodeId, id: RequestId, request: &Request) {
         let Some(cluster) = self.nodes.get(&node).map(|node| node.cluster) else { return };
-        let (here, time) = (&self.clusters[cluster], self.local(cluster));
+        let (here, time) = (&self.clusters[cluster], self.local_time(cluster));
         let before = here.state(&request.workflow, request.run).cloned();
-        let arrived =
-            Arrived { node, id, request: request.clone(), time, has_own_write: false, before, removed: here.removed };
+        let arrived = PendingRequest {
+            node,
+            id,
+            request: request.clone(),
+            time,
+            has_own_write: false,
+            before,
+            removed: here.removed,
+        };
         self.calls.entry(call).and_modify(|call| call.arrived = Some(Box::new(arrived)));
     }
 
     pub(super) fn show_exchange(&mut self, call: CallId, cluster: usize, reply: &Reply) {
         let Some(arrived) = self.calls.get_mut(&call).and_then(|call| call.arrived.take()) else { return };
         let (here, request, before) = (&self.clusters[cluster], &arrived.request, arrived.before.as_deref());
-        let is_put_off = matches!(
+        let is_retryable = matches!(
             reply,
             Err(Failure::NotActive { .. } | Failure::Unavailable(_) | Failure::ResourceExhausted { .. })
         );
         let is_removed =
-            self.tenant_of(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);
+            self.namespace_number(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);
         // A reply that waits for a synchronous replica may describe an earlier state.
-        if is_put_off
+        if is_retryable
             || is_removed
             || self.plan.is_paired
             || arrived.removed != here.removed
@@ -73,23 +80,24 @@ impl World {
         }
         let named = here.state(&request.workflow, request.run).map(AsRef::as_ref);
         let after = before.and_then(|before| here.states.get(&before.run)).map(AsRef::as_ref).or(named);
-        let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record));
+        let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record_version));
         // The request's first write may only have ended another cluster's workflow task. Other requests can share the
         // second.
-        let is_one_write = before.zip(after).is_none_or(|(old, new)| new.local.record.0 <= old.local.record.0 + 1);
+        let is_one_write =
+            before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
         let exchange = Exchange {
             call: &request.call,
             reply,
             now: arrived.time,
-            is_alone: arrived.has_own_write && is_one_write || record(before) == record(named),
+            is_isolated: arrived.has_own_write && is_one_write || record(before) == record(named),
             before,
             after,
             current: here.state(&request.workflow, None).map(AsRef::as_ref),
             store: &here.store,
-            setting: Setting { limits: &limits(), is_surely_active: false, may_route: true, has_programs: true },
+            context: ClusterContext { limits: &limits(), is_surely_active: false, may_route: true, has_programs: true },
         };
-        if let Err((promise, finding)) = self.checkers.see(&Seen::Answered { exchange: &exchange }) {
-            self.find(promise, finding);
+        if let Err((invariant, finding)) = self.checkers.observe(&Observation::Replied { exchange: &exchange }) {
+            self.report_violation(invariant, finding);
         }
     }
 }

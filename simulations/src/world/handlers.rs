@@ -18,12 +18,12 @@ use replicator::{
 
 use super::{World, calls::Purpose, shards::NodeId};
 use crate::{
-    plan::tenant_name,
-    program::{self, AT_ONCE, NEVER, Program},
+    plan::namespace_name,
+    program::{self, NEVER, Program, SYNCHRONOUS},
 };
 
 /// A run's outbound request in flight.
-pub(super) struct Trip {
+pub(super) struct OutboundCall {
     node: NodeId,
     id: OutboundId,
     /// The result that the run receives on success.
@@ -40,13 +40,13 @@ impl World {
                 let result = Some(Payload { data: operation.request_id.clone().into(), ..Payload::default() });
                 let request = match operation.operation.as_str() {
                     // These operations only take the time of a call.
-                    AT_ONCE | NEVER => {
+                    SYNCHRONOUS | NEVER => {
                         Request { workflow: id.run.workflow.clone(), run: Some(id.run.run), call: Call::View }
                     }
                     program => self.at_handler(&operation.endpoint, &token, start(&token, program, &reference)),
                 };
                 let ended = Delivery::Ended(Outcome { result, ..Outcome::default() }, Vec::new());
-                (request, if operation.operation == AT_ONCE { ended } else { Delivery::Started(token, Vec::new()) })
+                (request, if operation.operation == SYNCHRONOUS { ended } else { Delivery::Started(token, Vec::new()) })
             }
             Outbound::Cancel { operation, token } => {
                 self.coverage.hit("path: Nexus operation asked to stop");
@@ -66,17 +66,17 @@ impl World {
             }
         };
         let to = self.believed_active(cluster, request.workflow.namespace);
-        self.call(cluster, to, request, Purpose::Outbound(Box::new(Trip { node, id, success })));
+        self.call(cluster, to, request, Purpose::Outbound(Box::new(OutboundCall { node, id, success })));
     }
 
     fn at_handler(&self, endpoint: &str, workflow: &str, call: Call) -> Request {
-        let named = (0..self.namespaces.len()).find(|number| tenant_name(*number as u32) == endpoint);
+        let named = (0..self.namespaces.len()).find(|number| namespace_name(*number as u32) == endpoint);
         let namespace = self.namespaces[named.expect("the core knows the endpoint")].id;
         Request { workflow: WorkflowKey { namespace, workflow: workflow.into() }, run: None, call }
     }
 
     /// Delivers the result to the run.
-    pub(super) fn on_outbound_answered(&mut self, Trip { node, id, success }: Trip, reply: Option<Reply>) {
+    pub(super) fn on_outbound_reply(&mut self, OutboundCall { node, id, success }: OutboundCall, reply: Option<Reply>) {
         let is_lost = !self.is_healed && self.random.clients.chance(50_000);
         let delivery = match reply.filter(|_| !is_lost) {
             Some(Ok(_) | Err(Failure::AlreadyStarted { .. })) => success,
@@ -84,10 +84,10 @@ impl World {
                 Delivery::Refused(program::failure(&why))
             }
             // A real cluster would wait for days for a caller that was lost in a failover.
-            Some(Err(Failure::WorkflowNotReady(why))) if self.is_calm => Delivery::Refused(program::failure(&why)),
+            Some(Err(Failure::WorkflowNotReady(why))) if self.is_caught_up => Delivery::Refused(program::failure(&why)),
             _ => Delivery::Failed(program::failure("no answer")),
         };
-        self.tell(node, |core, now| core.handle_delivery(now, id, delivery));
+        self.drive(node, |core, now| core.handle_delivery(now, id, delivery));
     }
 }
 
@@ -100,7 +100,7 @@ fn start(workflow: &str, program: &str, caller: &Reference) -> Call {
         workflow_type: Some(WorkflowType { name: "errand".into() }),
         task_queue: Some(program::queue()),
         input: Program::parse(program).map(|program| program.to_input()),
-        workflow_task_timeout: Some(proto_duration(program::WORKFLOW_TASK_TIME)),
+        workflow_task_timeout: Some(proto_duration(program::WORKFLOW_TASK_TIMEOUT)),
         request_id: caller.request_id.clone(),
         completion_callbacks: vec![Callback { variant: Some(callback::Variant::Nexus(to)), links: Vec::new() }],
         ..Default::default()

@@ -7,7 +7,7 @@ use replicator::{
     ids::{NamespaceId, ShardId},
     io::HandoverProgress,
     namespace::{
-        Change, Federation, Handover, Outcome, Refusal, Step, Terms,
+        Change, Federation, Handover, HandoverParams, Outcome, Refusal, Step,
         handover::{Stage, change},
     },
     version::FailoverVersion,
@@ -15,8 +15,8 @@ use replicator::{
 
 use super::{Event, World, number_of};
 use crate::{
-    checkers::Seen,
-    network::Verdict,
+    checkers::Observation,
+    network::SendOutcome,
     random::Range,
     trace::{Place, name},
 };
@@ -27,14 +27,14 @@ pub(super) struct Running {
     id: u64,
     /// The cluster that drives it.
     cluster: usize,
-    terms: Terms,
+    terms: HandoverParams,
     core: Handover,
     /// Whether an operator has aborted it.
     is_aborted: bool,
 }
 
 /// An event of a handover.
-pub(super) enum News {
+pub(super) enum HandoverEvent {
     /// A shard reports its progress.
     Progress(ShardId, HandoverProgress),
     /// The handover's write reaches the store.
@@ -44,7 +44,7 @@ pub(super) enum News {
     /// The new side reports that it is ready, or what it lacks.
     NewSide(Result<(), String>),
     /// The new side is asked whether it has this version.
-    Ask(FailoverVersion),
+    AskVersion(FailoverVersion),
     /// The new side confirms the version.
     Confirmed,
     /// Time has passed.
@@ -54,31 +54,31 @@ pub(super) enum News {
 impl World {
     /// An operator starts a handover in the active cluster.
     pub(super) fn hand_namespace_over(&mut self, number: usize, to: usize) {
-        let tenant = &self.namespaces[number];
-        if tenant.is_removed {
+        let tracked = &self.namespaces[number];
+        if tracked.is_removed {
             return;
         }
-        let (id, cluster) = (tenant.id, tenant.active);
+        let (id, cluster) = (tracked.id, tracked.active);
         let here = &self.clusters[cluster];
         let Some(record) = here.records.get(&id).filter(|_| here.is_up && !self.handovers.contains_key(&number)) else {
             return;
         };
         let to = name(to).into();
-        if change::check(record, &to, &Federation::alone(here.topology.clone())).is_err() {
+        if change::check(record, &to, &Federation::standalone(here.topology.clone())).is_err() {
             return;
         }
-        let terms = Terms {
+        let terms = HandoverParams {
             to,
             version: record.failover_version,
             shards: self.plan.shards[cluster],
-            catch_up: CATCH_UP,
+            catch_up: CATCH_UP_TIMEOUT,
             max_pause: MAX_PAUSE,
         };
-        let core = Handover::new(self.local(cluster), terms.clone());
-        let running = Running { id: self.fresh(), cluster, terms, core, is_aborted: false };
-        self.after(TICK, Event::Handover(number, running.id, News::Tick));
+        let core = Handover::new(self.local_time(cluster), terms.clone());
+        let running = Running { id: self.new_id(), cluster, terms, core, is_aborted: false };
+        self.after(TICK, Event::Handover(number, running.id, HandoverEvent::Tick));
         self.handovers.insert(number, running);
-        self.go_on(number);
+        self.advance_handover(number);
     }
 
     /// An operator aborts a handover.
@@ -86,26 +86,26 @@ impl World {
         if let Some(running) = self.handovers.get_mut(&number) {
             running.core.abort();
             running.is_aborted = true;
-            self.go_on(number);
+            self.advance_handover(number);
         }
     }
 
     /// A shard reports its progress.
     pub(super) fn on_progress(&mut self, cluster: usize, shard: ShardId, id: NamespaceId, progress: HandoverProgress) {
-        let Some(number) = self.tenant_of(id) else { return };
+        let Some(number) = self.namespace_number(id) else { return };
         if let Some(running) = self.handovers.get(&number).filter(|running| running.cluster == cluster) {
-            let news = News::Progress(shard, progress);
-            self.after(Duration::ZERO, Event::Handover(number, running.id, news));
+            let event = HandoverEvent::Progress(shard, progress);
+            self.after(Duration::ZERO, Event::Handover(number, running.id, event));
         }
     }
 
     /// Notifies the handover that a cluster's record of the namespace has changed.
-    pub(super) fn tell_handover(&mut self, cluster: usize, id: NamespaceId) {
-        let Some(number) = self.tenant_of(id) else { return };
+    pub(super) fn notify_handover(&mut self, cluster: usize, id: NamespaceId) {
+        let Some(number) = self.namespace_number(id) else { return };
         let version = self.clusters[cluster].records[&id].failover_version;
         if let Some(running) = self.handovers.get_mut(&number).filter(|running| running.cluster == cluster) {
             running.core.handle_version(version);
-            self.go_on(number);
+            self.advance_handover(number);
         }
     }
 
@@ -114,38 +114,42 @@ impl World {
         self.handovers.get(&number).filter(|running| running.id == id).map(|running| running.cluster)
     }
 
-    pub(super) fn on_handover(&mut self, number: usize, id: u64, news: News) {
+    pub(super) fn on_handover(&mut self, number: usize, id: u64, event: HandoverEvent) {
         let Some(cluster) = self.driver_of(number, id) else { return };
-        let now = self.local(cluster);
-        let written = match &news {
-            News::Write(step) => Some(self.write_step(number, cluster, step)),
+        let now = self.local_time(cluster);
+        let written = match &event {
+            HandoverEvent::Write(step) => Some(self.write_step(number, cluster, step)),
             _ => None,
         };
         let Some(running) = self.handovers.get_mut(&number) else { return };
-        match news {
-            News::Progress(shard, HandoverProgress::Near) => running.core.handle_near(now, shard),
-            News::Progress(shard, HandoverProgress::Drained) => running.core.handle_drained(shard),
-            News::Write(_) => running.core.handle_written(now, written.unwrap_or_else(|| Err("nothing".into()))),
-            News::AskNewSide => return self.ask_what_it_lacks(number),
-            News::NewSide(ready) => {
+        match event {
+            HandoverEvent::Progress(shard, HandoverProgress::NearlyCaughtUp) => {
+                running.core.handle_nearly_caught_up(now, shard)
+            }
+            HandoverEvent::Progress(shard, HandoverProgress::Drained) => running.core.handle_drained(shard),
+            HandoverEvent::Write(_) => {
+                running.core.handle_written(now, written.unwrap_or_else(|| Err("nothing".into())))
+            }
+            HandoverEvent::AskNewSide => return self.ask_readiness(number),
+            HandoverEvent::NewSide(ready) => {
                 let is_asked_again = ready.is_err();
-                running.core.handle_new_side(now, ready);
+                running.core.handle_target_readiness(now, ready);
                 if is_asked_again {
-                    self.after(ASK_AGAIN, Event::Handover(number, id, News::AskNewSide));
+                    self.after(RETRY_DELAY, Event::Handover(number, id, HandoverEvent::AskNewSide));
                 }
             }
-            News::Ask(version) => return self.ask_new_side(number, version),
-            News::Confirmed => running.core.handle_confirmed(now),
-            News::Tick => {
+            HandoverEvent::AskVersion(version) => return self.ask_version(number, version),
+            HandoverEvent::Confirmed => running.core.handle_confirmed(now),
+            HandoverEvent::Tick => {
                 running.core.handle_timeout(now);
-                self.after(TICK, Event::Handover(number, id, News::Tick));
+                self.after(TICK, Event::Handover(number, id, HandoverEvent::Tick));
             }
         }
-        self.go_on(number);
+        self.advance_handover(number);
     }
 
     /// Executes the steps that are due.
-    fn go_on(&mut self, number: usize) {
+    fn advance_handover(&mut self, number: usize) {
         let namespace = self.namespaces[number].id;
         while let Some(running) = self.handovers.get_mut(&number) {
             let Some(step) = running.core.poll_step() else { break };
@@ -159,21 +163,21 @@ impl World {
             match step {
                 Step::Watch => {
                     for owner in self.clusters[cluster].owners.clone().into_iter().flatten() {
-                        self.tell(owner, |core, _| core.watch_handover(namespace, to.clone()));
+                        self.drive(owner, |core, _| core.watch_handover(namespace, to.clone()));
                     }
                 }
-                Step::AskNewSide => self.after(Duration::ZERO, Event::Handover(number, id, News::AskNewSide)),
+                Step::CheckTarget => self.after(Duration::ZERO, Event::Handover(number, id, HandoverEvent::AskNewSide)),
                 Step::Confirm { version } => {
-                    self.after(Duration::ZERO, Event::Handover(number, id, News::Ask(version)));
+                    self.after(Duration::ZERO, Event::Handover(number, id, HandoverEvent::AskVersion(version)));
                 }
                 step => {
-                    let time = self.random.namespaces.duration(WRITE);
-                    self.after(time, Event::Handover(number, id, News::Write(step)));
+                    let time = self.random.namespaces.duration(WRITE_LATENCY);
+                    self.after(time, Event::Handover(number, id, HandoverEvent::Write(step)));
                 }
             }
         }
         let over = self.handovers.get(&number).map(|running| running.core.stage());
-        if let Some(Stage::Over(outcome)) = over {
+        if let Some(Stage::Finished(outcome)) = over {
             self.end_handover(number, &outcome);
         }
     }
@@ -186,39 +190,39 @@ impl World {
             self.check_handover(outcome);
         }
         self.coverage.hit(match outcome {
-            Outcome::Moved { .. } => "path: handover, moved",
-            Outcome::Kept { .. } => "path: handover, kept",
+            Outcome::Completed { .. } => "path: handover, moved",
+            Outcome::Abandoned { .. } => "path: handover, kept",
             Outcome::TakenBack { .. } => "path: handover, taken back",
-            Outcome::Overtaken { .. } => "path: handover, overtaken",
+            Outcome::Superseded { .. } => "path: handover, overtaken",
         });
     }
 
     /// Applies a handover's write, validated against the current record.
     fn write_step(&mut self, number: usize, cluster: usize, step: &Step) -> Result<FailoverVersion, String> {
-        let (id, now) = (self.namespaces[number].id, self.local(cluster));
+        let (id, now) = (self.namespaces[number].id, self.local_time(cluster));
         let terms = self.handovers[&number].terms.clone();
         let here = &mut self.clusters[cluster];
-        let federation = Federation::alone(here.topology.clone());
+        let federation = Federation::standalone(here.topology.clone());
         let record = here.records.get_mut(&id).ok_or("there is no such namespace")?;
         let decided: Result<Change, Refusal> = match step {
-            Step::Stop { until } => change::stop(record, &terms.to, terms.version, *until, &federation),
+            Step::PauseWrites { until } => change::pause_writes(record, &terms.to, terms.version, *until, &federation),
             Step::Switch { before } => change::switch(record, &terms.to, terms.version, now, *before, &federation),
             Step::TakeBack { version } => change::take_back(record, *version, now, &federation),
             Step::Release => Ok(change::release(record)),
-            Step::Watch | Step::AskNewSide | Step::Confirm { .. } => return Err("nothing is written".into()),
+            Step::Watch | Step::CheckTarget | Step::Confirm { .. } => return Err("nothing is written".into()),
         };
         let Change { namespace, publish } = decided.map_err(|refusal| refusal.to_string())?;
         let (active, version) = (namespace.active.clone(), namespace.failover_version);
         *record = namespace;
-        let tenant = &mut self.namespaces[number];
-        if version > tenant.version {
+        let tracked = &mut self.namespaces[number];
+        if version > tracked.version {
             let to = number_of(here.topology.id_of(&active).expect("a known cluster"));
-            (tenant.active, tenant.version, tenant.moved) = (to, version, self.now);
+            (tracked.active, tracked.version, tracked.failed_over_at) = (to, version, self.now);
         }
         match step {
-            Step::Stop { until } => self.after(until.since(now), Event::EndPause(cluster, number)),
+            Step::PauseWrites { until } => self.after(until.since(now), Event::EndPause(cluster, number)),
             Step::Switch { .. } => self.cut_off(number, cluster),
-            Step::TakeBack { .. } => self.show(&Seen::BothMayWrite),
+            Step::TakeBack { .. } => self.observe(&Observation::ConflictsPossible),
             _ => {}
         }
         self.announce(cluster, id);
@@ -239,39 +243,39 @@ impl World {
     }
 
     /// Asks the new side to confirm a version, and retries until it does.
-    fn ask_new_side(&mut self, number: usize, version: FailoverVersion) {
+    fn ask_version(&mut self, number: usize, version: FailoverVersion) {
         let id = self.handovers[&number].id;
-        let (to, way) = self.way_to_new_side(number);
+        let (to, round_trip) = self.round_trip_to_new_side(number);
         let new_side = &self.clusters[to];
         let record = new_side.records.get(&self.namespaces[number].id).filter(|_| new_side.is_up);
         let knows = record.is_some_and(|record| record.failover_version >= version);
-        match way.filter(|_| knows) {
-            Some(time) => self.after(time, Event::Handover(number, id, News::Confirmed)),
-            None => self.after(ASK_AGAIN, Event::Handover(number, id, News::Ask(version))),
+        match round_trip.filter(|_| knows) {
+            Some(time) => self.after(time, Event::Handover(number, id, HandoverEvent::Confirmed)),
+            None => self.after(RETRY_DELAY, Event::Handover(number, id, HandoverEvent::AskVersion(version))),
         }
     }
 
     /// Asks the new side whether it lacks anything that this cluster cannot send it.
-    fn ask_what_it_lacks(&mut self, number: usize) {
+    fn ask_readiness(&mut self, number: usize) {
         let running = &self.handovers[&number];
         let (id, version) = (running.id, running.terms.version);
-        let (to, way) = self.way_to_new_side(number);
-        let Some(time) = way else {
-            return self.after(ASK_AGAIN, Event::Handover(number, id, News::AskNewSide));
+        let (to, round_trip) = self.round_trip_to_new_side(number);
+        let Some(time) = round_trip else {
+            return self.after(RETRY_DELAY, Event::Handover(number, id, HandoverEvent::AskNewSide));
         };
         let ready = self.lacks(to, self.namespaces[number].id, version).map_or(Ok(()), Err);
-        self.after(time, Event::Handover(number, id, News::NewSide(ready)));
+        self.after(time, Event::Handover(number, id, HandoverEvent::NewSide(ready)));
     }
 
     /// The new side, and the round-trip time to it unless a message is lost.
-    fn way_to_new_side(&mut self, number: usize) -> (usize, Option<Duration>) {
+    fn round_trip_to_new_side(&mut self, number: usize) -> (usize, Option<Duration>) {
         let running = &self.handovers[&number];
         let cluster = running.cluster;
         let to = number_of(self.clusters[cluster].topology.id_of(&running.terms.to).expect("a known cluster"));
         let there = self.network.send(self.now, cluster, to);
         let back = self.network.send(self.now, to, cluster);
         match (there, back) {
-            (Verdict::Deliver(there), Verdict::Deliver(back)) if !self.are_apart(cluster, to) => {
+            (SendOutcome::Deliver(there), SendOutcome::Deliver(back)) if !self.are_disconnected(cluster, to) => {
                 (to, Some(there + back))
             }
             _ => (to, None),
@@ -288,14 +292,14 @@ impl World {
             let Some(core) = node.map(|node| &node.core).filter(|core| core.is_ready()) else {
                 return Some("a shard".into());
             };
-            if node.is_none_or(|node| node.told.get(&id).is_none_or(|told| *told < version)) {
+            if node.is_none_or(|node| node.namespace_versions.get(&id).is_none_or(|known| *known < version)) {
                 return Some("the version in a shard".into());
             }
-            if core.quarantined().any(|kept| kept.run.workflow.namespace == id) || !core.is_seeded(id) {
+            if core.quarantined().any(|quarantined| quarantined.run.workflow.namespace == id) || !core.is_synced(id) {
                 return Some("quarantined tasks, or a pending resync".into());
             }
-            let unheard = core.unheard(id);
-            (!unheard.is_empty()).then(|| format!("what {unheard:?} wrote"))
+            let missing_peers = core.unquiesced_peers(id);
+            (!missing_peers.is_empty()).then(|| format!("what {missing_peers:?} wrote"))
         })
     }
 
@@ -306,7 +310,7 @@ impl World {
 
     /// Resumes writes if their pause has expired and was not released.
     pub(super) fn end_pause(&mut self, cluster: usize, number: usize) {
-        let (id, now) = (self.namespaces[number].id, self.local(cluster));
+        let (id, now) = (self.namespaces[number].id, self.local_time(cluster));
         let here = &mut self.clusters[cluster];
         let Some(record) = here.records.get_mut(&id).filter(|_| here.is_up) else { return };
         match record.replication_state.pause().map(|pause| pause.until) {
@@ -330,12 +334,12 @@ impl World {
 }
 
 /// The time until a handover's write is durable.
-const WRITE: Range = Range::millis(1, 20);
+const WRITE_LATENCY: Range = Range::millis(1, 20);
 /// How long the new side may take to nearly catch up.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long writes may be paused.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 /// How often a handover checks its timeouts.
 const TICK: Duration = Duration::from_millis(50);
 /// The delay before the new side is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);

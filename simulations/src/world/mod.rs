@@ -10,28 +10,28 @@ mod batches;
 mod calls;
 mod clients;
 mod edits;
-mod endings;
 mod exchanges;
 mod faults;
+mod final_runs;
 mod handlers;
 mod handovers;
 mod namespaces;
 mod offers;
 mod paths;
 mod promptness;
+mod quiescence;
 mod removals;
 mod requests;
-mod rest;
 mod restore;
 mod rollouts;
 mod schedules;
 mod shards;
-mod silence;
 mod status;
 mod storage;
 mod streams;
 mod updates;
 mod workers;
+mod write_bans;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -52,62 +52,62 @@ use replicator::{
 };
 
 use crate::{
-    agenda::Agenda,
     bank::Bank,
-    checkers::{Checkers, Finding, Seen, Violation},
+    checkers::{Checkers, Finding, Observation, Violation},
     coverage::Coverage,
+    event_queue::EventQueue,
     matching::Matching,
     network::Network,
-    plan::{BEGIN, Plan, What},
+    plan::{BEGIN, Plan, StepKind},
     random::Random,
     store::Store,
     trace::{Place, Trace, name},
 };
 
 pub use calls::peer_history;
-pub use endings::Ending;
+pub use final_runs::FinalRun;
 pub use storage::is_decided_here;
 
 use calls::{Call, CallId};
-use clients::Order;
+use clients::Client;
 use offers::Offer;
 use shards::{Node, NodeId};
-use streams::{Connection, ConnectionId, End, Line, Parcel};
+use streams::{Connection, ConnectionId, End, ShardPair, StreamMessage};
 use workers::Job;
 
 /// Several clusters and their simulated environment.
 pub struct World {
     plan: Plan,
-    steps: VecDeque<What>,
+    steps: VecDeque<StepKind>,
     /// Whether hosts may acquire each other's shards.
-    has_rivals: bool,
+    has_shard_moves: bool,
     /// Whether this world has no faults.
     is_faultless: bool,
     now: Timestamp,
-    agenda: Agenda<Event>,
+    events: EventQueue<Event>,
     clusters: Vec<Cluster>,
     nodes: BTreeMap<NodeId, Node>,
     network: Network,
     connections: BTreeMap<ConnectionId, Connection>,
     /// Dials in flight.
-    dialling: BTreeSet<(NodeId, Line)>,
+    dialling: BTreeSet<(NodeId, ShardPair)>,
     calls: BTreeMap<CallId, Call>,
-    orders: Vec<Order>,
-    namespaces: Vec<Tenant>,
+    clients: Vec<Client>,
+    namespaces: Vec<TrackedNamespace>,
     /// Graceful failovers in progress, by namespace.
     handovers: BTreeMap<usize, handovers::Running>,
     /// Namespaces whose next switch cuts the link between the two clusters, with the duration of the cut.
     cut_at_switch: BTreeMap<usize, Duration>,
     /// Pairs of clusters that operators disconnected, and until when; the lower number first.
-    apart: BTreeMap<(usize, usize), Timestamp>,
+    disconnected: BTreeMap<(usize, usize), Timestamp>,
     /// Clusters that are in no namespace yet.
     late: BTreeSet<usize>,
     /// The external system in which activities have side effects.
     bank: Bank,
-    random: Concerns,
+    random: RandomStreams,
     is_healed: bool,
     /// Whether replication has had time to catch up since the faults were healed.
-    is_calm: bool,
+    is_caught_up: bool,
     /// Runs that no cluster had after a store was restored.
     lost_runs: BTreeSet<RunId>,
     /// Until when a worker may hold a workflow task of each run.
@@ -115,12 +115,12 @@ pub struct World {
     /// When each run was last seen paused.
     seen_paused: BTreeMap<RunId, Timestamp>,
     next_id: u64,
-    at_this_moment: u64,
+    events_at_this_instant: u64,
     trace: Trace,
     coverage: Coverage,
     checkers: Checkers,
     violation: Option<Violation>,
-    is_at_rest: bool,
+    is_quiescent: bool,
 }
 
 /// A cluster: its host, its store and its metadata.
@@ -133,7 +133,7 @@ struct Cluster {
     is_up: bool,
     paused_until: Timestamp,
     /// The events that are deferred until the cluster resumes, in order.
-    asleep: Vec<Event>,
+    deferred: Vec<Event>,
     /// How far its clock is ahead of the world's, in nanoseconds.
     skew: i64,
     store: Store,
@@ -148,9 +148,9 @@ struct Cluster {
     /// The last backup.
     backup: Option<restore::Backup>,
     /// After a restore: the clusters whose namespace records it has not fetched yet.
-    unasked: BTreeSet<usize>,
+    unfetched_peers: BTreeSet<usize>,
     /// A summary of each stored run.
-    runs: BTreeMap<RunKey, Standing>,
+    runs: BTreeMap<RunKey, RunSummary>,
     /// How many runs it has removed.
     removed: u64,
     /// The stored runs, decoded.
@@ -160,9 +160,9 @@ struct Cluster {
 
 /// A summary of a stored run.
 #[derive(Clone, Debug, PartialEq)]
-struct Standing {
+struct RunSummary {
     last: VersionHistoryItem,
-    phase: Stand,
+    phase: RunPhase,
     branches: usize,
     current_branch: BranchId,
     /// The number of inputs that were reapplied to the run.
@@ -171,20 +171,20 @@ struct Standing {
 
 /// The phase of a run, without details.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Stand {
+enum RunPhase {
     Running,
     Zombie,
     Closed,
 }
 
-impl Standing {
+impl RunSummary {
     fn of(state: &MutableState) -> Self {
         Self {
             last: state.histories.current().versions.last(),
             phase: match state.execution.phase {
-                Phase::Running => Stand::Running,
-                Phase::Zombie => Stand::Zombie,
-                Phase::Closed(_) => Stand::Closed,
+                Phase::Running => RunPhase::Running,
+                Phase::Zombie => RunPhase::Zombie,
+                Phase::Closed(_) => RunPhase::Closed,
             },
             branches: state.histories.all().len(),
             current_branch: state.histories.current().branch.id,
@@ -193,12 +193,12 @@ impl Standing {
     }
 
     fn is_open(&self) -> bool {
-        self.phase != Stand::Closed
+        self.phase != RunPhase::Closed
     }
 }
 
 /// A namespace, as the operator sees it.
-struct Tenant {
+struct TrackedNamespace {
     id: NamespaceId,
     active: usize,
     /// The highest version that any cluster gave it.
@@ -206,11 +206,11 @@ struct Tenant {
     is_registered: bool,
     is_removed: bool,
     /// When it last failed over.
-    moved: Timestamp,
+    failed_over_at: Timestamp,
 }
 
 /// The random streams for everything that belongs to no link and no store.
-struct Concerns {
+struct RandomStreams {
     clients: Random,
     workers: Random,
     streams: Random,
@@ -224,7 +224,7 @@ enum Event {
     /// A shard's timer fires, unless it was rearmed meanwhile.
     Timeout(NodeId, u64),
     /// A shard receives a namespace record.
-    Told(NodeId, NamespaceId),
+    NamespaceAnnounced(NodeId, NamespaceId),
     /// A shard learns whether a run was archived.
     Archived(NodeId, NamespaceId, TaskKey, bool),
     /// A write reaches the store.
@@ -232,23 +232,23 @@ enum Event {
     /// A store syncs its waiting writes.
     Sync(usize, u64),
     /// A shard receives the outcome of its write.
-    Decided(NodeId, TransactionId, CommitOutcome),
+    CommitResult(NodeId, TransactionId, CommitOutcome),
     /// A read reaches the store.
     Read(usize, u64, NodeId, LoadId, Box<Load>),
     /// A shard receives the result of its read.
     Loaded(NodeId, LoadId, Box<Loaded>),
     /// A shard dials.
-    Dial(Line),
+    Dial(ShardPair),
     /// A dial reaches the other cluster.
-    Dialled(Line, NodeId),
+    Dialled(ShardPair, NodeId),
     /// A message arrives at one end of a stream.
-    Arrives(ConnectionId, End, Parcel),
+    Arrives(ConnectionId, End, StreamMessage),
     /// One end notices that its stream is broken.
-    Noticed(ConnectionId, End),
+    StreamClosed(ConnectionId, End),
     /// A call reaches a cluster.
     Request(CallId, usize),
     /// The reply to a call reaches its caller.
-    Answer(CallId, Box<Reply>),
+    Reply(CallId, Box<Reply>),
     /// A call times out.
     Deadline(CallId),
     /// A client retries.
@@ -268,15 +268,15 @@ enum Event {
     /// A cluster deletes its runs of a removed namespace.
     Sweep(usize, usize),
     /// An event of a namespace's handover.
-    Handover(usize, u64, handovers::News),
+    Handover(usize, u64, handovers::HandoverEvent),
     /// A cluster checks whether a namespace's write pause has expired.
     EndPause(usize, usize),
     /// A cluster restarts.
     Restart(usize, u64),
     /// A restored cluster requests another cluster's namespace records.
-    Recall(usize, usize),
+    FetchNamespaces(usize, usize),
     /// The restored cluster receives those records.
-    Recalled(usize, usize, Vec<NamespaceTaskAttributes>),
+    NamespacesFetched(usize, usize, Vec<NamespaceTaskAttributes>),
     /// A clock drifts a little further; carries the number of remaining adjustments.
     Drift(usize, i64, u32),
     /// A host that lost its shard stops.
@@ -288,7 +288,7 @@ enum Event {
     /// Checks promptness and the status that shards report. Changes nothing.
     Inspect,
     /// Checks whether the world is quiescent.
-    Look,
+    CheckQuiescence,
     /// Clients signal the workflows that wait for signals.
     Nudge,
 }
@@ -298,64 +298,64 @@ impl World {
     #[must_use]
     pub fn new(mut plan: Plan, keeps_lines: bool) -> Self {
         let seed = plan.seed;
-        let (has_rivals, is_faultless) = (plan.has_rivals(), plan.is_faultless());
+        let (has_shard_moves, is_faultless) = (plan.has_shard_moves(), plan.is_faultless());
         let checkers = Checkers::new(&plan);
         let steps = std::mem::take(&mut plan.steps);
         let clusters: Vec<Cluster> = (0..plan.clusters()).map(|number| Cluster::new(&plan, number)).collect();
-        let tenant = |(number, active): (usize, &usize)| Tenant {
+        let tracked = |(number, active): (usize, &usize)| TrackedNamespace {
             id: NamespaceId::from_bytes([u8::try_from(number + 1).expect("few namespaces"); 16]),
             active: *active,
             version: first_version(*active),
             is_registered: false,
             is_removed: false,
-            moved: Timestamp::ZERO,
+            failed_over_at: Timestamp::ZERO,
         };
         let mut world = Self {
             steps: VecDeque::new(),
-            has_rivals,
+            has_shard_moves,
             is_faultless,
             now: BEGIN,
-            agenda: Agenda::default(),
+            events: EventQueue::default(),
             nodes: BTreeMap::new(),
             network: Network::new(seed, plan.network),
             connections: BTreeMap::new(),
             dialling: BTreeSet::new(),
             calls: BTreeMap::new(),
-            orders: Vec::new(),
-            apart: BTreeMap::new(),
-            namespaces: plan.namespaces.iter().enumerate().map(tenant).collect(),
+            clients: Vec::new(),
+            disconnected: BTreeMap::new(),
+            namespaces: plan.namespaces.iter().enumerate().map(tracked).collect(),
             handovers: BTreeMap::new(),
             cut_at_switch: BTreeMap::new(),
             late: plan.late.iter().copied().collect(),
             bank: Bank::default(),
-            random: Concerns {
+            random: RandomStreams {
                 clients: Random::of(seed, "clients", 0),
                 workers: Random::of(seed, "workers", 0),
                 streams: Random::of(seed, "streams", 0),
                 namespaces: Random::of(seed, "namespaces", 0),
             },
             is_healed: false,
-            is_calm: false,
+            is_caught_up: false,
             lost_runs: BTreeSet::new(),
             busy_until: BTreeMap::new(),
             seen_paused: BTreeMap::new(),
             next_id: 0,
-            at_this_moment: 0,
+            events_at_this_instant: 0,
             trace: Trace::new(BEGIN, keeps_lines),
             coverage: Coverage::default(),
             checkers,
             violation: None,
-            is_at_rest: false,
+            is_quiescent: false,
             clusters,
             plan,
         };
         for cluster in 0..world.clusters.len() {
             world.start_cluster(cluster);
         }
-        world.agenda.put(BEGIN + world.plan.duration, Event::Heal);
-        world.agenda.put(BEGIN, Event::Inspect);
+        world.events.put(BEGIN + world.plan.duration, Event::Heal);
+        world.events.put(BEGIN, Event::Inspect);
         for step in steps {
-            world.agenda.put(BEGIN + step.at, Event::Step);
+            world.events.put(BEGIN + step.at, Event::Step);
             world.steps.push_back(step.what);
         }
         world
@@ -363,18 +363,21 @@ impl World {
 
     /// Handles the next event. Returns whether there are more.
     pub fn step(&mut self) -> bool {
-        if self.violation.is_some() || self.is_at_rest {
+        if self.violation.is_some() || self.is_quiescent {
             return false;
         }
-        let Some((at, event)) = self.agenda.take() else { return false };
-        self.at_this_moment = if at == self.now { self.at_this_moment + 1 } else { 0 };
+        let Some((at, event)) = self.events.take() else { return false };
+        self.events_at_this_instant = if at == self.now { self.events_at_this_instant + 1 } else { 0 };
         self.now = at;
-        if self.at_this_moment > MOST_AT_A_MOMENT {
-            self.find("simulated time advances", Finding::of_all("events keep occurring at the same instant".into()));
+        if self.events_at_this_instant > MAX_EVENTS_PER_INSTANT {
+            self.report_violation(
+                "simulated time advances",
+                Finding::global("events keep occurring at the same instant".into()),
+            );
             return false;
         }
-        match self.sleeper(&event) {
-            Some(cluster) => self.clusters[cluster].asleep.push(event),
+        match self.paused_cluster_of(&event) {
+            Some(cluster) => self.clusters[cluster].deferred.push(event),
             None => self.handle(event),
         }
         true
@@ -383,7 +386,7 @@ impl World {
     /// Resumes a paused cluster, unless its pause was extended.
     fn wake(&mut self, cluster: usize) {
         if self.clusters[cluster].paused_until <= self.now {
-            let missed = std::mem::take(&mut self.clusters[cluster].asleep);
+            let missed = std::mem::take(&mut self.clusters[cluster].deferred);
             missed.into_iter().for_each(|event| self.handle(event));
         }
     }
@@ -392,27 +395,27 @@ impl World {
         match event {
             Event::Step => {
                 if let Some(what) = self.steps.pop_front() {
-                    self.carry_out(what);
+                    self.execute_step(what);
                 }
             }
             Event::Timeout(node, arming) => self.on_timeout(node, arming),
-            Event::Told(node, namespace) => self.on_told(node, namespace),
+            Event::NamespaceAnnounced(node, namespace) => self.on_namespace_announced(node, namespace),
             Event::Archived(node, namespace, key, is_archived) => {
-                self.tell(node, |core, now| core.handle_archived(now, namespace, key, is_archived))
+                self.drive(node, |core, now| core.handle_archived(now, namespace, key, is_archived))
             }
             Event::Written(cluster, incarnation, node, write) => self.on_written(cluster, incarnation, node, write),
             Event::Sync(cluster, incarnation) => self.on_sync(cluster, incarnation),
-            Event::Decided(node, id, outcome) => self.on_decided(node, id, outcome),
+            Event::CommitResult(node, id, outcome) => self.on_commit_result(node, id, outcome),
             Event::Read(cluster, incarnation, node, id, load) => self.on_read(cluster, incarnation, node, id, &load),
             Event::Loaded(node, id, loaded) => self.on_loaded(node, id, *loaded),
             Event::Dial(line) => self.on_dial(line),
             Event::Dialled(line, node) => self.on_dialled(line, node),
-            Event::Arrives(connection, end, parcel) => self.on_arrival(connection, end, parcel),
-            Event::Noticed(connection, end) => self.on_noticed(connection, end),
+            Event::Arrives(connection, end, parcel) => self.on_stream_message(connection, end, parcel),
+            Event::StreamClosed(connection, end) => self.on_stream_closed(connection, end),
             Event::Request(call, to) => self.on_request(call, to),
-            Event::Answer(call, reply) => self.on_answer(call, Some(*reply)),
-            Event::Deadline(call) => self.on_answer(call, None),
-            Event::Client(order) => self.on_client(order),
+            Event::Reply(call, reply) => self.on_reply(call, Some(*reply)),
+            Event::Deadline(call) => self.on_reply(call, None),
+            Event::Client(client) => self.on_client(client),
             Event::Offer(offer) => self.on_offer(offer),
             Event::Work(job) => self.on_work(*job),
             Event::Publish(from, to, namespace) => self.on_publish(from, to, namespace),
@@ -420,32 +423,32 @@ impl World {
             Event::Sweep(cluster, namespace) => self.sweep(cluster, namespace),
             Event::Refresh(cluster, from, namespace) => self.on_refresh(cluster, from, namespace),
             Event::Join(cluster, number) => self.join_one(cluster, number),
-            Event::Handover(namespace, id, news) => self.on_handover(namespace, id, news),
+            Event::Handover(namespace, id, handover_event) => self.on_handover(namespace, id, handover_event),
             Event::EndPause(cluster, number) => self.end_pause(cluster, number),
             Event::Restart(cluster, incarnation) => self.on_restart(cluster, incarnation),
-            Event::Recall(cluster, from) => self.on_recall(cluster, from),
-            Event::Recalled(cluster, from, told) => self.on_recalled(cluster, from, &told),
-            Event::Drift(cluster, millionths, ticks) => self.on_drift(cluster, millionths, ticks),
+            Event::FetchNamespaces(cluster, from) => self.on_fetch_namespaces(cluster, from),
+            Event::NamespacesFetched(cluster, from, records) => self.on_namespaces_fetched(cluster, from, &records),
+            Event::Drift(cluster, ppm, ticks) => self.on_drift(cluster, ppm, ticks),
             Event::Retire(node) => self.end_node(node),
             Event::Wake(cluster) => self.wake(cluster),
             Event::Heal => self.heal(),
             Event::Inspect => self.inspect(),
-            Event::Look => self.look(),
+            Event::CheckQuiescence => self.check_quiescence(),
             Event::Nudge => self.nudge(),
         }
     }
 
     /// The cluster in which an event occurs, if that cluster is paused. The event is then deferred.
-    fn sleeper(&self, event: &Event) -> Option<usize> {
+    fn paused_cluster_of(&self, event: &Event) -> Option<usize> {
         let of_node = |node: &NodeId| self.nodes.get(node).map(|node| node.cluster);
         let cluster = match event {
             Event::Timeout(node, _)
-            | Event::Told(node, _)
+            | Event::NamespaceAnnounced(node, _)
             | Event::Archived(node, ..)
-            | Event::Decided(node, ..)
+            | Event::CommitResult(node, ..)
             | Event::Loaded(node, ..)
             | Event::Retire(node) => of_node(node),
-            Event::Arrives(connection, end, _) | Event::Noticed(connection, end) => {
+            Event::Arrives(connection, end, _) | Event::StreamClosed(connection, end) => {
                 self.connections.get(connection).and_then(|connection| of_node(&connection.node(*end)))
             }
             Event::Written(cluster, ..)
@@ -455,8 +458,8 @@ impl World {
             | Event::Offer(Offer { cluster, .. })
             | Event::Publish(cluster, ..)
             | Event::Published(_, cluster, _)
-            | Event::Recall(cluster, _)
-            | Event::Recalled(cluster, ..)
+            | Event::FetchNamespaces(cluster, _)
+            | Event::NamespacesFetched(cluster, ..)
             | Event::EndPause(cluster, _)
             | Event::Refresh(cluster, ..) => Some(*cluster),
             Event::Dial(line) => Some(line.target),
@@ -465,15 +468,15 @@ impl World {
             _ => None,
         };
         cluster.filter(|cluster| {
-            self.now < self.clusters[*cluster].paused_until || !self.clusters[*cluster].asleep.is_empty()
+            self.now < self.clusters[*cluster].paused_until || !self.clusters[*cluster].deferred.is_empty()
         })
     }
 
     fn after(&mut self, delay: Duration, event: Event) {
-        self.agenda.put(self.now + delay, event);
+        self.events.put(self.now + delay, event);
     }
 
-    fn fresh(&mut self) -> u64 {
+    fn new_id(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
     }
@@ -483,26 +486,26 @@ impl World {
     }
 
     /// Passes an observation to the checkers.
-    fn show(&mut self, seen: &Seen<'_>) {
-        if let Err((promise, finding)) = self.checkers.see(seen) {
-            self.find(promise, finding);
+    fn observe(&mut self, observation: &Observation<'_>) {
+        if let Err((invariant, finding)) = self.checkers.observe(observation) {
+            self.report_violation(invariant, finding);
         }
     }
 
     /// Reports a violation. Only the first is kept, because others may follow from it.
-    fn find(&mut self, promise: &'static str, finding: Finding) {
+    fn report_violation(&mut self, invariant: &'static str, finding: Finding) {
         let subject = finding.subject.clone();
-        self.note(Place::World, "VIOLATION", subject.as_ref(), format_args!("{promise}: {}", finding.text));
-        self.violation.get_or_insert(Violation { at: self.now.since(BEGIN), promise, finding });
+        self.note(Place::World, "VIOLATION", subject.as_ref(), format_args!("{invariant}: {}", finding.text));
+        self.violation.get_or_insert(Violation { at: self.now.since(BEGIN), invariant, finding });
     }
 
     /// The time on a cluster's clock.
-    fn local(&self, cluster: usize) -> Timestamp {
+    fn local_time(&self, cluster: usize) -> Timestamp {
         Timestamp(self.now.0 + self.clusters[cluster].skew)
     }
 
-    fn tenant_of(&self, namespace: NamespaceId) -> Option<usize> {
-        self.namespaces.iter().position(|tenant| tenant.id == namespace)
+    fn namespace_number(&self, namespace: NamespaceId) -> Option<usize> {
+        self.namespaces.iter().position(|tracked| tracked.id == namespace)
     }
 
     fn owner_of(&self, cluster: usize, workflow: &WorkflowKey) -> Option<NodeId> {
@@ -515,16 +518,16 @@ impl World {
     /// Ends the run and returns its outcome.
     #[must_use]
     pub fn end(self) -> Outcome {
-        let endings = if self.trace.keeps_lines() { self.endings() } else { Vec::new() };
+        let final_runs = if self.trace.keeps_lines() { self.final_runs() } else { Vec::new() };
         Outcome {
             violation: self.violation,
             coverage: self.coverage,
             elapsed: self.now.since(BEGIN),
             begin: self.trace.begin(),
-            happenings: self.trace.count(),
+            event_count: self.trace.count(),
             hash: self.trace.hash(),
             lines: self.trace.into_lines(),
-            endings,
+            final_runs,
         }
     }
 
@@ -548,7 +551,7 @@ impl Cluster {
             incarnation: 0,
             is_up: false,
             paused_until: Timestamp::ZERO,
-            asleep: Vec::new(),
+            deferred: Vec::new(),
             skew: 0,
             store: Store::default(),
             group: Vec::new(),
@@ -558,7 +561,7 @@ impl Cluster {
             matching: Matching::default(),
             records: BTreeMap::new(),
             backup: None,
-            unasked: BTreeSet::new(),
+            unfetched_peers: BTreeSet::new(),
             runs: BTreeMap::new(),
             removed: 0,
             states: BTreeMap::new(),
@@ -593,16 +596,16 @@ pub struct Outcome {
     /// When the run began.
     pub begin: Timestamp,
     /// The number of trace events.
-    pub happenings: u64,
+    pub event_count: u64,
     /// The hash of the trace.
     pub hash: u64,
     /// The trace, if it was kept.
     pub lines: Vec<crate::trace::Line>,
     /// What each cluster holds at the end, if the trace was kept.
-    pub endings: Vec<Ending>,
+    pub final_runs: Vec<FinalRun>,
 }
 
 /// The failover version increment of every cluster.
 const INCREMENT: i64 = 10;
 /// The maximum number of events at one instant. More than that means that a shard is in a busy loop.
-const MOST_AT_A_MOMENT: u64 = 100_000;
+const MAX_EVENTS_PER_INSTANT: u64 = 100_000;

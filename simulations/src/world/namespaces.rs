@@ -13,42 +13,43 @@ use replicator::{
     ids::NamespaceId,
     namespace::{
         Federation, Namespace,
-        merge::{Known, merge, passed_on},
+        merge::{ExistingNamespaces, merge, operation_to_forward},
         replication,
         update::update,
     },
     version::ClusterName,
 };
 
-use super::{Event, Tenant, World, first_version};
+use super::{Event, TrackedNamespace, World, first_version};
 use crate::{
     checkers::Finding,
-    network::Verdict,
-    plan::{Kind, tenant_name},
+    network::SendOutcome,
+    plan::{FailoverKind, namespace_name},
     trace::{Place, name},
 };
 
 impl World {
     /// Registers a namespace in its first cluster.
     pub(super) fn register(&mut self, number: usize) {
-        let (id, home) = (self.namespaces[number].id, self.namespaces[number].active);
-        if !self.clusters[home].is_up || self.late.contains(&home) {
-            self.after(OPERATOR_PAUSE, Event::Publish(home, home, number));
+        let (id, first_cluster) = (self.namespaces[number].id, self.namespaces[number].active);
+        if !self.clusters[first_cluster].is_up || self.late.contains(&first_cluster) {
+            self.after(OPERATOR_PAUSE, Event::Publish(first_cluster, first_cluster, number));
             return;
         }
         self.namespaces[number].is_registered = true;
         let retention = self.plan.retention.map_or(RETENTION, Duration::from_millis);
         // The first cluster in the list is active.
-        let all = (0..self.clusters.len()).map(|cluster| (home + cluster) % self.clusters.len());
+        let all = (0..self.clusters.len()).map(|cluster| (first_cluster + cluster) % self.clusters.len());
         let there = all.filter(|cluster| !self.late.contains(cluster));
         let clusters: Vec<ClusterName> = there.map(|cluster| name(cluster).into()).collect();
-        let mut record = Namespace::global(id, tenant_name(number as u32), clusters, first_version(home), retention);
+        let mut record =
+            Namespace::global(id, namespace_name(number as u32), clusters, first_version(first_cluster), retention);
         if self.plan.archives {
-            record.carried.history_archival = super::archive::enabled();
+            record.extra_config.history_archival = super::archive::enabled();
         }
-        self.clusters[home].records.insert(id, record);
-        self.announce(home, id);
-        self.publish(home, number);
+        self.clusters[first_cluster].records.insert(id, record);
+        self.announce(first_cluster, id);
+        self.publish(first_cluster, number);
     }
 
     /// Replicates a namespace record to every peer.
@@ -66,23 +67,23 @@ impl World {
         let id = self.namespaces[number].id;
         let record = self.clusters[from].records.get(&id).filter(|_| self.clusters[from].is_up);
         let Some(record) = record else {
-            return self.after(RETRY, Event::Publish(from, to, number));
+            return self.after(RETRY_DELAY, Event::Publish(from, to, number));
         };
-        let told = attributes(record);
-        if self.are_apart(from, to) {
-            return self.after(RETRY, Event::Publish(from, to, number));
+        let replicated = attributes(record);
+        if self.are_disconnected(from, to) {
+            return self.after(RETRY_DELAY, Event::Publish(from, to, number));
         }
         match self.network.send(self.now, from, to) {
-            Verdict::Lose => self.after(RETRY, Event::Publish(from, to, number)),
-            Verdict::Deliver(time) => self.after(time, Event::Published(from, to, Box::new(told))),
+            SendOutcome::Lose => self.after(RETRY_DELAY, Event::Publish(from, to, number)),
+            SendOutcome::Deliver(time) => self.after(time, Event::Published(from, to, Box::new(replicated))),
         }
     }
 
     pub(super) fn on_published(&mut self, from: usize, to: usize, task: Box<NamespaceTaskAttributes>) {
         let id = NamespaceId::parse(&task.id).expect("the task comes from a simulated cluster");
-        let number = self.tenant_of(id).expect("a known namespace");
+        let number = self.namespace_number(id).expect("a known namespace");
         if !self.clusters[to].is_up || self.network.is_cut(self.now, from, to) {
-            return self.after(RETRY, Event::Publish(from, to, number));
+            return self.after(RETRY_DELAY, Event::Publish(from, to, number));
         }
         self.learn(to, &task);
     }
@@ -92,18 +93,18 @@ impl World {
         let id = NamespaceId::parse(&task.id).expect("the task comes from a simulated cluster");
         let here = &mut self.clusters[cluster];
         let old = here.records.get(&id);
-        let merged = merge(Known { by_id: old, by_name: old }, task, &name(cluster).into());
+        let merged = merge(ExistingNamespaces { by_id: old, by_name: old }, task, &name(cluster).into());
         if let Some(new) = merged.expect("the task comes from a simulated cluster") {
             let (active, version) = (new.active.clone(), new.failover_version);
-            let is_passed_on = passed_on(old, &new).is_some();
+            let is_forwarded = operation_to_forward(old, &new).is_some();
             here.records.insert(id, new);
-            if let Some(number) = self.tenant_of(id).filter(|_| is_passed_on) {
+            if let Some(number) = self.namespace_number(id).filter(|_| is_forwarded) {
                 self.publish(cluster, number);
             }
             self.note(Place::Cluster(cluster), "learns", None, format_args!("active in {active} under {version}"));
             self.announce(cluster, id);
-            self.resume_if_asked(cluster, id);
-            if let Some(number) = self.tenant_of(id).filter(|number| self.namespaces[*number].is_removed) {
+            self.resume_if_fetched(cluster, id);
+            if let Some(number) = self.namespace_number(id).filter(|number| self.namespaces[*number].is_removed) {
                 self.after(Duration::ZERO, Event::Sweep(cluster, number));
             }
         }
@@ -117,11 +118,11 @@ impl World {
         let back = self.network.send(self.now, from, cluster);
         let record = self.clusters[from].records.get(&id).filter(|_| self.clusters[from].is_up);
         match (there, back, record) {
-            (Verdict::Deliver(there), Verdict::Deliver(back), Some(record)) => {
-                let told = attributes(record);
-                self.after(there + back, Event::Published(from, cluster, Box::new(told)));
+            (SendOutcome::Deliver(there), SendOutcome::Deliver(back), Some(record)) => {
+                let replicated = attributes(record);
+                self.after(there + back, Event::Published(from, cluster, Box::new(replicated)));
             }
-            _ => self.after(RETRY, Event::Refresh(cluster, from, id)),
+            _ => self.after(RETRY_DELAY, Event::Refresh(cluster, from, id)),
         }
     }
 
@@ -162,10 +163,10 @@ impl World {
 
     /// Operators remove a cluster from every namespace that is not active there, until it joins again.
     pub(super) fn leave(&mut self, cluster: usize) {
-        let is_there = |number: &usize| self.namespaces[*number].is_registered && !self.namespaces[*number].is_removed;
-        let all = (0..self.namespaces.len()).filter(is_there);
+        let exists = |number: &usize| self.namespaces[*number].is_registered && !self.namespaces[*number].is_removed;
+        let all = (0..self.namespaces.len()).filter(exists);
         let (elsewhere, here): (Vec<usize>, Vec<usize>) = all.partition(|number| {
-            let Tenant { id, active, .. } = self.namespaces[*number];
+            let TrackedNamespace { id, active, .. } = self.namespaces[*number];
             let record = self.clusters[active].records.get(&id).filter(|_| self.clusters[active].is_up);
             active != cluster
                 && record.is_some_and(|record| {
@@ -177,13 +178,13 @@ impl World {
         }
         self.coverage.hit("path: cluster left");
         for number in elsewhere {
-            let Tenant { id, active, .. } = self.namespaces[number];
+            let TrackedNamespace { id, active, .. } = self.namespaces[number];
             let record = &self.clusters[active].records[&id];
-            let rest = record.clusters.iter().filter(|member| member.as_str() != name(cluster));
-            let rest =
-                rest.map(|member| ClusterReplicationConfig { cluster_name: member.to_string(), ..Default::default() });
+            let remaining = record.clusters.iter().filter(|member| member.as_str() != name(cluster));
+            let remaining = remaining
+                .map(|member| ClusterReplicationConfig { cluster_name: member.to_string(), ..Default::default() });
             let mut request = UpdateNamespaceRequest::default();
-            request.replication_config.get_or_insert_default().clusters = rest.collect();
+            request.replication_config.get_or_insert_default().clusters = remaining.collect();
             self.update(active, id, &request);
             self.announce(active, id);
             self.publish(active, number);
@@ -197,7 +198,7 @@ impl World {
         if self.late.contains(&cluster) {
             return;
         }
-        let Tenant { id, active, is_registered, is_removed, .. } = self.namespaces[number];
+        let TrackedNamespace { id, active, is_registered, is_removed, .. } = self.namespaces[number];
         let here = &self.clusters[active];
         match here.records.get(&id).filter(|_| here.is_up) {
             Some(record) if is_registered && !is_removed && !record.is_on(&name(cluster).into()) => {
@@ -211,33 +212,33 @@ impl World {
             }
             _ => {}
         }
-        self.after(LOOKS_AGAIN, Event::Join(cluster, number));
+        self.after(RECHECK_INTERVAL, Event::Join(cluster, number));
     }
 
     fn update(&mut self, cluster: usize, id: NamespaceId, request: &UpdateNamespaceRequest) {
-        let (now, here) = (self.local(cluster), &mut self.clusters[cluster]);
+        let (now, here) = (self.local_time(cluster), &mut self.clusters[cluster]);
         let record = here.records.get_mut(&id).expect("the caller has checked that the record exists");
-        let federation = Federation::alone(here.topology.clone());
+        let federation = Federation::standalone(here.topology.clone());
         *record = update(record, request, now, &federation).expect("a valid request").namespace;
     }
 
     /// An operator fails a namespace over.
     pub(super) fn fail_over(&mut self, number: usize, to: usize, by: usize) {
-        let tenant = &self.namespaces[number];
-        let (from, kind) = (tenant.active, self.plan.kind);
-        if !tenant.is_registered || tenant.is_removed || from == to && kind != Kind::Forced {
+        let tracked = &self.namespaces[number];
+        let (from, kind) = (tracked.active, self.plan.kind);
+        if !tracked.is_registered || tracked.is_removed || from == to && kind != FailoverKind::Forced {
             return;
         }
         // If the plan requires replication to catch up first, it gets the time for that.
-        if kind == Kind::Heard && self.now.since(tenant.moved) < HEARD_WITHIN {
+        if kind == FailoverKind::Heard && self.now.since(tracked.failed_over_at) < PROPAGATION_TIME {
             return;
         }
         let is_member = |record: &Namespace| record.clusters.contains(&name(to).into());
         let decides = match kind {
-            Kind::Heard => to,
-            Kind::Forced | Kind::HandedOver => by,
+            FailoverKind::Heard => to,
+            FailoverKind::Forced | FailoverKind::HandedOver => by,
         };
-        let id = tenant.id;
+        let id = tracked.id;
         let here = &self.clusters[decides];
         if !here.is_up || !here.records.get(&id).is_some_and(is_member) {
             return;
@@ -248,7 +249,10 @@ impl World {
         let record = &self.clusters[decides].records[&id];
         let version = record.failover_version;
         if record.failover_history.last().is_none_or(|(_, last)| *last != version) {
-            self.find(super::edits::PROMISE, Finding::of_all(format!("the record does not list failover {version}")));
+            self.report_violation(
+                super::edits::INVARIANT,
+                Finding::global(format!("the record does not list failover {version}")),
+            );
         }
         self.note(
             Place::Cluster(decides),
@@ -258,14 +262,14 @@ impl World {
         );
         self.announce(decides, id);
         self.coverage.hit(match kind {
-            Kind::Heard => "path: failover, heard",
-            Kind::Forced | Kind::HandedOver => "path: failover, forced",
+            FailoverKind::Heard => "path: failover, heard",
+            FailoverKind::Forced | FailoverKind::HandedOver => "path: failover, forced",
         });
-        let tenant = &mut self.namespaces[number];
-        tenant.moved = self.now;
+        let tracked = &mut self.namespaces[number];
+        tracked.failed_over_at = self.now;
         // Of two concurrent failovers, the one with the higher version wins.
-        if version > tenant.version {
-            (tenant.active, tenant.version) = (to, version);
+        if version > tracked.version {
+            (tracked.active, tracked.version) = (to, version);
         }
         self.publish(decides, number);
     }
@@ -282,10 +286,10 @@ pub(super) fn attributes(record: &Namespace) -> NamespaceTaskAttributes {
 /// The default retention, longer than any world lasts.
 const RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The delay before an undelivered record is sent again.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// In a well-connected world, every cluster knows of a failover after this long.
-const HEARD_WITHIN: Duration = Duration::from_millis(1_500);
+const PROPAGATION_TIME: Duration = Duration::from_millis(1_500);
 /// How often operators check whether a cluster is still in a namespace.
-const LOOKS_AGAIN: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before an operator retries.
 const OPERATOR_PAUSE: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use replicator::{
     workflow::{MutableState, activities::activity::Activity, state::execution::Phase},
 };
 
-use super::{Stand, Standing};
+use super::{RunPhase, RunSummary};
 use crate::{coverage::Coverage, store::Events};
 
 /// Counts timeouts. An event records that of a workflow task; only the state records that of a retried activity.
@@ -22,15 +22,15 @@ pub(super) fn count_timeouts(
     if !transaction.completed.iter().any(|(category, _)| *category == Category::Timer) {
         return;
     }
-    let is_up = |event: &HistoryEvent| event.event_type() == EventType::WorkflowTaskTimedOut;
-    if written.into_iter().any(|batch| batch.iter().any(is_up)) {
+    let has_timed_out = |event: &HistoryEvent| event.event_type() == EventType::WorkflowTaskTimedOut;
+    if written.into_iter().any(|batch| batch.iter().any(has_timed_out)) {
         coverage.hit("path: workflow task timed out");
     }
-    let is_up = |activity: &Activity| {
+    let has_timed_out = |activity: &Activity| {
         let why = activity.last_failure.as_ref().and_then(|failure| failure.failure_info.as_ref());
         matches!(why, Some(FailureInfo::TimeoutFailureInfo(_)))
     };
-    if state.activities.table.iter().any(|(_, activity)| is_up(activity)) {
+    if state.activities.table.iter().any(|(_, activity)| has_timed_out(activity)) {
         coverage.hit("path: activity timed out");
     }
 }
@@ -39,9 +39,9 @@ pub(super) fn count_timeouts(
 pub(super) fn count(
     coverage: &mut Coverage,
     transaction: &Transaction,
-    before: Option<&Standing>,
+    before: Option<&RunSummary>,
     state: &MutableState,
-    now: &Standing,
+    now: &RunSummary,
 ) {
     let is_written = |branch| transaction.history.iter().any(|batch| batch.branch == branch);
     let histories = state.histories.all();
@@ -59,24 +59,24 @@ pub(super) fn count(
         coverage.hit("path: input put into the winner");
     }
     let is_switched = before.is_some_and(|before| before.current_branch != now.current_branch);
-    let phase = |standing: &Standing| standing.phase;
+    let phase = |summary: &RunSummary| summary.phase;
     match (before.map(phase), now.phase) {
-        (None, Stand::Zombie) => coverage.hit("path: run created as zombie"),
+        (None, RunPhase::Zombie) => coverage.hit("path: run created as zombie"),
         (None, _) => coverage.hit("path: run created as current"),
-        (Some(Stand::Running), Stand::Zombie) => coverage.hit("path: run became a zombie"),
-        (Some(Stand::Zombie), Stand::Running) => coverage.hit("path: zombie revived"),
-        (Some(Stand::Zombie), Stand::Closed) => coverage.hit("path: zombie closed"),
-        (Some(Stand::Zombie), Stand::Zombie) => coverage.hit("path: zombie updated"),
-        (Some(Stand::Closed), Stand::Running) => coverage.hit("path: closed run opened by its other branch"),
+        (Some(RunPhase::Running), RunPhase::Zombie) => coverage.hit("path: run became a zombie"),
+        (Some(RunPhase::Zombie), RunPhase::Running) => coverage.hit("path: zombie revived"),
+        (Some(RunPhase::Zombie), RunPhase::Closed) => coverage.hit("path: zombie closed"),
+        (Some(RunPhase::Zombie), RunPhase::Zombie) => coverage.hit("path: zombie updated"),
+        (Some(RunPhase::Closed), RunPhase::Running) => coverage.hit("path: closed run opened by its other branch"),
         _ => {}
     }
     if matches!(&state.execution.phase, Phase::Closed(close) if close.lost)
-        && before.is_none_or(|b| b.phase != Stand::Closed)
+        && before.is_none_or(|b| b.phase != RunPhase::Closed)
     {
         coverage.hit("path: run ended because it lost");
     }
     if is_switched {
-        coverage.hit(if now.phase == Stand::Zombie {
+        coverage.hit(if now.phase == RunPhase::Zombie {
             "path: other branch of a zombie became current"
         } else {
             "path: other branch became current"

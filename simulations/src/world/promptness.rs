@@ -10,7 +10,7 @@ use replicator::{
     task::{TaskKind, TimerTask},
 };
 
-use super::{Event, World, exchanges::Arrived};
+use super::{Event, World, exchanges::PendingRequest};
 use crate::{checkers::Finding, trace::name};
 
 impl World {
@@ -21,12 +21,12 @@ impl World {
             self.seen_paused.extend(paused.map(|(run, _)| (run.run, self.now)));
         }
         if self.must_be_prompt()
-            && let Some(finding) = self.late_answer().or_else(|| self.late_timer()).or_else(|| self.late_peer())
+            && let Some(finding) = self.late_reply().or_else(|| self.late_timer()).or_else(|| self.late_peer())
         {
-            self.find(PROMPT, finding);
+            self.report_violation(INVARIANT, finding);
         }
-        self.check_standings();
-        self.after(EVERY, Event::Inspect);
+        self.check_statuses();
+        self.after(INSPECT_INTERVAL, Event::Inspect);
     }
 
     /// Large worlds queue up work, and a shard without a cache reads all the time.
@@ -35,20 +35,22 @@ impl World {
     }
 
     /// This also applies during and after a handover, even an aborted one.
-    fn late_answer(&self) -> Option<Finding> {
+    fn late_reply(&self) -> Option<Finding> {
         let mut waiting = self.calls.values().filter_map(|call| call.arrived.as_ref()).filter(|_| !self.plan.is_paired);
-        let late = waiting
-            .find(|call| SOON < self.now.since(call.time) && (!call.waits_for_worker() || self.is_forsaken(call)))?;
+        let late = waiting.find(|call| {
+            MAX_DELAY < self.now.since(call.time) && (!call.waits_for_worker() || self.is_stranded(call))
+        })?;
         Some(Finding { subject: Some(late.request.workflow.workflow.clone()), text: "a request has no reply".into() })
     }
 
     /// Whether a call waits for a worker although no worker has, or will get, a task of its run.
-    fn is_forsaken(&self, call: &Arrived) -> bool {
-        let Some(tenant) = self.tenant_of(call.request.workflow.namespace).map(|number| &self.namespaces[number])
+    fn is_stranded(&self, call: &PendingRequest) -> bool {
+        let Some(tracked) =
+            self.namespace_number(call.request.workflow.namespace).map(|number| &self.namespaces[number])
         else {
             return false;
         };
-        let here = &self.clusters[tenant.active];
+        let here = &self.clusters[tracked.active];
         let is_idle = here.state(&call.request.workflow, None).is_some_and(|state| {
             let is_held = state.is_paused() || state.execution.backoff_pending || !state.updates.open.is_empty();
             // A speculative task is not stored. It ends some time after its offer.
@@ -56,55 +58,59 @@ impl World {
                 || self.busy_until.get(&state.run.run).is_some_and(|until| self.now < *until);
             !is_held && !has_task
         });
-        is_idle && tenant.moved + SOON < call.time
+        is_idle && tracked.failed_over_at + MAX_DELAY < call.time
     }
 
     fn late_timer(&self) -> Option<Finding> {
-        self.namespaces.iter().filter(|tenant| SOON < self.now.since(tenant.moved)).find_map(|tenant| {
-            let tasks = self.clusters[tenant.active].store.tasks().map(|(_, task)| task);
-            // The archive fails even in a world without faults.
-            let mut timers =
-                tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
-            // A reset brings back overdue timers. So does unpausing a run, for its start delay.
-            let reset = |run: &RunKey| Some(self.clusters[tenant.active].states.get(run)?.lineage.begin(run.run)?.time);
-            let late = timers.find(|task| {
-                let is_past = |time| SOON < self.now.since(time);
-                task.run.workflow.namespace == tenant.id
-                    && is_past(task.key.fire_time)
-                    && reset(&task.run).is_none_or(is_past)
-                    && (task.kind != TaskKind::Timer(TimerTask::WorkflowBackoff)
-                        || self.seen_paused.get(&task.run.run).copied().is_none_or(is_past))
-            })?;
-            Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(tenant.active))))
-        })
+        self.namespaces.iter().filter(|tracked| MAX_DELAY < self.now.since(tracked.failed_over_at)).find_map(
+            |tracked| {
+                let tasks = self.clusters[tracked.active].store.tasks().map(|(_, task)| task);
+                // The archive fails even in a world without faults.
+                let mut timers =
+                    tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
+                // A reset brings back overdue timers. So does unpausing a run, for its start delay.
+                let reset = |run: &RunKey| {
+                    Some(self.clusters[tracked.active].states.get(run)?.lineage.reset_that_created(run.run)?.time)
+                };
+                let late = timers.find(|task| {
+                    let is_past = |time| MAX_DELAY < self.now.since(time);
+                    task.run.workflow.namespace == tracked.id
+                        && is_past(task.key.fire_time)
+                        && reset(&task.run).is_none_or(is_past)
+                        && (task.kind != TaskKind::Timer(TimerTask::WorkflowBackoff)
+                            || self.seen_paused.get(&task.run.run).copied().is_none_or(is_past))
+                })?;
+                Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(tracked.active))))
+            },
+        )
     }
 
     fn late_peer(&self) -> Option<Finding> {
         let mut lags = self.nodes.values().flat_map(|node| node.core.lags());
-        let late = lags.find(|lag| lag.since.is_some_and(|since| 2 * SOON < self.now.since(since)))?;
-        Some(Finding::of_all(format!("a peer does not acknowledge: {late:?}")))
+        let late = lags.find(|lag| lag.since.is_some_and(|since| 2 * MAX_DELAY < self.now.since(since)))?;
+        Some(Finding::global(format!("a peer does not acknowledge: {late:?}")))
     }
 
     pub(super) fn check_report(&mut self, report: &Report) {
-        let is_trouble = match report {
-            Report::Applied { written, .. } => SOON < self.now.since(*written),
-            Report::Promoted { unheard, .. } => 0 < *unheard,
-            Report::Ready { .. } | Report::Released { .. } | Report::Refused { .. } => false,
+        let is_unexpected = match report {
+            Report::Applied { written, .. } => MAX_DELAY < self.now.since(*written),
+            Report::Promoted { unheard: missing_peers, .. } => 0 < *missing_peers,
+            Report::Ready { .. } | Report::Released { .. } | Report::Quarantined { .. } => false,
             _ => true,
         };
-        if is_trouble && self.must_be_prompt() {
-            self.find(PROMPT, Finding::of_all(format!("a shard reports {report:?}")));
+        if is_unexpected && self.must_be_prompt() {
+            self.report_violation(INVARIANT, Finding::global(format!("a shard reports {report:?}")));
         }
     }
 
     /// Checks the outcome of a handover that was not aborted.
     pub(super) fn check_handover(&mut self, outcome: &Outcome) {
-        if self.must_be_prompt() && !matches!(outcome, Outcome::Moved { .. }) {
-            self.find(PROMPT, Finding::of_all(format!("a handover ends as {outcome:?}")));
+        if self.must_be_prompt() && !matches!(outcome, Outcome::Completed { .. }) {
+            self.report_violation(INVARIANT, Finding::global(format!("a handover ends as {outcome:?}")));
         }
     }
 }
 
-const PROMPT: &str = "nothing is late in a world without faults";
-const SOON: Duration = Duration::from_millis(750);
-const EVERY: Duration = Duration::from_millis(250);
+const INVARIANT: &str = "nothing is late in a world without faults";
+const MAX_DELAY: Duration = Duration::from_millis(750);
+const INSPECT_INTERVAL: Duration = Duration::from_millis(250);

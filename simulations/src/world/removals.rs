@@ -10,7 +10,7 @@ use replicator::{
 
 use super::{Event, World, calls::Purpose, shards::NodeId};
 use crate::{
-    checkers::{Finding, Seen},
+    checkers::{Finding, Observation},
     trace::Place,
 };
 
@@ -18,16 +18,16 @@ impl World {
     /// An operator removes a namespace in its active cluster.
     pub(super) fn remove_namespace(&mut self, number: usize) {
         let (id, active) = (self.namespaces[number].id, self.namespaces[number].active);
-        let now = self.local(active);
+        let now = self.local_time(active);
         let here = &mut self.clusters[active];
         let Some(record) = here.records.get_mut(&id).filter(|_| here.is_up) else { return };
-        let removed = remove(record, |_| false, now, &Federation::alone(here.topology.clone()));
+        let removed = remove(record, |_| false, now, &Federation::standalone(here.topology.clone()));
         let Ok(Some(Change { namespace, .. })) = removed else { return };
         *record = namespace;
         self.coverage.hit("path: namespace removed");
         self.note(Place::Cluster(active), "removes", None, format_args!("namespace {number}"));
         self.namespaces[number].is_removed = true;
-        self.show(&Seen::Removed { namespace: id });
+        self.observe(&Observation::NamespaceRemoved { namespace: id });
         self.announce(active, id);
         self.publish(active, number);
         self.after(Duration::ZERO, Event::Sweep(active, number));
@@ -40,12 +40,12 @@ impl World {
             return;
         }
         let runs = here.runs.keys().filter(|run| run.workflow.namespace == id && here.is_up);
-        for RunKey { workflow, run } in runs.take(AT_ONCE).cloned().collect::<Vec<_>>() {
-            self.show(&Seen::Deleting { workflow: &workflow });
+        for RunKey { workflow, run } in runs.take(SWEEP_BATCH_SIZE).cloned().collect::<Vec<_>>() {
+            self.observe(&Observation::Deleting { workflow: &workflow });
             let request = Request { workflow, run: Some(run), call: Call::Delete };
             self.call(cluster, cluster, request, Purpose::Sweep);
         }
-        self.after(AGAIN, Event::Sweep(cluster, number));
+        self.after(SWEEP_INTERVAL, Event::Sweep(cluster, number));
     }
 
     /// Describes what a cluster still has of a removed namespace.
@@ -65,13 +65,13 @@ impl World {
         let mut begun = transaction.runs.iter().filter(|write| write.expected.is_none() && is_new(&write.change));
         if let Some(write) = begun.find(|write| node.removed.contains(&write.run.workflow.namespace)) {
             let finding = Finding::of(&write.run, "it is created, but its namespace was removed".into());
-            self.find("no run is created in a removed namespace", finding);
+            self.report_violation("no run is created in a removed namespace", finding);
         }
     }
 }
 
 /// How many runs are deleted concurrently.
-const AT_ONCE: usize = 10;
+const SWEEP_BATCH_SIZE: usize = 10;
 
 /// The interval between sweeps.
-const AGAIN: Duration = Duration::from_millis(500);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);

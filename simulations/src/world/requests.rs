@@ -25,8 +25,8 @@ use replicator::{
 
 use super::{batches, schedules};
 use crate::{
-    plan::Ask,
-    program::{self, BAD_UPDATE, Program, WORKFLOW_TASK_TIME},
+    plan::ClientCall,
+    program::{self, BAD_UPDATE, Program, WORKFLOW_TASK_TIMEOUT},
 };
 
 /// The request id of the client with this number.
@@ -34,113 +34,121 @@ pub(super) fn request_id(number: usize) -> String {
     format!("request-{number}")
 }
 
-pub(super) fn request(ask: &Ask, key: &WorkflowKey, number: usize, point: Option<(RunId, EventId)>) -> Call {
+pub(super) fn request(
+    planned_call: &ClientCall,
+    key: &WorkflowKey,
+    number: usize,
+    reset_point: Option<(RunId, EventId)>,
+) -> Call {
     let workflow_id = key.workflow.to_string();
     let execution = Some(WorkflowExecution { workflow_id: workflow_id.clone(), run_id: String::new() });
     let (identity, request_id) = ("client".to_owned(), request_id(number));
-    match ask {
-        Ask::Start(program) => Call::Start(start(program, key, &request_id)),
-        Ask::Join(program) => {
+    match planned_call {
+        ClientCall::Start(program) => Call::Start(start(program, key, &request_id)),
+        ClientCall::Join(program) => {
             let mut start = start(program, key, &request_id);
             start.set_workflow_id_conflict_policy(WorkflowIdConflictPolicy::UseExisting);
             start.on_conflict_options = Some(OnConflictOptions { attach_request_id: true, ..Default::default() });
             Call::Start(start)
         }
-        Ask::SignalWithStart(program) => with_signal(*start(program, key, &request_id)),
-        Ask::UpdateWithStart(program) => {
+        ClientCall::SignalWithStart(program) => with_signal(*start(program, key, &request_id)),
+        ClientCall::UpdateWithStart(program) => {
             let mut start = start(program, key, &request_id);
             start.set_workflow_id_conflict_policy(WorkflowIdConflictPolicy::UseExisting);
             (start.request_eager_execution, start.workflow_start_delay) = (false, None);
             Call::UpdateWithStart(start, update(execution, request_id, Stage::Accepted))
         }
-        Ask::Signal => signal(key, &request_id),
-        Ask::Update => Call::Update(update(execution, request_id, Stage::Accepted)),
-        Ask::AwaitUpdate => Call::Update(update(execution, request_id, Stage::Completed)),
-        Ask::BadUpdate => Call::Update(update(execution, request_id + BAD_UPDATE, Stage::Accepted)),
-        Ask::Describe => Call::Describe,
-        Ask::Unstick => Call::ResetSticky,
-        Ask::Retune => retune(number),
-        Ask::Prioritize => {
+        ClientCall::Signal => signal(key, &request_id),
+        ClientCall::Update => Call::Update(update(execution, request_id, Stage::Accepted)),
+        ClientCall::AwaitUpdate => Call::Update(update(execution, request_id, Stage::Completed)),
+        ClientCall::BadUpdate => Call::Update(update(execution, request_id + BAD_UPDATE, Stage::Accepted)),
+        ClientCall::Describe => Call::Describe,
+        ClientCall::Unstick => Call::ResetSticky,
+        ClientCall::Retune => update_activity_options(number),
+        ClientCall::Prioritize => {
             let mut request = api::UpdateWorkflowExecutionOptionsRequest::default();
             let options = request.workflow_execution_options.get_or_insert_default();
             options.priority.get_or_insert_default().priority_key = 1 + number as i32 % 3;
             request.update_mask.get_or_insert_default().paths = vec!["priority.priority_key".into()];
             Call::UpdateOptions(Box::new(request))
         }
-        Ask::Query => {
+        ClientCall::Query => {
             let conditions =
                 [QueryRejectCondition::None, QueryRejectCondition::NotOpen, QueryRejectCondition::NotCompletedCleanly];
             let query_reject_condition = conditions[number % 3].into();
-            let question = api::QueryWorkflowRequest {
+            let query_request = api::QueryWorkflowRequest {
                 query: Some(Default::default()),
                 query_reject_condition,
                 ..Default::default()
             };
-            Call::Query { question: Box::new(question), deadline: Timestamp::MAX }
+            Call::Query { query: Box::new(query_request), deadline: Timestamp::MAX }
         }
-        Ask::Cancel => Call::RequestCancel(Box::new(api::RequestCancelWorkflowExecutionRequest {
+        ClientCall::Cancel => Call::RequestCancel(Box::new(api::RequestCancelWorkflowExecutionRequest {
             workflow_execution: execution,
             identity,
             request_id,
             ..Default::default()
         })),
-        Ask::Reset | Ask::ResetFirst => Call::Reset(Box::new(api::ResetWorkflowExecutionRequest {
+        ClientCall::Reset | ClientCall::ResetFirst => Call::Reset(Box::new(api::ResetWorkflowExecutionRequest {
             workflow_execution: execution,
             reason: "it went wrong".into(),
-            workflow_task_finish_event_id: point.map_or(0, |(_, event)| event.0),
+            workflow_task_finish_event_id: reset_point.map_or(0, |(_, event)| event.0),
             request_id,
             ..Default::default()
         })),
-        Ask::Delete => Call::Delete,
-        Ask::Pause => Call::PauseActivity(Box::new(api::PauseActivityRequest {
-            activity: Some(pause_activity_request::Activity::Type(program::ORDINARY.into())),
+        ClientCall::Delete => Call::Delete,
+        ClientCall::Pause => Call::PauseActivity(Box::new(api::PauseActivityRequest {
+            activity: Some(pause_activity_request::Activity::Type(program::PLAIN_ACTIVITY_TYPE.into())),
             identity,
             request_id,
             ..Default::default()
         })),
-        Ask::Unpause => Call::UnpauseActivity(Box::new(api::UnpauseActivityRequest {
+        ClientCall::Unpause => Call::UnpauseActivity(Box::new(api::UnpauseActivityRequest {
             activity: Some(unpause_activity_request::Activity::UnpauseAll(true)),
             reset_attempts: number.is_multiple_of(2),
             ..Default::default()
         })),
-        Ask::Rest => {
+        ClientCall::Rest => {
             Call::Pause(Box::new(api::PauseWorkflowExecutionRequest { identity, request_id, ..Default::default() }))
         }
-        Ask::GoOn => {
+        ClientCall::GoOn => {
             Call::Unpause(Box::new(api::UnpauseWorkflowExecutionRequest { identity, request_id, ..Default::default() }))
         }
-        Ask::Anew => Call::ResetActivity(Box::new(api::ResetActivityRequest {
+        ClientCall::Anew => Call::ResetActivity(Box::new(api::ResetActivityRequest {
             activity: Some(reset_activity_request::Activity::MatchAll(true)),
             keep_paused: true,
             reset_heartbeat: number.is_multiple_of(2),
             jitter: Some(proto_duration(Duration::from_secs(1))),
             ..Default::default()
         })),
-        Ask::Batch => batches::request(&workflow_id),
-        Ask::Activity => {
+        ClientCall::Batch => batches::request(&workflow_id),
+        ClientCall::Activity => {
             let id = workflow_id.trim_start_matches(activity::PREFIX);
-            Call::StartActivityExecution(Box::new(program::alone(id, identity, request_id)))
+            Call::StartActivityExecution(Box::new(program::standalone_activity(id, identity, request_id)))
         }
-        Ask::CancelActivity => Call::CancelActivityExecution(Box::default()),
-        Ask::Operation(handler) => {
+        ClientCall::CancelActivity => Call::CancelActivityExecution(Box::default()),
+        ClientCall::Operation(handler) => {
             let handler = program::HANDLERS[*handler as usize % program::HANDLERS.len()];
             Call::StartOperation(Box::new(api::StartNexusOperationExecutionRequest {
                 operation_id: workflow_id.trim_start_matches(nexus::PREFIX).into(),
-                endpoint: crate::plan::tenant_name(0),
+                endpoint: crate::plan::namespace_name(0),
                 operation: handler.into(),
-                schedule_to_close_timeout: (handler == program::NEVER).then(|| proto_duration(program::OPERATION_TIME)),
+                schedule_to_close_timeout: (handler == program::NEVER)
+                    .then(|| proto_duration(program::OPERATION_TIMEOUT)),
                 request_id,
                 ..Default::default()
             }))
         }
-        Ask::Pin(build) => super::rollouts::pin(*build),
-        Ask::TerminateOperation => Call::TerminateOperation(Box::default()),
-        Ask::Schedule => Call::CreateSchedule(Box::new(schedules::request(&workflow_id, identity, request_id))),
-        Ask::Terminate | Ask::Unschedule => Call::Terminate(Box::new(api::TerminateWorkflowExecutionRequest {
-            workflow_execution: execution,
-            identity,
-            ..Default::default()
-        })),
+        ClientCall::Pin(build) => super::rollouts::pin(*build),
+        ClientCall::TerminateOperation => Call::TerminateOperation(Box::default()),
+        ClientCall::Schedule => Call::CreateSchedule(Box::new(schedules::request(&workflow_id, identity, request_id))),
+        ClientCall::Terminate | ClientCall::Unschedule => {
+            Call::Terminate(Box::new(api::TerminateWorkflowExecutionRequest {
+                workflow_execution: execution,
+                identity,
+                ..Default::default()
+            }))
+        }
     }
 }
 
@@ -176,7 +184,7 @@ fn start(program: &Program, key: &WorkflowKey, request_id: &str) -> Box<api::Sta
         workflow_id: key.workflow.to_string(),
         workflow_type: Some(WorkflowType { name: "errand".into() }),
         task_queue: Some(program::queue()),
-        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
+        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIMEOUT)),
         identity: "client".into(),
         request_id: request_id.into(),
         ..program.start()
@@ -206,7 +214,7 @@ fn with_signal(start: api::StartWorkflowExecutionRequest) -> Call {
 }
 
 /// Updates the options of all activities, or restores those with which they were scheduled.
-fn retune(number: usize) -> Call {
+fn update_activity_options(number: usize) -> Call {
     let mut request = api::UpdateActivityOptionsRequest {
         activity: Some(update_activity_options_request::Activity::MatchAll(true)),
         restore_original: number.is_multiple_of(3),

@@ -13,10 +13,10 @@ use replicator::{
     workflow::MutableState,
 };
 
-use super::{Event, Standing, World, namespaces::attributes};
+use super::{Event, RunSummary, World, namespaces::attributes};
 use crate::{
-    checkers::Seen,
-    network::Verdict,
+    checkers::Observation,
+    network::SendOutcome,
     store::Store,
     trace::{Place, name},
 };
@@ -47,20 +47,20 @@ impl World {
         here.store = backup.store.restored(&here.store);
         here.records = backup.records.clone();
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster && !self.late.contains(other));
-        here.unasked = others.collect();
+        here.unfetched_peers = others.collect();
         let runs: Vec<_> = here.store.runs().map(|run| Arc::new(stored(&here.store, run))).collect();
         let before = std::mem::take(&mut here.runs);
-        here.runs = runs.iter().map(|state| (state.run.clone(), Standing::of(state))).collect();
+        here.runs = runs.iter().map(|state| (state.run.clone(), RunSummary::of(state))).collect();
         here.states = runs.iter().map(|state| (state.run.clone(), state.clone())).collect();
-        let seen = Seen::Restored { cluster, runs: &runs, store: &here.store, lost: &lost };
-        if let Err((promise, finding)) = self.checkers.see(&seen) {
-            self.find(promise, finding);
+        let observation = Observation::Restored { cluster, runs: &runs, store: &here.store, lost: &lost };
+        if let Err((invariant, finding)) = self.checkers.observe(&observation) {
+            self.report_violation(invariant, finding);
         }
         let gone = before.keys().filter(|run| self.clusters.iter().all(|any| !any.runs.contains_key(run)));
         self.lost_runs.extend(gone.map(|run| run.run));
         self.after(time, Event::Restart(cluster, self.clusters[cluster].incarnation));
-        for other in self.clusters[cluster].unasked.clone() {
-            self.after(time, Event::Recall(cluster, other));
+        for other in self.clusters[cluster].unfetched_peers.clone() {
+            self.after(time, Event::FetchNamespaces(cluster, other));
         }
         // For the case that there are no peers to ask.
         self.resume_all(cluster);
@@ -86,44 +86,49 @@ impl World {
     }
 
     /// Requests another cluster's namespace records, and retries until they arrive.
-    pub(super) fn on_recall(&mut self, cluster: usize, from: usize) {
-        if !self.clusters[cluster].unasked.contains(&from) {
+    pub(super) fn on_fetch_namespaces(&mut self, cluster: usize, from: usize) {
+        if !self.clusters[cluster].unfetched_peers.contains(&from) {
             return;
         }
         let there = self.network.send(self.now, cluster, from);
         let back = self.network.send(self.now, from, cluster);
-        let are_up = self.clusters[cluster].is_up && self.clusters[from].is_up && !self.are_apart(cluster, from);
+        let are_up = self.clusters[cluster].is_up && self.clusters[from].is_up && !self.are_disconnected(cluster, from);
         match (there, back) {
-            (Verdict::Deliver(there), Verdict::Deliver(back)) if are_up => {
-                let told = self.clusters[from].records.values().map(attributes).collect();
-                self.after(there + back, Event::Recalled(cluster, from, told));
+            (SendOutcome::Deliver(there), SendOutcome::Deliver(back)) if are_up => {
+                let records = self.clusters[from].records.values().map(attributes).collect();
+                self.after(there + back, Event::NamespacesFetched(cluster, from, records));
             }
-            _ => self.after(RETRY, Event::Recall(cluster, from)),
+            _ => self.after(RETRY_DELAY, Event::FetchNamespaces(cluster, from)),
         }
     }
 
-    pub(super) fn on_recalled(&mut self, cluster: usize, from: usize, told: &[NamespaceTaskAttributes]) {
+    pub(super) fn on_namespaces_fetched(&mut self, cluster: usize, from: usize, records: &[NamespaceTaskAttributes]) {
         if !self.clusters[cluster].is_up {
-            return self.after(RETRY, Event::Recall(cluster, from));
+            return self.after(RETRY_DELAY, Event::FetchNamespaces(cluster, from));
         }
-        told.iter().for_each(|task| self.learn(cluster, task));
-        self.clusters[cluster].unasked.remove(&from);
+        records.iter().for_each(|task| self.learn(cluster, task));
+        self.clusters[cluster].unfetched_peers.remove(&from);
         self.resume_all(cluster);
     }
 
     fn resume_all(&mut self, cluster: usize) {
-        let all: Vec<NamespaceId> = self.namespaces.iter().map(|tenant| tenant.id).collect();
-        all.into_iter().for_each(|id| self.resume_if_asked(cluster, id));
+        let all: Vec<NamespaceId> = self.namespaces.iter().map(|tracked| tracked.id).collect();
+        all.into_iter().for_each(|id| self.resume_if_fetched(cluster, id));
     }
 
     /// Once the records of all peers are fetched, resumes a namespace that is active here.
-    pub(super) fn resume_if_asked(&mut self, cluster: usize, id: NamespaceId) {
-        let Some(number) = self.tenant_of(id).filter(|_| self.clusters[cluster].unasked.is_empty()) else { return };
-        let now = self.local(cluster);
+    pub(super) fn resume_if_fetched(&mut self, cluster: usize, id: NamespaceId) {
+        let Some(number) = self.namespace_number(id).filter(|_| self.clusters[cluster].unfetched_peers.is_empty())
+        else {
+            return;
+        };
+        let now = self.local_time(cluster);
         let here = &mut self.clusters[cluster];
-        let federation = Federation::alone(here.topology.clone());
-        let Some(change) =
-            here.records.get(&id).and_then(|record| recovery::resume(record, here.store.life(), now, &federation))
+        let federation = Federation::standalone(here.topology.clone());
+        let Some(change) = here
+            .records
+            .get(&id)
+            .and_then(|record| recovery::resume(record, here.store.store_incarnation(), now, &federation))
         else {
             return;
         };
@@ -138,9 +143,9 @@ impl World {
             None,
             format_args!("namespace {number} in {} under {version}", name(cluster)),
         );
-        let tenant = &mut self.namespaces[number];
-        if version > tenant.version {
-            (tenant.active, tenant.version, tenant.moved) = (cluster, version, self.now);
+        let tracked = &mut self.namespaces[number];
+        if version > tracked.version {
+            (tracked.active, tracked.version, tracked.failed_over_at) = (cluster, version, self.now);
         }
         self.announce(cluster, id);
         self.publish(cluster, number);
@@ -152,4 +157,4 @@ fn stored(store: &Store, run: &replicator::ids::RunKey) -> MutableState {
 }
 
 /// The delay before the request is retried.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);

@@ -31,7 +31,7 @@ impl World {
     /// The deployments and rules that a cluster currently knows, if there are any.
     pub(super) fn routings(&self, cluster: usize) -> Option<Arc<Routings>> {
         let routing = self.routing(cluster)?;
-        Some(Arc::new(self.namespaces.iter().map(|tenant| (tenant.id, routing.clone())).collect()))
+        Some(Arc::new(self.namespaces.iter().map(|tracked| (tracked.id, routing.clone())).collect()))
     }
 
     fn routing(&self, cluster: usize) -> Option<&'static Arc<Routing>> {
@@ -48,7 +48,7 @@ impl World {
 
     /// The worker to which matching gives a workflow task.
     pub(super) fn worker_for(&self, cluster: usize, task: &Dispatch) -> Worker {
-        let (workflow, affinity) = (task.run.workflow.workflow.as_str(), &task.directions.affinity);
+        let (workflow, affinity) = (task.run.workflow.workflow.as_str(), &task.directive.affinity);
         Worker(
             self.routing(cluster)
                 .and_then(|routing| routing.version_for(TaskQueueType::Workflow, QUEUE, workflow, affinity)),
@@ -95,7 +95,8 @@ fn version(build: u32) -> Version {
 
 fn stage(current: u32) -> Arc<Routing> {
     let mut record = Record::default();
-    (0..3).for_each(|build| version(build).enrol(&mut record, TaskQueueType::Workflow, QUEUE, Timestamp::ZERO));
+    (0..3)
+        .for_each(|build| version(build).register_poller(&mut record, TaskQueueType::Workflow, QUEUE, Timestamp::ZERO));
     for deployment in record.deployments.values_mut() {
         deployment.routing = Some(RoutingConfig {
             current_deployment_version: Some(version(current).to_wire()),

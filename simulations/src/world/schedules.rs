@@ -19,7 +19,7 @@ use replicator::{
 };
 
 use super::World;
-use crate::program::{self, Do, Program, WORKFLOW_TASK_TIME};
+use crate::program::{self, Instruction, Program, WORKFLOW_TASK_TIMEOUT};
 
 /// A schedule that starts workflows whose ids are prefixed with its own.
 pub(super) fn request(workflow_id: &str, identity: String, request_id: String) -> CreateScheduleRequest {
@@ -28,11 +28,11 @@ pub(super) fn request(workflow_id: &str, identity: String, request_id: String) -
         workflow_id: id.to_owned(),
         workflow_type: Some(WorkflowType { name: "errand".into() }),
         task_queue: Some(program::queue()),
-        input: Some(Program(vec![Do::Activities(1)]).to_input()),
-        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIME)),
+        input: Some(Program(vec![Instruction::Activities(1)]).to_input()),
+        workflow_task_timeout: Some(proto_duration(WORKFLOW_TASK_TIMEOUT)),
         ..NewWorkflowExecutionInfo::default()
     };
-    let interval = IntervalSpec { interval: Some(proto_duration(EVERY)), phase: None };
+    let interval = IntervalSpec { interval: Some(proto_duration(INTERVAL)), phase: None };
     let schedule = Schedule {
         spec: Some(ScheduleSpec { interval: vec![interval], ..ScheduleSpec::default() }),
         action: Some(ScheduleAction { action: Some(Action::StartWorkflow(started)) }),
@@ -64,7 +64,7 @@ impl World {
 }
 
 /// The interval between a schedule's actions.
-const EVERY: Duration = Duration::from_secs(4);
+const INTERVAL: Duration = Duration::from_secs(4);
 
 /// The total number of a schedule's actions.
 const ACTIONS: i64 = 6;

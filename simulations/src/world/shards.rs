@@ -20,13 +20,13 @@ use super::{
     Event, World,
     calls::{CallId, Purpose},
     number_of,
-    silence::Silence,
     streams::ConnectionId,
+    write_bans::WriteBan,
 };
 use crate::{
-    checkers::Seen,
-    plan::tenant_name,
-    program::mistakes::LARGEST,
+    checkers::Observation,
+    plan::namespace_name,
+    program::mistakes::MAX_PAYLOAD_BYTES,
     random::Range,
     trace::{Place, name},
 };
@@ -47,43 +47,55 @@ pub(super) struct Node {
     pub(super) callers: BTreeMap<RequestId, CallId>,
     pub(super) streams: BTreeMap<StreamKey, ConnectionId>,
     /// The failover version of each namespace that it has received.
-    pub(super) told: BTreeMap<NamespaceId, FailoverVersion>,
+    pub(super) namespace_versions: BTreeMap<NamespaceId, FailoverVersion>,
     /// The namespaces that it knows to be removed.
     pub(super) removed: BTreeSet<NamespaceId>,
     /// The namespaces for which it has reported the end of its writes.
-    pub(super) silent: BTreeMap<NamespaceId, Silence>,
+    pub(super) write_bans: BTreeMap<NamespaceId, WriteBan>,
 }
 
 impl World {
     /// A host acquires a shard: starts a node for it.
     pub(super) fn start_node(&mut self, cluster: usize, shard: u32) -> NodeId {
-        let id = NodeId(self.fresh());
+        let id = NodeId(self.new_id());
         let seed = self.plan.seed ^ (id.0 << 20);
         let mut core = Shard::new(ShardId(shard), self.clusters[cluster].topology.clone(), seed);
-        core.limit_runs(Limits { usual: limits(), ..Limits::default() }.into());
-        let endpoints = (0..self.plan.namespaces.len() as u32).map(|number| (tenant_name(number), number.to_string()));
-        core.know_endpoints(std::sync::Arc::new(endpoints.collect()));
+        core.set_run_limits(Limits { defaults: limits(), ..Limits::default() }.into());
+        let endpoints =
+            (0..self.plan.namespaces.len() as u32).map(|number| (namespace_name(number), number.to_string()));
+        core.set_endpoints(std::sync::Arc::new(endpoints.collect()));
         if let Some(bytes) = self.plan.memory {
-            core.limit_cache(bytes);
-            core.limit_tail(bytes);
+            core.set_cache_limit(bytes);
+            core.set_tail_limit(bytes);
         }
-        if self.has_rivals {
-            core = core.with_rivals();
+        if self.has_shard_moves {
+            core = core.with_multiple_hosts();
         }
         if let Some(rows) = self.plan.backlog {
             core = core.with_backlog_limit(BacklogLimit { rows, ..BacklogLimit::default() });
         }
-        let now = self.local(cluster);
-        let (mut told, mut removed) = (BTreeMap::new(), BTreeSet::new());
+        let now = self.local_time(cluster);
+        let (mut namespace_versions, mut removed) = (BTreeMap::new(), BTreeSet::new());
         for record in self.clusters[cluster].records.values() {
             removed.extend(record.is_removed().then_some(record.id));
-            told.insert(record.id, record.failover_version);
-            core.handle_namespace(now, self.paired(cluster, record.clone()));
+            namespace_versions.insert(record.id, record.failover_version);
+            core.handle_namespace(now, self.with_sync_replica(cluster, record.clone()));
         }
         core.acquire();
-        let (callers, streams, silent) = Default::default();
+        let (callers, streams, write_bans) = Default::default();
         let (shard_id, armed) = (ShardId(shard), (None, 0));
-        let node = Node { cluster, shard: shard_id, core, range: None, armed, callers, streams, told, removed, silent };
+        let node = Node {
+            cluster,
+            shard: shard_id,
+            core,
+            range: None,
+            armed,
+            callers,
+            streams,
+            namespace_versions,
+            removed,
+            write_bans,
+        };
         self.nodes.insert(id, node);
         self.clusters[cluster].owners[shard as usize - 1] = Some(id);
         self.note(Place::Shard(cluster, shard), "starts", None, format_args!("as {}", id.0));
@@ -105,9 +117,9 @@ impl World {
     }
 
     /// Gives a shard an input, and executes its outputs.
-    pub(super) fn tell(&mut self, id: NodeId, input: impl FnOnce(&mut Shard, Timestamp)) {
+    pub(super) fn drive(&mut self, id: NodeId, input: impl FnOnce(&mut Shard, Timestamp)) {
         let Some(cluster) = self.nodes.get(&id).map(|node| node.cluster) else { return };
-        let now = self.local(cluster);
+        let now = self.local_time(cluster);
         if let Some(node) = self.nodes.get_mut(&id) {
             input(&mut node.core, now);
         }
@@ -115,8 +127,8 @@ impl World {
     }
 
     /// Gives every shard of a cluster an input, and executes their outputs.
-    pub(super) fn tell_all(&mut self, cluster: usize, input: fn(&mut Shard, Timestamp)) {
-        self.clusters[cluster].owners.clone().into_iter().flatten().for_each(|owner| self.tell(owner, input));
+    pub(super) fn drive_all(&mut self, cluster: usize, input: fn(&mut Shard, Timestamp)) {
+        self.clusters[cluster].owners.clone().into_iter().flatten().for_each(|owner| self.drive(owner, input));
     }
 
     /// Whether a host still owns its shard, so that the store reflects the shard's state.
@@ -124,30 +136,30 @@ impl World {
         self.nodes.get(&id).is_some_and(|node| node.range == self.clusters[node.cluster].store.range(node.shard))
     }
 
-    pub(super) fn on_timeout(&mut self, id: NodeId, arming: u64) {
-        if self.nodes.get(&id).is_some_and(|node| node.armed.1 == arming) {
-            self.tell(id, |core, now| core.handle_timeout(now));
+    pub(super) fn on_timeout(&mut self, id: NodeId, generation: u64) {
+        if self.nodes.get(&id).is_some_and(|node| node.armed.1 == generation) {
+            self.drive(id, |core, now| core.handle_timeout(now));
         }
     }
 
-    pub(super) fn on_told(&mut self, id: NodeId, namespace: NamespaceId) {
+    pub(super) fn on_namespace_announced(&mut self, id: NodeId, namespace: NamespaceId) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let cluster = node.cluster;
         let Some(record) = self.clusters[cluster].records.get(&namespace).cloned() else { return };
-        node.told.insert(namespace, record.failover_version);
+        node.namespace_versions.insert(namespace, record.failover_version);
         node.removed.extend(record.is_removed().then_some(namespace));
-        node.silent.remove(&namespace);
+        node.write_bans.remove(&namespace);
         let place = Place::Shard(node.cluster, node.shard.0);
         let (active, version) = (record.active.clone(), record.failover_version);
         self.note(place, "namespace", None, format_args!("active in {active} under {version}"));
-        let record = self.paired(cluster, record);
-        self.tell(id, |core, now| core.handle_namespace(now, record));
+        let record = self.with_sync_replica(cluster, record);
+        self.drive(id, |core, now| core.handle_namespace(now, record));
     }
 
     /// A namespace record with its synchronous replica, if this world has one.
-    fn paired(&self, cluster: usize, record: Namespace) -> Namespace {
-        let partner = self.plan.is_paired.then(|| name(1 - cluster).into());
-        Namespace { partner, ..record }
+    fn with_sync_replica(&self, cluster: usize, record: Namespace) -> Namespace {
+        let sync_replica = self.plan.is_paired.then(|| name(1 - cluster).into());
+        Namespace { sync_replica, ..record }
     }
 
     /// Executes all outputs of a shard, then sets its timer.
@@ -167,8 +179,8 @@ impl World {
                 Output::Call(call, request) => {
                     self.coverage.hit("path: workflow calls another one");
                     self.note_signal(&request);
-                    let to = self.home_of(cluster, &call, &request);
-                    self.call(cluster, to, *request, Purpose::Errand(id, call));
+                    let to = self.target_cluster(cluster, &call, &request);
+                    self.call(cluster, to, *request, Purpose::ExternalRequest(id, call));
                 }
                 Output::Outbound(sent, request) => self.send_outbound(id, cluster, sent, *request),
                 Output::Archive(key, run) => self.archive(id, cluster, key, &run),
@@ -200,16 +212,16 @@ impl World {
             return;
         }
         node.armed = (due, node.armed.1 + 1);
-        let arming = node.armed.1;
+        let generation = node.armed.1;
         if let Some(due) = due {
             // A timer never fires early, and never at the instant at which it was set.
             let at = Timestamp(due.0 - self.clusters[node.cluster].skew).max(self.now + TICK);
-            self.agenda.put(at, Event::Timeout(id, arming));
+            self.events.put(at, Event::Timeout(id, generation));
         }
     }
 
     /// Resets the timers of a cluster's shards after its clock has changed.
-    pub(super) fn arm_again(&mut self, cluster: usize) {
+    pub(super) fn rearm(&mut self, cluster: usize) {
         let nodes = self.nodes.iter_mut().filter(|(_, node)| node.cluster == cluster);
         let ids: Vec<NodeId> = nodes
             .map(|(id, node)| {
@@ -226,13 +238,13 @@ impl World {
         let here = &self.clusters[cluster];
         // If another host has acquired the shard, the store reflects that host's writes.
         if self.is_owner(id) {
-            let seen = Seen::Dispatched {
+            let observation = Observation::Dispatched {
                 cluster,
                 dispatch: &dispatch,
                 state: here.states.get(&dispatch.run).map(AsRef::as_ref),
             };
-            if let Err((promise, finding)) = self.checkers.see(&seen) {
-                self.find(promise, finding);
+            if let Err((invariant, finding)) = self.checkers.observe(&observation) {
+                self.report_violation(invariant, finding);
             }
         }
         let (run, scheduled) = (dispatch.run.clone(), dispatch.scheduled);
@@ -245,12 +257,12 @@ impl World {
         let subject: Option<WorkflowId> = match report {
             Report::ConditionFailed { workflow } => workflow.as_ref().map(|key| key.workflow.clone()),
             Report::DigestDiffers { run, .. } => Some(run.workflow.workflow.clone()),
-            Report::Refused { run, .. } => run.as_ref().map(|run| run.workflow.workflow.clone()),
+            Report::Quarantined { run, .. } => run.as_ref().map(|run| run.workflow.workflow.clone()),
             _ => None,
         };
         match report {
             Report::Applied { .. } => {}
-            Report::GapTold { .. } => {
+            Report::GapAnnounced { .. } => {
                 self.coverage.hit("path: peer told anew");
                 self.note(place, "reports", None, format_args!("{report:?}"));
             }
@@ -261,15 +273,18 @@ impl World {
             other => self.note(place, "reports", subject.as_ref(), format_args!("{other:?}")),
         }
         if let Report::Promoted { namespace, unheard: 1.., .. } = report
-            && self.nodes.get(&id).is_some_and(|node| node.core.seeding().any(|(wanted, _)| wanted == *namespace))
+            && self
+                .nodes
+                .get(&id)
+                .is_some_and(|node| node.core.pending_resyncs().any(|(resyncing, _)| resyncing == *namespace))
         {
-            self.show(&Seen::BothMayWrite);
+            self.observe(&Observation::ConflictsPossible);
         }
         if let Report::OwnershipLost { .. } = report {
-            self.check_lost(id);
+            self.check_status_after_ownership_loss(id);
         }
         self.check_report(report);
-        self.show(&Seen::Reported { cluster, report });
+        self.observe(&Observation::Reported { cluster, report });
     }
 
     /// Starts every shard of a cluster.
@@ -310,9 +325,9 @@ impl World {
             self.nodes.iter().filter(|(_, node)| node.cluster == cluster).map(|(id, _)| *id).collect();
         for id in ids {
             let delay = self.random.namespaces.duration(Range::micros(20, 3_000));
-            self.after(delay, Event::Told(id, namespace));
+            self.after(delay, Event::NamespaceAnnounced(id, namespace));
         }
-        self.tell_handover(cluster, namespace);
+        self.notify_handover(cluster, namespace);
     }
 }
 
@@ -321,5 +336,5 @@ const TICK: Duration = Duration::from_micros(1);
 
 /// The limits of runs in every cluster.
 pub(super) fn limits() -> RunLimits {
-    RunLimits { other_namespaces: true, blob: LARGEST, ..RunLimits::default() }
+    RunLimits { cross_namespace_commands: true, blob_size: MAX_PAYLOAD_BYTES, ..RunLimits::default() }
 }

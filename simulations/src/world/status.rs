@@ -3,7 +3,7 @@
 
 use replicator::{
     io::Notification,
-    shard::Standing,
+    shard::PeerReplicationStatus,
     task::{ReplicationTask, TaskKind},
 };
 
@@ -14,76 +14,85 @@ use super::{
 use crate::{checkers::Finding, trace::name};
 
 impl World {
-    pub(super) fn check_notification(&mut self, id: NodeId, cluster: usize, told: &Notification) {
-        let Some(state) = self.clusters[cluster].states.get(&told.run).filter(|_| self.is_owner(id)) else { return };
-        if (told.next_event_id, told.is_open) != (state.next_event_id(), state.is_open()) {
-            self.find(TRUE, Finding::of(&told.run, format!("callers are notified of {told:?}")));
+    pub(super) fn check_notification(&mut self, id: NodeId, cluster: usize, reported: &Notification) {
+        let Some(state) = self.clusters[cluster].states.get(&reported.run).filter(|_| self.is_owner(id)) else {
+            return;
+        };
+        if (reported.next_event_id, reported.is_open) != (state.next_event_id(), state.is_open()) {
+            self.report_violation(
+                INVARIANT,
+                Finding::of(&reported.run, format!("callers are notified of {reported:?}")),
+            );
         }
     }
 
-    pub(super) fn check_standings(&mut self) {
+    pub(super) fn check_statuses(&mut self) {
         let mut quiet = self
             .nodes
             .iter()
             .filter(|(id, node)| node.core.is_ready() && !node.core.is_writing() && self.is_owner(**id));
-        if let Some(text) = quiet.find_map(|(_, node)| self.wrong_standing(node)) {
-            self.find(TRUE, Finding::of_all(text));
+        if let Some(text) = quiet.find_map(|(_, node)| self.wrong_status(node)) {
+            self.report_violation(INVARIANT, Finding::global(text));
         }
     }
 
     /// A shard has lost its range. Operators ask what its peers lack at exactly that time, because its store is
     /// unhealthy.
-    pub(super) fn check_lost(&mut self, id: NodeId) {
-        if let Some(text) = self.nodes.get(&id).and_then(|node| self.wrong_standing(node)) {
-            self.find(TRUE, Finding::of_all(text));
+    pub(super) fn check_status_after_ownership_loss(&mut self, id: NodeId) {
+        if let Some(text) = self.nodes.get(&id).and_then(|node| self.wrong_status(node)) {
+            self.report_violation(INVARIANT, Finding::global(text));
         }
     }
 
     /// The reported loss of a forced failover covers at least what the peer has not acknowledged.
-    fn wrong_standing(&self, node: &Node) -> Option<String> {
+    fn wrong_status(&self, node: &Node) -> Option<String> {
         if let Some(lag) = node.core.lags().find(|lag| lag.is_open && !node.streams.contains_key(&lag.stream)) {
             return Some(format!("{} has no such stream: {lag:?}", name(node.cluster)));
         }
-        node.core.standings().filter(|standing| standing.is_counted()).find_map(|standing| {
+        node.core.peer_statuses().filter(|status| status.is_fully_counted()).find_map(|status| {
             let (mut tasks, mut events) = (0, 0);
             for (shard, task) in self.clusters[node.cluster].store.tasks() {
                 if let TaskKind::Replication(kind) = &task.kind
                     && shard == node.shard
-                    && standing.acked < task.key.id
-                    && task.is_for(standing.peer)
+                    && status.acked < task.key.id
+                    && task.is_for(status.peer)
                 {
-                    let told = standing.exposures.get(&task.run.workflow.namespace);
-                    tasks += u64::from(
-                        told.is_none_or(|told| told.workflows.contains(&task.run.workflow) && told.since.is_some()),
-                    );
-                    if let ReplicationTask::History(stretch) = kind {
-                        events += stretch.batch.next.0.abs_diff(stretch.batch.first.0);
+                    let reported = status.unreplicated.get(&task.run.workflow.namespace);
+                    tasks += u64::from(reported.is_none_or(|reported| {
+                        reported.workflows.contains(&task.run.workflow) && reported.since.is_some()
+                    }));
+                    if let ReplicationTask::History(event_range) = kind {
+                        events += event_range.batch.next.0.abs_diff(event_range.batch.first.0);
                     }
                 }
             }
-            let told = standing.exposures.values().fold((0, 0), |sum, told| (sum.0 + told.tasks, sum.1 + told.events));
-            (told.0 != tasks || told.1 < events).then(|| {
-                format!("{} has {tasks} tasks with {events} events, but reports {standing:?}", name(node.cluster))
+            let reported = status
+                .unreplicated
+                .values()
+                .fold((0, 0), |sum, reported| (sum.0 + reported.tasks, sum.1 + reported.events));
+            (reported.0 != tasks || reported.1 < events).then(|| {
+                format!("{} has {tasks} tasks with {events} events, but reports {status:?}", name(node.cluster))
             })
         })
     }
 
     /// The world is quiescent and has ended, so every stream is open, and a shard can evict every workflow.
-    pub(super) fn check_quiet(&mut self) {
+    pub(super) fn check_idle_shards(&mut self) {
         // In other worlds, shards are not notified of callers that have left.
         let wrong = self.nodes.values_mut().filter(|_| self.plan.is_varied).find_map(|node| {
-            node.core.limit_cache(0);
-            node.core.trim();
-            let kept = Some(node.core.cache()).filter(|cache| cache.workflows == 0 && cache.bytes != 0);
-            let is_wrong =
-                |standing: &Standing| !standing.is_open || standing.heard.is_none() || !standing.seeding.is_empty();
-            let standing = node.core.standings().find(|standing| self.is_faultless && is_wrong(standing));
-            (kept.is_some() || standing.is_some()).then(|| format!("a quiescent shard has {kept:?} and {standing:?}"))
+            node.core.set_cache_limit(0);
+            node.core.trim_cache();
+            let kept = Some(node.core.cache_stats()).filter(|cache| cache.workflows == 0 && cache.bytes != 0);
+            let is_wrong = |status: &PeerReplicationStatus| {
+                !status.is_open || status.received.is_none() || !status.resyncing.is_empty()
+            };
+            let status = node.core.peer_statuses().find(|status| self.is_faultless && is_wrong(status));
+            (kept.is_some() || status.is_some()).then(|| format!("a quiescent shard has {kept:?} and {status:?}"))
         });
         if let Some(text) = wrong {
-            self.find(TRUE, Finding::of_all(text));
+            self.report_violation(INVARIANT, Finding::global(text));
         }
     }
 }
 
-const TRUE: &str = "a shard reports its status accurately";
+const INVARIANT: &str = "a shard reports its status accurately";

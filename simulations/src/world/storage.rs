@@ -10,9 +10,9 @@ use replicator::{
     workflow::MutableState,
 };
 
-use super::{Event, INCREMENT, Standing, World, first_version, paths, shards::NodeId};
+use super::{Event, INCREMENT, RunSummary, World, first_version, paths, shards::NodeId};
 use crate::{
-    checkers::{Finding, Seen},
+    checkers::{Finding, Observation},
     trace::{Place, name},
 };
 
@@ -23,7 +23,7 @@ impl World {
         let place = Place::Shard(cluster, transaction.shard.0);
         let subject = workflow_of(&transaction);
         let (number, range) = (transaction.id.0, transaction.range);
-        self.check_silence(id, &transaction);
+        self.check_write_ban(id, &transaction);
         self.check_removed(id, &transaction);
         self.note(place, "writes", subject.as_ref(), format_args!("{number} under {range}"));
         self.trace.detail(|| Summary(&transaction).to_string());
@@ -42,11 +42,11 @@ impl World {
         }
         if here.full_until > now {
             self.coverage.hit("path: commit unavailable");
-            return self.decide(cluster, id, transaction.id, CommitOutcome::Unavailable);
+            return self.deliver_outcome(cluster, id, transaction.id, CommitOutcome::Unavailable);
         }
         if here.group.is_empty() {
             let sync = here.stalled_until.since(now) + here.random.duration(self.plan.store.sync);
-            self.agenda.put(now + sync, Event::Sync(cluster, incarnation));
+            self.events.put(now + sync, Event::Sync(cluster, incarnation));
         }
         here.group.push((id, transaction));
     }
@@ -67,7 +67,7 @@ impl World {
             let here = &mut self.clusters[cluster];
             if !here.random.chance(self.plan.store.unknown) {
                 let outcome = self.make_durable(cluster, &transaction);
-                self.decide(cluster, id, transaction.id, outcome);
+                self.deliver_outcome(cluster, id, transaction.id, outcome);
                 continue;
             }
             match here.random.below(3) {
@@ -79,11 +79,11 @@ impl World {
                 _ => {
                     self.coverage.hit("path: commit in doubt, written late");
                     let delay = here.random.duration(self.plan.store.sync) * 4;
-                    here.writing.insert((LATE, transaction.id));
-                    self.after(delay, Event::Written(cluster, incarnation, LATE, transaction.clone()));
+                    here.writing.insert((LATE_WRITER, transaction.id));
+                    self.after(delay, Event::Written(cluster, incarnation, LATE_WRITER, transaction.clone()));
                 }
             }
-            self.decide(cluster, id, transaction.id, CommitOutcome::Unknown);
+            self.deliver_outcome(cluster, id, transaction.id, CommitOutcome::Unknown);
         }
     }
 
@@ -92,12 +92,12 @@ impl World {
         let outcome = self.clusters[cluster].store.write(transaction);
         let place = Place::Shard(cluster, transaction.shard.0);
         let subject = workflow_of(transaction);
-        let (now, local, id) = (self.now, self.local(cluster), transaction.id.0);
+        let (now, local, id) = (self.now, self.local_time(cluster), transaction.id.0);
         self.trace.note(now, place, "durable", subject.as_ref(), format_args!("{id} {outcome:?}"));
         match outcome {
             CommitOutcome::ConditionFailed => {
                 let text = format!("a write condition of shard {} of {} failed", transaction.shard.0, name(cluster));
-                self.find("the owner of a shard knows its stored state", Finding::of_all(text));
+                self.report_violation("the owner of a shard knows its stored state", Finding::global(text));
             }
             CommitOutcome::ShardOwnershipLost => self.coverage.hit("path: commit ownership lost"),
             _ => {}
@@ -115,51 +115,53 @@ impl World {
             }
             let stored = here.store.run(&write.run).expect("it was just written");
             let state = MutableState::decode(stored).expect("the shard wrote a decodable state");
-            let standing = Standing::of(&state);
+            let summary = RunSummary::of(&state);
             let written = transaction.history.iter().map(|batch| here.store.written(batch));
             paths::count_timeouts(&mut self.coverage, transaction, written, &state);
-            paths::count(&mut self.coverage, transaction, here.runs.get(&write.run), &state, &standing);
-            here.runs.insert(write.run.clone(), standing);
+            paths::count(&mut self.coverage, transaction, here.runs.get(&write.run), &state, &summary);
+            here.runs.insert(write.run.clone(), summary);
             runs.push(Arc::new(state));
         }
-        let is_awaited = |task: &HistoryTask| matches!(&task.kind, TaskKind::Tombstone(stone) if stone.removal.is_over);
+        let is_awaited =
+            |task: &HistoryTask| matches!(&task.kind, TaskKind::Tombstone(stone) if stone.removal.is_expired);
         if transaction.tasks.iter().any(is_awaited) {
             self.coverage.hit("path: run removed that another cluster may have open");
         }
-        let seen = Seen::Committed { cluster, transaction, runs: &runs, store: &here.store };
-        let mut judged = self.checkers.see(&seen);
+        let observation = Observation::Committed { cluster, transaction, runs: &runs, store: &here.store };
+        let mut verdict = self.checkers.observe(&observation);
         for run in transaction.removed() {
             let Some(state) = here.states.remove(run) else { continue };
-            judged = judged.and_then(|()| self.checkers.see(&Seen::Gone { state: &state, now: local }));
+            verdict =
+                verdict.and_then(|()| self.checkers.observe(&Observation::RunRemoved { state: &state, now: local }));
         }
         for after in runs {
             let before = here.states.insert(after.run.clone(), after.clone());
             if is_decided_here(cluster, transaction, &after.run) {
-                judged = judged.and_then(|()| self.checkers.decided(before.as_deref(), &after, &here.store));
+                verdict = verdict.and_then(|()| self.checkers.decided(before.as_deref(), &after, &here.store));
             }
         }
-        if let Err((promise, finding)) = judged {
-            self.find(promise, finding);
+        if let Err((invariant, finding)) = verdict {
+            self.report_violation(invariant, finding);
         }
         outcome
     }
 
     /// Schedules the delivery of a write's outcome to its shard.
-    fn decide(&mut self, cluster: usize, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
+    fn deliver_outcome(&mut self, cluster: usize, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
         let here = &mut self.clusters[cluster];
         if !self.nodes.contains_key(&id) {
             here.writing.remove(&(id, transaction));
         }
         let delay = here.random.duration(self.plan.store.answer);
-        self.after(delay, Event::Decided(id, transaction, outcome));
+        self.after(delay, Event::CommitResult(id, transaction, outcome));
     }
 
-    pub(super) fn on_decided(&mut self, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
+    pub(super) fn on_commit_result(&mut self, id: NodeId, transaction: TransactionId, outcome: CommitOutcome) {
         let Some(node) = self.nodes.get(&id) else { return };
         self.clusters[node.cluster].writing.remove(&(id, transaction));
         let place = Place::Shard(node.cluster, node.shard.0);
         self.note(place, "decided", None, format_args!("{} {outcome:?}", transaction.0));
-        self.tell(id, |core, now| core.handle_commit(now, transaction, outcome));
+        self.drive(id, |core, now| core.handle_commit(now, transaction, outcome));
     }
 
     /// The process crashes mid-write: the group that waits for its sync is lost entirely or in part, or was synced but
@@ -192,7 +194,7 @@ impl World {
             self.coverage.hit("path: backlog read");
         }
         if let Load::PeerHistory { from, run, after, before } = what {
-            return self.ask_peer_history(id, load, from, run, after, before);
+            return self.fetch_peer_history(id, load, from, run, after, before);
         }
         let here = &mut self.clusters[cluster];
         let delay = here.random.duration(self.plan.store.read);
@@ -225,7 +227,7 @@ impl World {
         let Some(node) = self.nodes.get(&id) else { return };
         let place = Place::Shard(node.cluster, node.shard.0);
         self.note(place, "loaded", None, format_args!("{}", load.0));
-        self.tell(id, |core, now| core.handle_loaded(now, load, loaded));
+        self.drive(id, |core, now| core.handle_loaded(now, load, loaded));
     }
 
     /// Ends all store faults.
@@ -240,7 +242,7 @@ impl World {
 }
 
 /// The writer of a late write whose outcome was reported as unknown. No shard waits for it.
-const LATE: NodeId = NodeId(0);
+const LATE_WRITER: NodeId = NodeId(0);
 
 /// A short description of a transaction.
 struct Summary<'a>(&'a Transaction);
@@ -257,8 +259,8 @@ impl std::fmt::Display for Summary<'_> {
         }
         let (added, done) = (transaction.tasks.len(), transaction.completed.len());
         write!(f, ", +{added} -{done} tasks")?;
-        let told = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
-        for (number, task) in told.enumerate() {
+        let replication_tasks = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
+        for (number, task) in replication_tasks.enumerate() {
             write!(f, "{} {}", if number == 0 { ", tells" } else { "" }, task.key.id.0)?;
         }
         Ok(())
@@ -269,8 +271,8 @@ impl std::fmt::Display for Summary<'_> {
 #[must_use]
 pub fn is_decided_here(cluster: usize, transaction: &Transaction, run: &RunKey) -> bool {
     transaction.tasks.iter().any(|task| match &task.kind {
-        TaskKind::Replication(ReplicationTask::History(stretch)) if stretch.to.is_none() => {
-            task.run == *run || stretch.new_run.as_ref().is_some_and(|(next, _)| *next == run.run)
+        TaskKind::Replication(ReplicationTask::History(event_range)) if event_range.to.is_none() => {
+            task.run == *run || event_range.new_run.as_ref().is_some_and(|(next, _)| *next == run.run)
         }
         // A cluster forwards some activity attempts of other clusters.
         TaskKind::Replication(ReplicationTask::SyncActivity { to: None, .. }) => {

@@ -8,11 +8,11 @@ use replicator::{
 };
 
 use super::{Event, World, cluster_id, number_of, shards::NodeId};
-use crate::{checkers::Seen, network::Verdict, random::Range, trace::Place};
+use crate::{checkers::Observation, network::SendOutcome, random::Range, trace::Place};
 
 /// The pair of shards that a stream connects.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Line {
+pub(super) struct ShardPair {
     /// The cluster that dials, and receives the tasks.
     pub(super) target: usize,
     target_shard: u32,
@@ -32,7 +32,7 @@ pub(super) enum End {
 }
 
 /// A message on a stream.
-pub(super) enum Parcel {
+pub(super) enum StreamMessage {
     /// The stream is open.
     Opened,
     Frame(Box<Frame>),
@@ -40,7 +40,7 @@ pub(super) enum Parcel {
 
 /// A stream.
 pub(super) struct Connection {
-    line: Line,
+    pair: ShardPair,
     target: NodeId,
     source: NodeId,
     /// For each end, when the last message to it arrives.
@@ -61,7 +61,7 @@ impl Connection {
     }
 
     fn key(&self, end: End) -> StreamKey {
-        let Line { target, target_shard, source, source_shard } = self.line;
+        let ShardPair { target, target_shard, source, source_shard } = self.pair;
         match end {
             End::Target => {
                 StreamKey { cluster: cluster_id(source), shard: ShardId(source_shard), role: StreamRole::Target }
@@ -79,52 +79,52 @@ impl World {
         for peer in (0..self.clusters.len()).filter(|peer| *peer != cluster) {
             for (ours, theirs) in pairs(self.plan.shards[cluster], self.plan.shards[peer]) {
                 if ours == shard {
-                    let line = Line { target: cluster, target_shard: ours, source: peer, source_shard: theirs };
+                    let pair = ShardPair { target: cluster, target_shard: ours, source: peer, source_shard: theirs };
                     let delay = self.random.streams.duration(Range::micros(100, 5_000));
-                    self.after(delay, Event::Dial(line));
+                    self.after(delay, Event::Dial(pair));
                 }
             }
         }
     }
 
-    pub(super) fn on_dial(&mut self, line: Line) {
-        let Some(node) = self.clusters[line.target].owners[line.target_shard as usize - 1] else { return };
+    pub(super) fn on_dial(&mut self, pair: ShardPair) {
+        let Some(node) = self.clusters[pair.target].owners[pair.target_shard as usize - 1] else { return };
         // A process keeps one stream to a shard, and dials again when that stream is closed.
-        let is_there = |connection: &Connection| {
-            connection.target == node && connection.line == line && connection.unaware[End::Target as usize]
+        let is_existing = |connection: &Connection| {
+            connection.target == node && connection.pair == pair && connection.unaware[End::Target as usize]
         };
-        if self.dialling.contains(&(node, line)) || self.connections.values().any(is_there) {
+        if self.dialling.contains(&(node, pair)) || self.connections.values().any(is_existing) {
             return;
         }
-        if self.are_apart(line.target, line.source) {
-            return self.dial_again(line);
+        if self.are_disconnected(pair.target, pair.source) {
+            return self.dial_again(pair);
         }
-        match self.network.send(self.now, line.target, line.source) {
-            Verdict::Deliver(time) => {
-                self.dialling.insert((node, line));
-                self.after(time, Event::Dialled(line, node));
+        match self.network.send(self.now, pair.target, pair.source) {
+            SendOutcome::Deliver(time) => {
+                self.dialling.insert((node, pair));
+                self.after(time, Event::Dialled(pair, node));
             }
-            Verdict::Lose => self.dial_again(line),
+            SendOutcome::Lose => self.dial_again(pair),
         }
     }
 
-    fn dial_again(&mut self, line: Line) {
+    fn dial_again(&mut self, pair: ShardPair) {
         self.coverage.hit("path: stream reconnected");
         let pause = self.random.streams.duration(Range::millis(50, 600));
-        self.after(pause, Event::Dial(line));
+        self.after(pause, Event::Dial(pair));
     }
 
-    pub(super) fn on_dialled(&mut self, line: Line, target: NodeId) {
-        self.dialling.remove(&(target, line));
+    pub(super) fn on_dialled(&mut self, pair: ShardPair, target: NodeId) {
+        self.dialling.remove(&(target, pair));
         if !self.nodes.contains_key(&target) {
             return;
         }
-        let Some(source) = self.clusters[line.source].owners[line.source_shard as usize - 1] else {
-            return self.dial_again(line);
+        let Some(source) = self.clusters[pair.source].owners[pair.source_shard as usize - 1] else {
+            return self.dial_again(pair);
         };
-        let id = ConnectionId(self.fresh());
+        let id = ConnectionId(self.new_id());
         let connection = Connection {
-            line,
+            pair,
             target,
             source,
             arrives: [self.now; 2],
@@ -134,7 +134,7 @@ impl World {
         };
         let key = connection.key(End::Source);
         self.connections.insert(id, connection);
-        self.send(id, End::Target, Parcel::Opened);
+        self.send(id, End::Target, StreamMessage::Opened);
         self.open(id, End::Source, key);
     }
 
@@ -143,12 +143,12 @@ impl World {
         let Some(node) = self.nodes.get_mut(&node_id) else { return };
         let place = Place::Shard(node.cluster, node.shard.0);
         let replaced = node.streams.insert(key, id).filter(|replaced| *replaced != id);
-        self.note(place, "opens", None, format_args!("{}", Shown(key)));
+        self.note(place, "opens", None, format_args!("{}", PeerLabel(key)));
         // The other end of the replaced stream will notice the break.
         if let Some(replaced) = replaced {
             self.break_connection(replaced);
         }
-        self.tell(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Opened));
+        self.drive(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Opened));
     }
 
     /// Sends a shard's frame.
@@ -159,33 +159,38 @@ impl World {
         if let Frame::Ack(state) = &frame {
             let low = TaskId(state.inclusive_low_watermark);
             let (source, source_shard) = (number_of(key.cluster), key.shard);
-            self.show(&Seen::Acked { by: cluster, by_shard: shard, source, source_shard, low });
+            self.observe(&Observation::WatermarkAcked { by: cluster, by_shard: shard, source, source_shard, low });
         }
         if self.plan.old_wire[cluster] || self.plan.old_wire[number_of(key.cluster)] {
             self.coverage.hit("path: wire without our newest fields");
-            forget_newest(&mut frame);
+            strip_newest_fields(&mut frame);
         }
         let Some(connection) = self.nodes.get(&id).and_then(|node| node.streams.get(&key).copied()) else { return };
-        self.note(Place::Shard(cluster, shard.0), "sends", None, format_args!("{} {}", Shown(key), Said(&frame)));
+        self.note(
+            Place::Shard(cluster, shard.0),
+            "sends",
+            None,
+            format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)),
+        );
         let end = if key.role == StreamRole::Source { End::Target } else { End::Source };
-        self.send(connection, end, Parcel::Frame(Box::new(frame)));
+        self.send(connection, end, StreamMessage::Frame(Box::new(frame)));
     }
 
     /// Sends a message to one end.
-    fn send(&mut self, id: ConnectionId, end: End, parcel: Parcel) {
+    fn send(&mut self, id: ConnectionId, end: End, message: StreamMessage) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.lost[end as usize] || connection.is_broken {
             return;
         }
-        let Line { target, source, .. } = connection.line;
+        let ShardPair { target, source, .. } = connection.pair;
         let (from, to) = if end == End::Target { (source, target) } else { (target, source) };
         match self.network.send(self.now, from, to) {
-            Verdict::Deliver(time) => {
+            SendOutcome::Deliver(time) => {
                 let at = (self.now + time).max(connection.arrives[end as usize]);
                 connection.arrives[end as usize] = at;
-                self.agenda.put(at, Event::Arrives(id, end, parcel));
+                self.events.put(at, Event::Arrives(id, end, message));
             }
-            Verdict::Lose => self.lose(id, end),
+            SendOutcome::Lose => self.lose(id, end),
         }
     }
 
@@ -196,42 +201,42 @@ impl World {
             self.coverage.hit("path: frame lost");
             for end in [End::Target, End::Source] {
                 let time = self.random.streams.duration(Range::millis(300, 2_000));
-                self.after(time, Event::Noticed(id, end));
+                self.after(time, Event::StreamClosed(id, end));
             }
         }
     }
 
-    pub(super) fn on_arrival(&mut self, id: ConnectionId, end: End, parcel: Parcel) {
+    pub(super) fn on_stream_message(&mut self, id: ConnectionId, end: End, message: StreamMessage) {
         let Some(connection) = self.connections.get(&id) else { return };
         if connection.lost[end as usize] || connection.is_broken {
             return;
         }
-        let Line { target, source, .. } = connection.line;
+        let ShardPair { target, source, .. } = connection.pair;
         let (from, to) = if end == End::Target { (source, target) } else { (target, source) };
         if self.network.is_cut(self.now, from, to) {
             return self.lose(id, end);
         }
         let (node_id, key) = (self.connections[&id].node(end), self.connections[&id].key(end));
-        match parcel {
-            Parcel::Opened => self.open(id, end, key),
-            Parcel::Frame(frame) => {
+        match message {
+            StreamMessage::Opened => self.open(id, end, key),
+            StreamMessage::Frame(frame) => {
                 // Frames on a replaced stream are dropped.
                 let Some(node) = self.nodes.get(&node_id).filter(|node| node.streams.get(&key) == Some(&id)) else {
                     return;
                 };
                 let place = Place::Shard(node.cluster, node.shard.0);
-                self.note(place, "hears", None, format_args!("{} {}", Shown(key), Said(&frame)));
-                self.tell(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Frame(frame)));
+                self.note(place, "hears", None, format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)));
+                self.drive(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Frame(frame)));
             }
         }
     }
 
-    pub(super) fn on_noticed(&mut self, id: ConnectionId, end: End) {
+    pub(super) fn on_stream_closed(&mut self, id: ConnectionId, end: End) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if !std::mem::replace(&mut connection.unaware[end as usize], false) {
             return;
         }
-        let (node_id, key, line) = (connection.node(end), connection.key(end), connection.line);
+        let (node_id, key, pair) = (connection.node(end), connection.key(end), connection.pair);
         if connection.unaware == [false; 2] {
             self.connections.remove(&id);
         }
@@ -239,11 +244,11 @@ impl World {
             if node.streams.get(&key) == Some(&id) {
                 node.streams.remove(&key);
                 let place = Place::Shard(node.cluster, node.shard.0);
-                self.note(place, "closes", None, format_args!("{}", Shown(key)));
-                self.tell(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Closed));
+                self.note(place, "closes", None, format_args!("{}", PeerLabel(key)));
+                self.drive(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Closed));
             }
             if end == End::Target {
-                self.dial_again(line);
+                self.dial_again(pair);
             }
         }
     }
@@ -254,7 +259,7 @@ impl World {
         connection.is_broken = true;
         for end in [End::Target, End::Source] {
             let time = self.random.streams.duration(Range::micros(100, 80_000));
-            self.after(time, Event::Noticed(id, end));
+            self.after(time, Event::StreamClosed(id, end));
         }
     }
 
@@ -268,11 +273,11 @@ impl World {
 
     /// Breaks all streams between two clusters.
     pub(super) fn break_streams(&mut self, one: usize, other: usize) {
-        let between = |line: &Line| [(one, other), (other, one)].contains(&(line.target, line.source));
+        let between = |pair: &ShardPair| [(one, other), (other, one)].contains(&(pair.target, pair.source));
         let ids: Vec<ConnectionId> = self
             .connections
             .iter()
-            .filter(|(_, connection)| between(&connection.line) && !connection.is_broken)
+            .filter(|(_, connection)| between(&connection.pair) && !connection.is_broken)
             .map(|(id, _)| *id)
             .collect();
         ids.into_iter().for_each(|id| self.break_connection(id));
@@ -280,7 +285,7 @@ impl World {
 }
 
 /// Strips our newest fields from a frame, because one end does not know them.
-fn forget_newest(frame: &mut Frame) {
+fn strip_newest_fields(frame: &mut Frame) {
     if let Frame::Tasks(messages) = frame {
         messages.meridian = None;
         messages.replication_tasks.iter_mut().for_each(|task| task.meridian = None);
@@ -295,9 +300,9 @@ fn pairs(ours: u32, theirs: u32) -> Vec<(u32, u32)> {
 }
 
 /// Displays the other end of a stream.
-struct Shown(StreamKey);
+struct PeerLabel(StreamKey);
 
-impl std::fmt::Display for Shown {
+impl std::fmt::Display for PeerLabel {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let arrow = if self.0.role == StreamRole::Source { "to" } else { "from" };
         write!(f, "{arrow} {}", Place::Shard(number_of(self.0.cluster), self.0.shard.0))
@@ -305,9 +310,9 @@ impl std::fmt::Display for Shown {
 }
 
 /// Displays the contents of a frame.
-struct Said<'a>(&'a Frame);
+struct FrameSummary<'a>(&'a Frame);
 
-impl std::fmt::Display for Said<'_> {
+impl std::fmt::Display for FrameSummary<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Frame::Ack(state) => write!(f, "all below {} is durable", state.inclusive_low_watermark),

@@ -9,12 +9,15 @@ use proto::temporal::api::{
     protocol::v1::Message,
     update::v1::{Acceptance, Meta, Outcome, Rejection, Response, outcome},
 };
-use replicator::{history::event::brings_update, io::StartedWorkflowTask};
+use replicator::{history::event::delivered_update_id, io::StartedWorkflowTask};
 
 use crate::program;
 
 /// Returns the messages of a completion, and the commands that position them.
-pub(super) fn answer_updates(task: &StartedWorkflowTask, history: &[&HistoryEvent]) -> (Vec<Command>, Vec<Message>) {
+pub(super) fn respond_to_updates(
+    task: &StartedWorkflowTask,
+    history: &[&HistoryEvent],
+) -> (Vec<Command>, Vec<Message>) {
     let Open { admitted, accepted } = Open::of(history);
     let sent = task.messages.iter().map(|message| message.protocol_instance_id.clone());
     let (bad, sent): (Vec<_>, Vec<_>) = sent.partition(|id| id.ends_with(program::BAD_UPDATE));
@@ -28,7 +31,7 @@ pub(super) fn answer_updates(task: &StartedWorkflowTask, history: &[&HistoryEven
         [Some(accepted), (number % 2 == 0).then(|| complete(&id))].into_iter().flatten()
     });
     let messages: Vec<Message> = accepted.iter().map(|id| complete(id)).chain(new).collect();
-    let commands = messages.iter().map(place).collect();
+    let commands = messages.iter().map(command_for).collect();
     let rejection = Rejection {
         rejected_request: Some(Default::default()),
         failure: Some(program::failure("it is bad")),
@@ -50,7 +53,7 @@ impl Open {
         for event in history {
             match &event.attributes {
                 Some(Event::WorkflowExecutionUpdateAdmittedEventAttributes(_)) => {
-                    let id = event.attributes.as_ref().and_then(brings_update).unwrap_or_default();
+                    let id = event.attributes.as_ref().and_then(delivered_update_id).unwrap_or_default();
                     open.admitted.push(id.to_owned());
                 }
                 Some(Event::WorkflowExecutionUpdateAcceptedEventAttributes(a)) => {
@@ -73,14 +76,14 @@ fn complete(id: &str) -> Message {
     message(id, "completed", &Response { meta: Some(meta), outcome: Some(outcome) })
 }
 
-fn message<M: Name>(id: &str, what: &str, said: &M) -> Message {
+fn message<M: Name>(id: &str, what: &str, content: &M) -> Message {
     let mut message = Message { id: format!("{id}/{what}"), protocol_instance_id: id.to_owned(), ..Message::default() };
     let body = message.body.get_or_insert_default();
-    (body.type_url, body.value) = (M::type_url(), said.encode_to_vec());
+    (body.type_url, body.value) = (M::type_url(), content.encode_to_vec());
     message
 }
 
-fn place(message: &Message) -> Command {
+fn command_for(message: &Message) -> Command {
     let named = ProtocolMessageCommandAttributes { message_id: message.id.clone() };
     Command {
         command_type: CommandType::ProtocolMessage.into(),

@@ -25,20 +25,20 @@ use super::{
     offers::Offer,
     requests::signal,
     rollouts::{self, Worker},
-    updates::answer_updates,
+    updates::respond_to_updates,
 };
 use crate::{
     bank,
-    checkers::{Attempt, Fact, Seen},
-    network::Verdict,
+    checkers::{Attempt, Fact, Observation},
+    network::SendOutcome,
     plan::workflow_name,
-    program::{self, Errand, Program, mistakes},
+    program::{self, ActivityKind, Program, mistakes},
     random::Range,
     trace::{Place, name},
 };
 
 /// A worker's request to start an offered task.
-pub(super) struct Take {
+pub(super) struct TaskStart {
     offer: Offer,
     request_id: String,
     worker: Worker,
@@ -50,13 +50,13 @@ pub(super) struct Job {
     to: usize,
     run: RunKey,
     /// A signal that the worker first sends to another workflow, and its request id.
-    before: Option<(WorkflowKey, String)>,
+    pending_signal: Option<(WorkflowKey, String)>,
     call: Call,
     tries: u32,
     /// What the acknowledgement of the result guarantees.
     fact: Option<Fact>,
     /// The number of heartbeats that the worker sends first.
-    beats: u64,
+    heartbeats: u64,
     worker: Worker,
 }
 
@@ -65,7 +65,7 @@ impl World {
     pub(super) fn offer_later(&mut self, cluster: usize, run: RunKey, scheduled: EventId, ticket: u64) {
         let incarnation = self.clusters[cluster].incarnation;
         let delay = self.random.workers.duration(self.plan.workers.poll);
-        self.note_busy(&run, delay + STICKY_TIME);
+        self.note_busy(&run, delay + STICKY_TIMEOUT);
         let offer = Offer { cluster, incarnation, run, scheduled, ticket };
         if self.random.workers.chance(self.plan.workers.repeat) {
             self.coverage.hit("path: offer repeated");
@@ -77,7 +77,7 @@ impl World {
 
     fn note_busy(&mut self, run: &RunKey, time: Duration) {
         let until = self.busy_until.entry(run.run).or_default();
-        *until = (*until).max(self.now + time + PUT_OFF * 2);
+        *until = (*until).max(self.now + time + RETRY_DELAY * 2);
     }
 
     pub(super) fn on_offer(&mut self, offer: Offer) {
@@ -89,9 +89,9 @@ impl World {
         here.matching.take_renewal(run, scheduled, ticket);
         let Some(dispatch) = here.matching.get(run, scheduled, ticket).cloned() else { return };
         if matches!(&dispatch.queue, DispatchQueue::Workflow(queue) if queue == batch::QUEUE) {
-            return self.carry_on(offer);
+            return self.continue_batch(offer);
         }
-        let request_id = format!("poll-{}", self.fresh());
+        let request_id = format!("poll-{}", self.new_id());
         let identity = request_id.clone();
         let queue = |name: &String| Some(TaskQueue { name: name.clone(), ..TaskQueue::default() });
         let worker = self.worker_for(cluster, &dispatch);
@@ -123,12 +123,12 @@ impl World {
             }
         };
         let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-        let take = Take { offer, request_id, worker };
-        self.call(cluster, cluster, request, Purpose::Take(take));
+        let start = TaskStart { offer, request_id, worker };
+        self.call(cluster, cluster, request, Purpose::StartTask(start));
     }
 
-    pub(super) fn on_taken(&mut self, take: Take, reply: Option<Reply>) {
-        let Take { offer, request_id, worker } = take;
+    pub(super) fn on_start_reply(&mut self, start: TaskStart, reply: Option<Reply>) {
+        let TaskStart { offer, request_id, worker } = start;
         let Offer { cluster, incarnation, ref run, scheduled, ticket } = offer;
         let here = &mut self.clusters[cluster];
         if here.incarnation != incarnation {
@@ -136,16 +136,16 @@ impl World {
         }
         match reply {
             None | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. })) => {
-                self.after(PUT_OFF, Event::Offer(offer));
+                self.after(RETRY_DELAY, Event::Offer(offer));
             }
             Some(Err(_)) if here.matching.take_renewal(run, scheduled, ticket) => {
-                self.after(PUT_OFF, Event::Offer(offer));
+                self.after(RETRY_DELAY, Event::Offer(offer));
             }
             Some(Err(_)) => here.matching.remove(run, scheduled, ticket),
             Some(Ok(response)) => {
                 here.matching.remove(run, scheduled, ticket);
                 self.show_grant(cluster, run, scheduled, &request_id, &response);
-                self.hand_over(cluster, offer.run, response, worker, request_id);
+                self.deliver_task(cluster, offer.run, response, worker, request_id);
             }
         }
     }
@@ -154,18 +154,18 @@ impl World {
         self.coverage.hit("path: activity taken eagerly");
         let (scheduled, response) = (task.scheduled, Response::ActivityTask(Box::new(task)));
         self.show_grant(cluster, run, scheduled, "the worker that scheduled it", &response);
-        self.hand_over(cluster, run.clone(), response, Worker::default(), identity);
+        self.deliver_task(cluster, run.clone(), response, Worker::default(), identity);
     }
 
     /// Delivers a workflow task that a worker got in the response to another call.
-    pub(super) fn go_on_with(
+    pub(super) fn deliver_inline_task(
         &mut self,
         cluster: usize,
         task: Box<StartedWorkflowTask>,
         worker: Worker,
         identity: String,
     ) {
-        self.hand_over(cluster, task.view.run.clone(), Response::WorkflowTask(task), worker, identity);
+        self.deliver_task(cluster, task.view.run.clone(), Response::WorkflowTask(task), worker, identity);
     }
 
     /// Whether a worker does something unusual. `chance` is per million.
@@ -176,19 +176,19 @@ impl World {
     fn show_grant(&mut self, cluster: usize, run: &RunKey, scheduled: EventId, request_id: &str, response: &Response) {
         let branch = self.clusters[cluster].runs.get(run).map(|standing| standing.current_branch);
         if let Some(attempt) = branch.and_then(|branch| attempt(run, scheduled, branch, response)) {
-            self.show(&Seen::Granted { cluster, attempt: &attempt, request_id });
+            self.observe(&Observation::AttemptStarted { cluster, attempt: &attempt, request_id });
         }
     }
 
     /// Sends a started task to its worker, which may never receive it.
-    fn hand_over(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker, identity: String) {
+    fn deliver_task(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker, identity: String) {
         if matches!(response, Response::WorkflowTask(_)) {
-            self.note_busy(&run, program::WORKFLOW_TASK_TIME);
+            self.note_busy(&run, program::WORKFLOW_TASK_TIMEOUT);
         }
         let region = self.random.workers.index(self.clusters.len());
-        let way = self.network.send(self.now, cluster, region);
+        let transit = self.network.send(self.now, cluster, region);
         let vanishes = self.random.workers.chance(self.plan.workers.vanish);
-        let (Verdict::Deliver(way), false) = (way, vanishes) else {
+        let (SendOutcome::Deliver(transit), false) = (transit, vanishes) else {
             return self.note(
                 Place::Cluster(cluster),
                 "vanishes",
@@ -196,29 +196,29 @@ impl World {
                 format_args!("a task"),
             );
         };
-        let before = match &response {
-            Response::ActivityTask(task) => before(&run, task),
+        let pending_signal = match &response {
+            Response::ActivityTask(task) => signal_of(&run, task),
             _ => None,
         };
         let (work, time) = match response {
             Response::WorkflowTask(task) => (
-                self.think(cluster, &run, &task, &worker, identity),
+                self.run_workflow_task(cluster, &run, &task, &worker, identity),
                 self.random.workers.duration(self.plan.workers.think),
             ),
             Response::ActivityTask(task) => {
-                (self.act(&run, &task, identity), self.random.workers.duration(self.plan.workers.act))
+                (self.run_activity(&run, &task, identity), self.random.workers.duration(self.plan.workers.act))
             }
             _ => return,
         };
         let (call, fact) = work;
-        let beats =
+        let heartbeats =
             if claim_of(&call).is_some() && self.varies(300_000) { 1 + self.random.workers.below(3) } else { 0 };
-        let job = Job { region, to: region, run, before, call, tries: 0, fact, beats, worker };
-        self.after(way + time, Event::Work(Box::new(job)));
+        let job = Job { region, to: region, run, pending_signal, call, tries: 0, fact, heartbeats, worker };
+        self.after(transit + time, Event::Work(Box::new(job)));
     }
 
     /// Replays the program over the task's history.
-    fn think(
+    fn run_workflow_task(
         &mut self,
         cluster: usize,
         run: &RunKey,
@@ -238,7 +238,7 @@ impl World {
             Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) => start.input.clone(),
             _ => None,
         };
-        let (mut commands, messages) = answer_updates(task, &history);
+        let (mut commands, messages) = respond_to_updates(task, &history);
         let signals = history.iter().filter(|event| event.event_type() == EventType::WorkflowExecutionSignaled).count();
         let answer = || WorkflowQueryResult {
             result_type: QueryResultType::Answered.into(),
@@ -260,21 +260,21 @@ impl World {
         let is_sticky = self.random.workers.chance(self.plan.workers.sticky);
         let sticky_attributes = is_sticky.then(|| StickyExecutionAttributes {
             worker_task_queue: Some(TaskQueue { name: format!("sticky-{}", name(cluster)), ..TaskQueue::default() }),
-            schedule_to_start_timeout: Some(proto_duration(STICKY_TIME)),
+            schedule_to_start_timeout: Some(proto_duration(STICKY_TIMEOUT)),
         });
         // Some invalid completions close the run, but the callers of a Nexus handler rely on its regular outcome.
         let is_handler = self.clusters[cluster]
             .states
             .get(run)
             .is_none_or(|state| !state.execution.start.attributes.completion_callbacks.is_empty());
-        let is_careless =
-            !is_handler && self.varies(60_000) && mistakes::spoil(&mut commands, &mut self.random.workers);
+        let is_corrupted =
+            !is_handler && self.varies(60_000) && mistakes::corrupt(&mut commands, &mut self.random.workers);
         let completion = api::RespondWorkflowTaskCompletedRequest {
             query_results: task.queries.keys().map(|id| (id.clone(), answer())).collect(),
             return_new_workflow_task: self.varies(500_000),
             force_create_new_workflow_task: self.varies(30_000),
             #[allow(deprecated, reason = "older workers still send it")]
-            binary_checksum: if is_careless { mistakes::CARELESS.into() } else { String::new() },
+            binary_checksum: if is_corrupted { mistakes::INVALID_CHECKSUM_MARKER.into() } else { String::new() },
             commands,
             messages,
             identity,
@@ -289,7 +289,7 @@ impl World {
         (Call::CompleteWorkflowTask(task.claim.clone(), Box::new(completion)), Some(fact))
     }
 
-    fn act(&mut self, run: &RunKey, task: &StartedActivity, identity: String) -> (Call, Option<Fact>) {
+    fn run_activity(&mut self, run: &RunKey, task: &StartedActivity, identity: String) -> (Call, Option<Fact>) {
         let attempt = task.attempt;
         let activity = task.claim();
         if attempt > 1 {
@@ -312,14 +312,14 @@ impl World {
 
     /// Books an activity's bank transaction, if it has one. The result is the receipt.
     fn book(&mut self, run: &RunKey, task: &StartedActivity) -> Option<Payloads> {
-        let errand = errand(task);
-        if !bank::is_booked(errand) {
+        let activity = activity_kind(task);
+        if !bank::is_booked(activity) {
             return None;
         }
         let (receipt, is_new) = self.bank.book(run, &task.poll.activity_id);
         if is_new {
             self.coverage.hit("path: money moved");
-            self.show(&Seen::Booked { receipt, workflow: &run.workflow, errand });
+            self.observe(&Observation::Booked { receipt, workflow: &run.workflow, activity });
         } else {
             self.coverage.hit("path: bank asked again");
         }
@@ -328,9 +328,9 @@ impl World {
 
     pub(super) fn on_work(&mut self, mut job: Job) {
         job.tries += 1;
-        let request = match &job.before {
+        let request = match &job.pending_signal {
             Some((workflow, request_id)) => {
-                self.show(&Seen::Asked { workflow, request_id });
+                self.observe(&Observation::SignalSent { workflow, request_id });
                 Request { workflow: workflow.clone(), run: None, call: signal(workflow, request_id) }
             }
             None => Request { workflow: job.run.workflow.clone(), run: Some(job.run.run), call: job.next_call() },
@@ -339,29 +339,29 @@ impl World {
         self.call(from, to, request, Purpose::Job(Box::new(job)));
     }
 
-    pub(super) fn on_job_answered(&mut self, mut job: Job, reply: Option<Reply>) {
+    pub(super) fn on_job_reply(&mut self, mut job: Job, reply: Option<Reply>) {
         let pause = match reply {
             Some(Ok(Response::Signaled { run })) => {
-                if let Some((workflow, request_id)) = job.before.take() {
+                if let Some((workflow, request_id)) = job.pending_signal.take() {
                     self.coverage.hit("path: signal passed on");
-                    self.show(&Seen::Acknowledged { fact: &Fact::Signaled { workflow, request_id, run } });
+                    self.observe(&Observation::Acknowledged { fact: &Fact::Signaled { workflow, request_id, run } });
                 }
                 return self.on_work(job);
             }
-            Some(Ok(Response::Heartbeat { cancel_requested, .. })) if 0 < job.beats => {
+            Some(Ok(Response::Heartbeat { cancel_requested, .. })) if 0 < job.heartbeats => {
                 self.coverage.hit("path: activity goes on after a heartbeat");
-                job.beats -= 1;
+                job.heartbeats -= 1;
                 if let Some((activity, identity)) = claim_of(&job.call).filter(|_| cancel_requested) {
                     self.coverage.hit("path: activity cancelled");
-                    (job.call, job.fact, job.beats) =
+                    (job.call, job.fact, job.heartbeats) =
                         (Call::CancelActivity { activity, details: None, identity }, None, 0);
                 }
                 Range::millis(1, 1_200)
             }
             Some(Ok(response)) => {
-                let is_forgotten = matches!(response, Response::WorkflowTaskCompleted { reset_to: Some(_), .. });
-                if let Some(fact) = job.fact.as_ref().filter(|_| !is_forgotten) {
-                    self.show(&Seen::Acknowledged { fact });
+                let is_discarded = matches!(response, Response::WorkflowTaskCompleted { reset_to: Some(_), .. });
+                if let Some(fact) = job.fact.as_ref().filter(|_| !is_discarded) {
+                    self.observe(&Observation::Acknowledged { fact });
                 }
                 if let Response::WorkflowTaskCompleted { activities, next, .. } = response
                     && let Call::CompleteWorkflowTask(_, completion) = job.call
@@ -370,7 +370,7 @@ impl World {
                         .into_iter()
                         .for_each(|task| self.take_eagerly(job.to, &job.run, task, completion.identity.clone()));
                     if let Some(task) = next {
-                        self.go_on_with(job.to, task, job.worker, completion.identity);
+                        self.deliver_inline_task(job.to, task, job.worker, completion.identity);
                     }
                 }
                 return;
@@ -384,10 +384,10 @@ impl World {
                 Range::millis(20, 400)
             }
             // The signal's target does not exist, or no longer does.
-            Some(Err(_)) if job.before.take().is_some() => return self.on_work(job),
+            Some(Err(_)) if job.pending_signal.take().is_some() => return self.on_work(job),
             Some(Err(_)) => return,
         };
-        if job.tries < MOST_TRIES {
+        if job.tries < MAX_TRIES {
             let pause = self.random.workers.duration(pause);
             self.after(pause, Event::Work(Box::new(job)));
         }
@@ -402,10 +402,10 @@ impl World {
 
 impl Job {
     fn next_call(&self) -> Call {
-        let Some((activity, identity)) = claim_of(&self.call).filter(|_| 0 < self.beats) else {
+        let Some((activity, identity)) = claim_of(&self.call).filter(|_| 0 < self.heartbeats) else {
             return self.call.clone();
         };
-        let details = Some(program::payloads(format!("{identity}: {} to go", self.beats).into_bytes()));
+        let details = Some(program::payloads(format!("{identity}: {} to go", self.heartbeats).into_bytes()));
         Call::HeartbeatActivity { activity, details, identity }
     }
 }
@@ -421,14 +421,14 @@ fn claim_of(call: &Call) -> Option<(ActivityClaim, String)> {
 }
 
 /// The kind of an activity.
-fn errand(task: &StartedActivity) -> Errand {
+fn activity_kind(task: &StartedActivity) -> ActivityKind {
     let kind = task.poll.activity_type.as_ref().map_or("", |kind| &kind.name);
-    Errand::of(kind, task.poll.input.as_ref())
+    ActivityKind::of(kind, task.poll.input.as_ref())
 }
 
 /// The signal that an activity sends, if any. Every attempt sends the same signal.
-fn before(run: &RunKey, task: &StartedActivity) -> Option<(WorkflowKey, String)> {
-    let Errand::Pass(to) = errand(task) else { return None };
+fn signal_of(run: &RunKey, task: &StartedActivity) -> Option<(WorkflowKey, String)> {
+    let ActivityKind::Signal(to) = activity_kind(task) else { return None };
     let workflow = WorkflowKey { namespace: run.workflow.namespace, workflow: workflow_name(to).into() };
     Some((workflow, format!("{}-{}", run.run, task.scheduled)))
 }
@@ -446,8 +446,8 @@ fn attempt(run: &RunKey, scheduled: EventId, branch: BranchId, response: &Respon
 }
 
 /// How long matching waits before it offers a task again that could not be started.
-const PUT_OFF: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The schedule-to-start timeout of a sticky queue.
-const STICKY_TIME: Duration = Duration::from_millis(700);
+const STICKY_TIMEOUT: Duration = Duration::from_millis(700);
 /// A worker gives up after this many tries.
-const MOST_TRIES: u32 = 12;
+const MAX_TRIES: u32 = 12;

@@ -1,9 +1,9 @@
 //! Application workloads other than activities, on Meridian and on Temporal's dev server: child workflows, updates, and
 //! visibility queries by search attributes. Every result is verified.
 
-mod lists;
 mod parents;
 mod updates;
+mod visibility;
 
 use std::time::Instant;
 
@@ -40,14 +40,14 @@ pub(crate) struct Options {
 /// The results of both servers, and their ratios.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
-    temporal: Option<OfServer>,
-    meridian: Option<OfServer>,
+    temporal: Option<ServerResults>,
+    meridian: Option<ServerResults>,
     /// Meridian's throughput per CPU second and per second, as multiples of Temporal's.
-    times: Option<Times>,
+    times: Option<Ratios>,
 }
 
 #[derive(Debug, Serialize)]
-struct OfServer {
+struct ServerResults {
     parents: Rate,
     updates: Rate,
     lists: Rate,
@@ -61,7 +61,7 @@ struct Rate {
 }
 
 #[derive(Debug, Serialize)]
-struct Times {
+struct Ratios {
     parents_per_cpu_second: f64,
     updates_per_cpu_second: f64,
     lists_per_second: f64,
@@ -71,7 +71,7 @@ impl Figures {
     /// Check that the goals are met.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let Some(times) = &self.times else { return Ok(()) };
-        let Times { parents_per_cpu_second, updates_per_cpu_second, lists_per_second } = *times;
+        let Ratios { parents_per_cpu_second, updates_per_cpu_second, lists_per_second } = *times;
         let goals = [(parents_per_cpu_second, 10.0), (updates_per_cpu_second, 10.0), (lists_per_second, 1.0)];
         anyhow::ensure!(goals.iter().all(|(reached, goal)| goal <= reached), "a goal was missed: {times:?}");
         Ok(())
@@ -81,7 +81,7 @@ impl Figures {
 pub(crate) fn measure(options: &Options) -> anyhow::Result<Figures> {
     let of = |side| options.only.is_none_or(|only| only == side).then(|| measure_side(side, options)).transpose();
     let (temporal, meridian) = (of(Side::Temporal)?, of(Side::Meridian)?);
-    let times = temporal.as_ref().zip(meridian.as_ref()).map(|(temporal, meridian)| Times {
+    let times = temporal.as_ref().zip(meridian.as_ref()).map(|(temporal, meridian)| Ratios {
         parents_per_cpu_second: meridian.parents.per_cpu_second / temporal.parents.per_cpu_second,
         updates_per_cpu_second: meridian.updates.per_cpu_second / temporal.updates.per_cpu_second,
         lists_per_second: meridian.lists.per_second / temporal.lists.per_second,
@@ -89,7 +89,7 @@ pub(crate) fn measure(options: &Options) -> anyhow::Result<Figures> {
     Ok(Figures { temporal, meridian, times })
 }
 
-fn measure_side(side: Side, options: &Options) -> anyhow::Result<OfServer> {
+fn measure_side(side: Side, options: &Options) -> anyhow::Result<ServerResults> {
     let server = side::on_disk(side);
     let (address, process) = (server.address(0), server.process().id());
     tokio::runtime::Runtime::new()?.block_on(async {
@@ -97,11 +97,15 @@ fn measure_side(side: Side, options: &Options) -> anyhow::Result<OfServer> {
         // Warm up names and caches before measuring.
         parents::run(&client, "warm-up", 10).await?;
         let parents = rate(process, options.parents, parents::run(&client, "parents", options.parents)).await?;
-        let updates =
-            rate(process, options.updated * updates::EACH, updates::run(&client, "updates", options.updated)).await?;
-        lists::fill(&client, address, options.listed).await?;
-        let lists = rate(process, options.lists, lists::run(&client, options.lists, options.listed)).await?;
-        Ok(OfServer { parents, updates, lists })
+        let updates = rate(
+            process,
+            options.updated * updates::UPDATES_PER_RUN,
+            updates::run(&client, "updates", options.updated),
+        )
+        .await?;
+        visibility::fill(&client, address, options.listed).await?;
+        let lists = rate(process, options.lists, visibility::run(&client, options.lists, options.listed)).await?;
+        Ok(ServerResults { parents, updates, lists })
     })
 }
 

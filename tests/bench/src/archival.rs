@@ -17,7 +17,7 @@ use crate::{
     load::{self, connect, input_of, percentile},
     side::milliseconds,
     stores::start,
-    worker::{self, Place, result_for},
+    worker::{self, Target, result_for},
 };
 
 /// Measures archival under a steady load.
@@ -36,7 +36,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Value> {
     s3.ask("PUT", "/archive", "");
     let archival = stores::archival(&stores::s3(&s3), "s3://archive");
     let mut server = start(&[&store], &archival).await?;
-    let (place, address) = (Place { namespace: "default".into(), queue: "archived".into() }, server.address(0));
+    let (place, address) = (Target { namespace: "default".into(), queue: "archived".into() }, server.address(0));
     let metrics = || Metrics::read(&pages::metrics(address));
     let workers = worker::start(&connect(address).await?, &connect(address).await?, &place, 20);
     let (client, begun) = (connect(address).await?, Instant::now());

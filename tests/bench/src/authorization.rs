@@ -11,7 +11,7 @@ use tests::{
 use crate::{
     load::{Load, connect_as},
     usage::Usage,
-    worker::Place,
+    worker::Target,
 };
 
 /// How much is measured.
@@ -40,7 +40,11 @@ pub(crate) struct Figures {
 impl Figures {
     /// Check that the overhead of authorization is within the limit.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.ratio <= MOST, "authorization takes {:.2} times the CPU time; the limit is {MOST}", self.ratio);
+        ensure!(
+            self.ratio <= MAX_RATIO,
+            "authorization takes {:.2} times the CPU time; the limit is {MAX_RATIO}",
+            self.ratio
+        );
         Ok(())
     }
 }
@@ -48,11 +52,11 @@ impl Figures {
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let issuer = Issuer::new("bench-authorization-keys");
     let open = Side::start("bench-open", "", None).await?;
-    let asking = [issuer.configuration(), issuer.token(&["temporal-system:admin", "default:write"])];
-    let asking = Side::start("bench-asking", &asking[0], Some(&asking[1])).await?;
+    let authorized = [issuer.configuration(), issuer.token(&["temporal-system:admin", "default:write"])];
+    let authorized = Side::start("bench-asking", &authorized[0], Some(&authorized[1])).await?;
     let mut used = [Vec::new(), Vec::new()];
     for turn in 0..=options.turns {
-        for (side, used) in [&open, &asking].into_iter().zip(&mut used) {
+        for (side, used) in [&open, &authorized].into_iter().zip(&mut used) {
             let seconds = side.turn(options, turn).await?;
             // The first round is a warm-up.
             if 0 < turn {
@@ -85,7 +89,7 @@ impl Side {
     /// Run one round. Returns the CPU seconds per thousand workflows.
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     async fn turn(&self, options: &Options, turn: usize) -> anyhow::Result<f64> {
-        let place = Place { namespace: "default".to_owned(), queue: format!("turn-{turn}") };
+        let place = Target { namespace: "default".to_owned(), queue: format!("turn-{turn}") };
         let load = Load { place, workflows: options.workflows, concurrency: options.concurrency };
         let before = Usage::of(self.server.process())?;
         load.run_as(self.server.address(), self.token.as_deref()).await?;
@@ -100,4 +104,4 @@ fn median(mut all: Vec<f64>) -> f64 {
 }
 
 /// Maximum CPU time with authorization, as a multiple of the CPU time without.
-const MOST: f64 = 1.1;
+const MAX_RATIO: f64 = 1.1;

@@ -15,7 +15,7 @@ use crate::{
     load::Load,
     replication::{NAMESPACE, register},
     usage::Usage,
-    worker::Place,
+    worker::Target,
 };
 
 /// Events per workflow of the load, which has one activity.
@@ -61,7 +61,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     b.kill();
 
     let before = Usage::of(a.process().id())?;
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: "load".to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: "load".to_owned() };
     let outcome = Load { place, workflows, concurrency: options.concurrency }.run(a.address(0)).await;
     let written = outcome.context("the load of the active side")?;
     let wrote = Usage::of(a.process().id())?;
@@ -70,7 +70,11 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let began = Instant::now();
     let standby = Raw::connect(b.address(0)).await?.without_redirection();
     while closed(&standby).await? < workflows {
-        ensure!(began.elapsed() < LONGEST, "the standby has {} of {workflows} workflows", closed(&standby).await?);
+        ensure!(
+            began.elapsed() < CATCH_UP_TIMEOUT,
+            "the standby has {} of {workflows} workflows",
+            closed(&standby).await?
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let took = began.elapsed().as_secs_f64();
@@ -92,9 +96,9 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
 /// The number of completed workflows in a cluster.
 async fn closed(client: &Raw) -> anyhow::Result<usize> {
     let request = json!({"namespace": NAMESPACE, "query": "ExecutionStatus = 'Completed'"});
-    let answer = client.call("CountWorkflowExecutions", request).await;
-    match answer {
-        Ok(answer) => match &answer["count"] {
+    let response = client.call("CountWorkflowExecutions", request).await;
+    match response {
+        Ok(response) => match &response["count"] {
             Value::String(count) => Ok(count.parse()?),
             count => Ok(count.as_u64().and_then(|count| usize::try_from(count).ok()).unwrap_or(0)),
         },
@@ -104,4 +108,4 @@ async fn closed(client: &Raw) -> anyhow::Result<usize> {
 }
 
 /// Timeout for catching up.
-const LONGEST: Duration = Duration::from_secs(3600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);

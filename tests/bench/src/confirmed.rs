@@ -11,7 +11,7 @@ use tokio::task::block_in_place;
 use crate::{
     load::{Load, percentile},
     side::milliseconds,
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures confirmed writes.
@@ -31,12 +31,12 @@ pub(crate) struct Options {
 /// Benchmark results.
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
-    ways: Vec<Way>,
+    ways: Vec<RoundTripResult>,
 }
 
 /// The results for one round-trip time.
 #[derive(Debug, Serialize)]
-struct Way {
+struct RoundTripResult {
     round_trip_ms: u64,
     local: Speed,
     remote: Speed,
@@ -52,10 +52,10 @@ struct Speed {
 impl Figures {
     /// Check that synchronous replication adds only a bounded number of round trips to a workflow.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        for way in &self.ways {
+        for result in &self.ways {
             #[allow(clippy::cast_precision_loss, reason = "a short time")]
-            let waits = (way.remote.p50_ms - way.local.p50_ms) / way.round_trip_ms.max(10) as f64;
-            ensure!(waits < 20.0, "a workflow waits for {waits:.0} round trips of {} ms", way.round_trip_ms);
+            let waits = (result.remote.p50_ms - result.local.p50_ms) / result.round_trip_ms.max(10) as f64;
+            ensure!(waits < 20.0, "a workflow waits for {waits:.0} round trips of {} ms", result.round_trip_ms);
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let (quorum, links) = block_in_place(|| Quorum::with_links("confirmed"));
     let mut ways = Vec::new();
     for &round_trip_ms in &options.round_trips {
-        links.iter().for_each(|link| link.lengthen(Duration::from_millis(round_trip_ms) / 2));
+        links.iter().for_each(|link| link.set_latency(Duration::from_millis(round_trip_ms) / 2));
         let mut speeds = Vec::new();
         for durability in ["local", "remote"] {
             let policy = ["policy", "shop", "--mode", "automatic", "--durability", durability];
@@ -75,7 +75,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
                 || quorum.at_a(&["policy", "shop", "-o", "json"]).json()["policies"][0]["confirmed_by"] == "b";
             block_in_place(|| wait::until_eq(&(durability == "remote"), is_confirmed));
             let queue = format!("{durability}-{round_trip_ms}");
-            let place = Place { namespace: "shop".to_owned(), queue };
+            let place = Target { namespace: "shop".to_owned(), queue };
             let load = Load { place, workflows: options.workflows, concurrency: options.concurrency };
             let outcome = load.run(quorum.a.address(0)).await?;
             ensure!(
@@ -90,7 +90,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             });
         }
         let [local, remote] = speeds.try_into().expect("two of them");
-        ways.push(Way { round_trip_ms, local, remote });
+        ways.push(RoundTripResult { round_trip_ms, local, remote });
     }
     Ok(Figures { ways })
 }

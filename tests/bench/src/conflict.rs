@@ -67,7 +67,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let mut standby = AdminServiceClient::new(connect(b.address(0)).await?);
     for run in 0..options.runs {
         let ours = branch(&mut admin, &id(run)).await?;
-        until(&mut standby, &id(run), ours.0, ours.1).await?;
+        wait_for_event(&mut standby, &id(run), ours.0, ours.1).await?;
     }
     to_a.cut();
     to_b.cut();
@@ -93,7 +93,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             let started = Instant::now();
             signal(&there, &id(run), name).await?;
             let written = branch(&mut standby, &id(run)).await?;
-            until(&mut admin, &id(run), written.0, written.1).await?;
+            wait_for_event(&mut admin, &id(run), written.0, written.1).await?;
             times.push(started.elapsed());
         }
     }
@@ -135,7 +135,7 @@ async fn grow(server: &Server, id: &str, events: usize) -> anyhow::Result<()> {
 
 async fn signal(client: &Raw, id: &str, name: &str) -> anyhow::Result<()> {
     let request = merged(request::signal(id), json!({"namespace": NAMESPACE, "requestId": format!("{id} {name}")}));
-    let signalled = client.call_patiently("SignalWorkflowExecution", request).await;
+    let signalled = client.call_with_retries("SignalWorkflowExecution", request).await;
     signalled.map(drop).map_err(|refusal| anyhow::anyhow!("signal {id}: {refusal}"))
 }
 
@@ -156,13 +156,20 @@ fn last(histories: Option<&VersionHistories>) -> Option<(i64, i64)> {
 }
 
 /// Wait until the current branch ends with the given event.
-async fn until(admin: &mut AdminServiceClient<Channel>, id: &str, event: i64, version: i64) -> anyhow::Result<()> {
+async fn wait_for_event(
+    admin: &mut AdminServiceClient<Channel>,
+    id: &str,
+    event: i64,
+    version: i64,
+) -> anyhow::Result<()> {
     let started = Instant::now();
     loop {
         match branch(admin, id).await {
             Ok(found) if found == (event, version) => return Ok(()),
-            seen if started.elapsed() > PATIENCE => anyhow::bail!("{id} is at {seen:?}, expected {event}@{version}"),
-            _ => tokio::time::sleep(PAUSE).await,
+            seen if started.elapsed() > WAIT_TIMEOUT => {
+                anyhow::bail!("{id} is at {seen:?}, expected {event}@{version}")
+            }
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -174,6 +181,6 @@ fn id(run: usize) -> String {
 /// Number of concurrent signals.
 const LANES: usize = 50;
 /// Polling interval; small relative to the measured times.
-const PAUSE: Duration = Duration::from_micros(500);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// Timeout that only a broken server exceeds.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);

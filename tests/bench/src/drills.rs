@@ -16,7 +16,7 @@ use tokio::task::{JoinSet, block_in_place};
 
 use crate::{
     steady::{Outcome, Rate, Steady, start_idle},
-    worker::Place,
+    worker::Target,
 };
 
 /// Carries out drills under load, and one that is aborted.
@@ -79,7 +79,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         block_in_place(|| pair::register(&a, name));
         let signalled = [format!("signalled in {name}")];
         start_idle(&Raw::connect(&addresses[0]).await?, name, &signalled[0]).await?;
-        let place = Place { namespace: name.clone(), queue: QUEUE.to_owned() };
+        let place = Target { namespace: name.clone(), queue: QUEUE.to_owned() };
         let rate = Rate { per_second: 1.0, workers: 1, pause: Duration::from_millis(50) };
         loads.push(Steady::start(addresses.clone(), place, &signalled, rate).await?);
     }
@@ -101,12 +101,13 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let mut fatal_errors = Vec::new();
     let mut ending: JoinSet<anyhow::Result<Outcome>> = loads.into_iter().map(Steady::end).collect();
     while let Some(ended) = ending.join_next().await {
-        let Outcome { workflows, acknowledged: told, lost: gone, doubled: twice, differing, fatal, .. } = ended??;
+        let Outcome { workflows, acknowledged: acked, lost: gone, doubled: twice, differing, fatal, .. } = ended??;
         finished += workflows.len();
-        (acknowledged, lost, doubled, differ) = (acknowledged + told, lost + gone, doubled + twice, differ + differing);
+        (acknowledged, lost, doubled, differ) =
+            (acknowledged + acked, lost + gone, doubled + twice, differ + differing);
         fatal_errors.extend(fatal);
     }
-    let crossings: Vec<&Value> = drills.iter().flat_map(crossings).collect();
+    let crossings: Vec<&Value> = drills.iter().flat_map(failovers).collect();
     let longest = |values: Vec<f64>| values.into_iter().fold(0.0, f64::max) * 1_000.0;
     Ok(Figures {
         drills: options.drills,
@@ -137,7 +138,7 @@ fn listed(address: &str) -> anyhow::Result<Vec<Value>> {
     Ok(ids.iter().map(show).collect())
 }
 
-fn crossings(drill: &Value) -> impl Iterator<Item = &Value> {
+fn failovers(drill: &Value) -> impl Iterator<Item = &Value> {
     let trials = drill["namespaces"].as_array().into_iter().flatten();
     trials.flat_map(|trial| [&trial["there"], &trial["back"]])
 }
@@ -146,16 +147,17 @@ fn crossings(drill: &Value) -> impl Iterator<Item = &Value> {
 /// without differences.
 fn is_complete(drill: &Value, namespaces: usize) -> bool {
     let trials = drill["namespaces"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_told = |trial: &Value| {
-        let ways = [&trial["there"], &trial["back"]];
-        let is_known = |way: &&Value| way["writes_paused_seconds"].is_number() && way["workers"][0].is_object();
+    let has_evidence = |trial: &Value| {
+        let directions = [&trial["there"], &trial["back"]];
+        let is_known =
+            |direction: &&Value| direction["writes_paused_seconds"].is_number() && direction["workers"][0].is_object();
         let signals = &trial["signals"];
-        ways.iter().all(is_known)
+        directions.iter().all(is_known)
             && signals["acknowledged"].as_u64() > Some(0)
             && (signals["lost"] == 0 && signals["doubled"] == 0)
             && trial["compared"]["different"] == 0
     };
-    trials.len() == namespaces && trials.iter().all(is_told)
+    trials.len() == namespaces && trials.iter().all(has_evidence)
 }
 
 /// Abort a drill after its namespaces have failed over. Returns whether all of them failed back.

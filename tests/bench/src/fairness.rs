@@ -17,7 +17,7 @@ use proto::temporal::api::{
 };
 use serde::Serialize;
 use serde_json::json;
-use tests::{apart::Apart, load::Stubborn};
+use tests::{apart::Apart, load::RetryingClient};
 use tokio::{
     task::JoinSet,
     time::{interval, sleep},
@@ -62,7 +62,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let database = scratch_postgres::Server::start(&[]);
     let cluster = Apart::start("bench-fairness", &database, &["frontend", "history", "matching", "matching", "worker"]);
     let request = json!({"namespace": NAMESPACE, "workflowExecutionRetentionPeriod": "86400s"});
-    let registered = Stubborn::new(cluster.addresses()).call("RegisterNamespace", request).await;
+    let registered = RetryingClient::new(cluster.addresses()).call("RegisterNamespace", request).await;
     registered.map_err(|refusal| anyhow::anyhow!("register: {refusal}"))?;
     let client = connect(&cluster.addresses()[0]).await?;
     let queue = |name: &str| Queue { client: client.clone(), name: name.into() };
@@ -86,9 +86,9 @@ impl Queue {
     /// The p99 latency of `quiet` tasks, each preceded by `loud` tasks of the noisy key.
     async fn p99(self, quiet: usize, loud: usize, has_keys: bool) -> anyhow::Result<f64> {
         let mut workers: JoinSet<_> = (0..WORKERS).map(|_| self.clone().work()).collect();
-        let (mut calls, mut beat) = (JoinSet::new(), interval(BEAT / u32::try_from(loud + 1)?));
+        let (mut calls, mut ticker) = (JoinSet::new(), interval(QUIET_INTERVAL / u32::try_from(loud + 1)?));
         for number in 0..quiet * (loud + 1) {
-            beat.tick().await;
+            ticker.tick().await;
             let (mut queue, is_quiet) = (self.clone(), number % (loud + 1) == loud);
             let fairness_key = if is_quiet && has_keys { number.to_string() } else { "loud".into() };
             calls.spawn(async move {
@@ -179,7 +179,7 @@ impl Queue {
 const NAMESPACE: &str = "customers";
 
 /// Interval between quiet tasks: 25 per second, or 250 including the noisy key's.
-const BEAT: Duration = Duration::from_millis(40);
+const QUIET_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The workers can process at most 200 tasks per second.
 const WORKERS: usize = 40;

@@ -19,7 +19,7 @@ use crate::{
     replication::{NAMESPACE, register},
     side::milliseconds,
     steady::{Outcome, Rate, Steady, latencies, start_idle},
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures graceful handovers.
@@ -56,11 +56,11 @@ pub(crate) struct Figures {
     load_per_second: f64,
     moves: usize,
     /// How long writes were paused, as reported by the command.
-    paused: Spread,
+    paused: Percentiles,
     /// Time from the switch until a worker receives a workflow task from the new active cluster.
-    first_task: Spread,
+    first_task: Percentiles,
     /// For each failover, the longest time that a signalled run went without a signal.
-    client_gap: Spread,
+    client_gap: Percentiles,
     workflows_finished: usize,
     workflow_p50_ms: f64,
     workflow_p99_ms: f64,
@@ -74,13 +74,13 @@ pub(crate) struct Figures {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Spread {
+pub(crate) struct Percentiles {
     p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
 }
 
-impl Spread {
+impl Percentiles {
     /// Compute the percentiles of the durations.
     pub(crate) fn of(mut durations: Vec<Duration>) -> Self {
         durations.sort_unstable();
@@ -110,7 +110,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let sustained = sustained(&addresses[0], options).await?;
     let rate = options.rate.map_or(sustained / 2.0, f64::from);
 
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: "moving".to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: "moving".to_owned() };
     let signalled: Vec<_> = (0..options.signalled).map(|run| format!("signalled-{run}")).collect();
     let client = Raw::connect(&addresses[0]).await?;
     for id in &signalled {
@@ -123,23 +123,23 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     tokio::time::sleep(Duration::from_millis(options.every)).await;
     for round in 0..options.moves {
         let (to, name) = if round % 2 == 0 { (1, "b") } else { (0, "a") };
-        load.look_from_now_on();
+        load.reset_stalls();
         let moved = hand_over(name, addresses[round % 2].clone()).await.with_context(|| format!("failover {round}"))?;
         paused.push(moved.paused);
         let switched = switched_at(&addresses[to]).await?;
         let first = load.first_task(moved.version).await;
         first_tasks.push(first.duration_since(switched).unwrap_or_default());
         tokio::time::sleep(Duration::from_millis(options.every)).await;
-        gaps.extend(load.standstills().into_values().max());
+        gaps.extend(load.longest_stalls().into_values().max());
     }
     let Outcome { workflows, acknowledged, lost, doubled, differing, fatal, .. } = load.end().await?;
     Ok(Figures {
         sustained_per_second: sustained,
         load_per_second: rate,
         moves: options.moves,
-        paused: Spread::of(paused),
-        first_task: Spread::of(first_tasks),
-        client_gap: Spread::of(gaps),
+        paused: Percentiles::of(paused),
+        first_task: Percentiles::of(first_tasks),
+        client_gap: Percentiles::of(gaps),
         workflows_finished: workflows.len(),
         workflow_p50_ms: milliseconds(percentile(&latencies(&workflows), 50)),
         workflow_p99_ms: milliseconds(percentile(&latencies(&workflows), 99)),
@@ -154,7 +154,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
 /// The pair's maximum throughput, in workflows per second.
 #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
 async fn sustained(address: &str, options: &Options) -> anyhow::Result<f64> {
-    let place = |queue: &str| Place { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() };
+    let place = |queue: &str| Target { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() };
     let concurrency = options.concurrency;
     Load { place: place("warm"), workflows: options.workflows / 4, concurrency }.run(address).await?;
     let outcome = Load { place: place("sustained"), workflows: options.workflows, concurrency }.run(address).await?;
@@ -162,20 +162,21 @@ async fn sustained(address: &str, options: &Options) -> anyhow::Result<f64> {
 }
 
 /// The output of `meridian failover`.
-struct Moved {
+struct FailoverResult {
     /// How long writes were paused.
     paused: Duration,
     /// The new failover version.
     version: i64,
 }
 
-async fn hand_over(to: &'static str, asked: String) -> anyhow::Result<Moved> {
-    let command = move || cli::meridian(&["failover", NAMESPACE, "--to", to, "--address", &asked, "--output", "json"]);
+async fn hand_over(to: &'static str, address: String) -> anyhow::Result<FailoverResult> {
+    let command =
+        move || cli::meridian(&["failover", NAMESPACE, "--to", to, "--address", &address, "--output", "json"]);
     let outcome = tokio::task::spawn_blocking(command).await?;
     ensure!(outcome.success, "{}", outcome.err);
     let moved: Value = serde_json::from_str(&outcome.out)?;
     let paused = Duration::from_secs_f64(moved["writes_paused_seconds"].as_f64().context("no pause")?);
-    Ok(Moved { paused, version: moved["new_version"].as_i64().context("no version")? })
+    Ok(FailoverResult { paused, version: moved["new_version"].as_i64().context("no version")? })
 }
 
 /// When the switch to the currently active cluster was written.

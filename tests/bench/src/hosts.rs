@@ -17,7 +17,7 @@ use proto::temporal::{
 };
 use serde::Serialize;
 use serde_json::json;
-use tests::{apart::Apart, load::Stubborn, proxy::Proxy, raw::Client as Raw, server::Server};
+use tests::{apart::Apart, load::RetryingClient, proxy::Proxy, raw::Client as Raw, server::Server};
 use tonic::transport::Channel;
 
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
     replication::NAMESPACE,
     side::milliseconds,
     steady::{Outcome, Rate, Steady, latencies, start_idle},
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures what clients notice of hosts that come and go.
@@ -53,7 +53,7 @@ pub(crate) struct Options {
 pub(crate) struct Figures {
     shards: usize,
     /// The baseline, without faults.
-    undisturbed: Noticed,
+    undisturbed: ClientImpact,
     hosts: Vec<Host>,
     /// The maximum over all hosts.
     worst_killed_ms: f64,
@@ -72,7 +72,7 @@ pub(crate) struct Figures {
 
 /// The impact on clients of each action on one host.
 #[derive(Debug, Serialize)]
-struct Host<N = Noticed> {
+struct Host<N = ClientImpact> {
     service: &'static str,
     killed: N,
     started_after_kill: N,
@@ -82,7 +82,7 @@ struct Host<N = Noticed> {
 
 /// The impact on clients during one action.
 #[derive(Debug, Serialize)]
-struct Noticed {
+struct ClientImpact {
     /// Median and maximum, over all shards, of each shard's longest stall.
     median_ms: f64,
     max_ms: f64,
@@ -101,10 +101,10 @@ struct Window {
 
 impl Window {
     /// The impact on clients, given the start time and latency of each workflow.
-    fn noticed(&self, workflows: &[(Instant, Duration)]) -> Noticed {
+    fn impact(&self, workflows: &[(Instant, Duration)]) -> ClientImpact {
         let began = workflows.iter().filter(|(began, _)| (self.from..self.to).contains(began));
         let took = latencies(began);
-        Noticed {
+        ClientImpact {
             median_ms: milliseconds(percentile(&self.shards, 50)),
             max_ms: milliseconds(percentile(&self.shards, 100)),
             workflow_median_ms: milliseconds(percentile(&took, 50)),
@@ -130,10 +130,10 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let mut cluster = Apart::start("bench-hosts", &database, &services);
     let link = Proxy::to_any(&cluster.addresses());
     let request = json!({"namespace": NAMESPACE, "workflowExecutionRetentionPeriod": "86400s"});
-    let registered = Stubborn::new(cluster.addresses()).call("RegisterNamespace", request).await;
+    let registered = RetryingClient::new(cluster.addresses()).call("RegisterNamespace", request).await;
     registered.map_err(|refusal| anyhow::anyhow!("register: {refusal}"))?;
     let runs = a_run_in_each_shard(link.address()).await?;
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: "steady".to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: "steady".to_owned() };
     let rate = Rate { per_second: options.rate, workers: 4, pause: Duration::from_millis(options.pause) };
     let addresses = [link.address().to_owned(), link.address().to_owned()];
     let load = Steady::start(addresses, place, &runs, rate).await?;
@@ -155,16 +155,16 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         }
     }
     let Outcome { workflows, acknowledged, lost, doubled, differing, repeated, fatal, .. } = load.end().await?;
-    let undisturbed = undisturbed.noticed(&workflows);
-    let noticed = |host: &Host<Window>| Host {
+    let undisturbed = undisturbed.impact(&workflows);
+    let impact = |host: &Host<Window>| Host {
         service: host.service,
-        killed: host.killed.noticed(&workflows),
-        started_after_kill: host.started_after_kill.noticed(&workflows),
-        drained: host.drained.noticed(&workflows),
-        started_after_drain: host.started_after_drain.noticed(&workflows),
+        killed: host.killed.impact(&workflows),
+        started_after_kill: host.started_after_kill.impact(&workflows),
+        drained: host.drained.impact(&workflows),
+        started_after_drain: host.started_after_drain.impact(&workflows),
     };
-    let hosts: Vec<_> = hosts.iter().map(noticed).collect();
-    let worst = |of: fn(&Host) -> &Noticed| hosts.iter().map(|host| of(host).max_ms).fold(0.0, f64::max);
+    let hosts: Vec<_> = hosts.iter().map(impact).collect();
+    let worst = |of: fn(&Host) -> &ClientImpact| hosts.iter().map(|host| of(host).max_ms).fold(0.0, f64::max);
     Ok(Figures {
         shards: runs.len(),
         undisturbed,
@@ -184,15 +184,15 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
 
 /// Perform an action that may block, and observe until all shards make progress again.
 async fn during(act: impl FnOnce(), load: &Steady, options: &Options) -> Window {
-    load.look_from_now_on();
+    load.reset_stalls();
     let began = Instant::now();
     tokio::task::block_in_place(act);
     let seconds = Duration::from_secs(options.seconds);
     tokio::time::sleep((began + seconds).saturating_duration_since(Instant::now())).await;
-    while load.stands_still() {
+    while load.is_stalled() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let mut shards: Vec<_> = load.standstills().into_values().collect();
+    let mut shards: Vec<_> = load.longest_stalls().into_values().collect();
     shards.sort_unstable();
     Window { from: began, to: Instant::now(), shards }
 }
@@ -214,7 +214,7 @@ async fn a_run_in_each_shard(address: &str) -> anyhow::Result<Vec<String>> {
         runs.entry(shard.parse::<u32>().context("a shard has a number")?).or_insert(id);
         let shards = runs.keys().last().copied().unwrap_or_default();
         // Shards are numbered from 1, and this many runs are enough to hit each of a few shards.
-        if ENOUGH <= number && runs.len() == shards as usize {
+        if MIN_RUNS <= number && runs.len() == shards as usize {
             break;
         }
     }
@@ -222,4 +222,4 @@ async fn a_run_in_each_shard(address: &str) -> anyhow::Result<Vec<String>> {
 }
 
 /// Minimum number of runs to start.
-const ENOUGH: usize = 100;
+const MIN_RUNS: usize = 100;

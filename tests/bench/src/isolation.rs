@@ -25,7 +25,7 @@ use crate::{
     load::{connect, input_of, percentile, start},
     replication::{NAMESPACE, START_EVERY, lags, register_as},
     side::milliseconds,
-    worker::Place,
+    worker::Target,
 };
 
 /// The namespace of the noisy neighbour.
@@ -111,7 +111,7 @@ async fn make_noise(
     over: Arc<AtomicBool>,
 ) -> anyhow::Result<JoinHandle<anyhow::Result<()>>> {
     let client = connect(a.address(0)).await?;
-    let place = Place { namespace: NOISY.to_owned(), queue: format!("noise {name}") };
+    let place = Target { namespace: NOISY.to_owned(), queue: format!("noise {name}") };
     let mut next = tokio::time::interval(START_EVERY / times);
     let name = name.to_owned();
     Ok(tokio::spawn(async move {

@@ -18,13 +18,13 @@ use proto::temporal::api::{
 use tokio::task::JoinSet;
 use tonic::{Request, service::interceptor::InterceptedService, transport::Channel};
 
-use crate::worker::{self, Bearer, Client, Place, queue_named, result_for};
+use crate::worker::{self, Bearer, Client, Target, queue_named, result_for};
 
 /// The parameters of a load.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
     /// The namespace and task queue. The queue name is also the prefix of the workflow IDs.
-    pub(crate) place: Place,
+    pub(crate) place: Target,
     /// Total number of workflows.
     pub(crate) workflows: usize,
     /// Number of concurrent workflows.
@@ -100,7 +100,7 @@ async fn drive(mut client: Client, load: Load, next: Arc<AtomicUsize>) -> anyhow
     }
 }
 
-pub(crate) async fn start(client: &mut Client, place: &Place, id: &str, input: Payloads) -> anyhow::Result<String> {
+pub(crate) async fn start(client: &mut Client, place: &Target, id: &str, input: Payloads) -> anyhow::Result<String> {
     let request = StartWorkflowExecutionRequest {
         namespace: place.namespace.clone(),
         workflow_id: id.to_owned(),
@@ -114,13 +114,13 @@ pub(crate) async fn start(client: &mut Client, place: &Place, id: &str, input: P
     loop {
         match client.start_workflow_execution(request.clone()).await {
             Ok(response) => return Ok(response.into_inner().run_id),
-            Err(status) => worker::survive(Err(status)).await?,
+            Err(status) => worker::back_off_if_retryable(Err(status)).await?,
         }
     }
 }
 
 /// Wait for the result as the SDKs do, by polling for the close event.
-pub(crate) async fn result(client: &mut Client, place: &Place, id: &str, run_id: String) -> anyhow::Result<Payloads> {
+pub(crate) async fn result(client: &mut Client, place: &Target, id: &str, run_id: String) -> anyhow::Result<Payloads> {
     let mut request = GetWorkflowExecutionHistoryRequest {
         namespace: place.namespace.clone(),
         execution: Some(WorkflowExecution { workflow_id: id.to_owned(), run_id }),
@@ -134,7 +134,7 @@ pub(crate) async fn result(client: &mut Client, place: &Place, id: &str, run_id:
         let response = match client.get_workflow_execution_history(call).await {
             Ok(response) => response.into_inner(),
             Err(status) => {
-                worker::survive(Err(status)).await?;
+                worker::back_off_if_retryable(Err(status)).await?;
                 continue;
             }
         };

@@ -4,7 +4,6 @@
 //! at several concurrencies. The client and worker use raw gRPC, so SDK overhead is not measured. Every result is
 //! verified.
 
-mod alone;
 mod applications;
 mod archival;
 mod authorization;
@@ -12,7 +11,6 @@ mod catch_up;
 mod checkpoint;
 mod confirmed;
 mod conflict;
-mod crowd;
 mod drills;
 mod fairness;
 mod handover;
@@ -20,6 +18,7 @@ mod hosts;
 mod isolation;
 mod load;
 mod memory;
+mod open_workflows;
 mod operations;
 mod outages;
 mod postgres;
@@ -30,6 +29,7 @@ mod report;
 mod scaling;
 mod schedules;
 mod side;
+mod standalone;
 mod steady;
 mod stores;
 mod timetable;
@@ -45,7 +45,7 @@ use crate::{report::Report, side::Side};
 #[derive(Debug, Parser)]
 pub(crate) struct Options {
     #[command(subcommand)]
-    other: Option<Other>,
+    other: Option<Benchmark>,
     /// Measure one side only.
     #[arg(long)]
     only: Option<Side>,
@@ -77,7 +77,7 @@ pub(crate) struct Options {
 
 /// Other measurements than the comparison.
 #[derive(Debug, Subcommand)]
-enum Other {
+enum Benchmark {
     /// Parents with children, updates and lists by search attributes, beside Temporal's dev server, as JSON.
     Applications(applications::Options),
     /// What it costs to ask callers for tokens, as JSON.
@@ -113,7 +113,7 @@ enum Other {
     /// What it costs when another cluster has to confirm every write, by how far away that is, as JSON.
     Confirmed(confirmed::Options),
     /// What an activity without a workflow costs, beside Temporal's dev server, as JSON.
-    Alone(alone::Options),
+    Alone(standalone::Options),
     /// Whether a loud fairness key holds up others, and whether priorities overtake a backlog, as JSON.
     Fairness(fairness::Options),
     /// What a workflow costs on each kind of database, and how soon OpenSearch lists it, as JSON.
@@ -126,7 +126,7 @@ enum Other {
     Handover(handover::Options),
 }
 
-impl Other {
+impl Benchmark {
     /// Run the benchmark. Returns its results, and whether they meet its goals.
     async fn measure(&self) -> anyhow::Result<(serde_json::Value, anyhow::Result<()>)> {
         let figures = match self {
@@ -175,7 +175,7 @@ impl Other {
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
             Self::Alone(options) => {
-                let figures = alone::measure(options).await?;
+                let figures = standalone::measure(options).await?;
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
             Self::Confirmed(options) => {

@@ -14,7 +14,7 @@ use tests::{
     server::Server,
 };
 
-use crate::{crowd::Crowd, replication::NAMESPACE, usage::Usage, worker::Place};
+use crate::{open_workflows::OpenWorkflows, replication::NAMESPACE, usage::Usage, worker::Target};
 
 /// Measures memory.
 #[derive(Debug, Args)]
@@ -64,8 +64,8 @@ pub(crate) struct Figures {
 impl Figures {
     /// Check that peak memory is within the limit.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        let most = self.peak_mb.max(self.peak_restarted_mb);
-        ensure!(most <= MOST_MB, "{most:.0} MB resident exceeds the limit of {MOST_MB}");
+        let highest = self.peak_mb.max(self.peak_restarted_mb);
+        ensure!(highest <= MAX_RESIDENT_MB, "{highest:.0} MB resident exceeds the limit of {MAX_RESIDENT_MB}");
         Ok(())
     }
 }
@@ -84,11 +84,11 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let request = json!({"namespace": NAMESPACE, "workflowExecutionRetentionPeriod": "86400s"});
     let registered = Raw::connect(server.address(0)).await?.call("RegisterNamespace", request).await;
     registered.map_err(|refusal| anyhow::anyhow!("register: {refusal}"))?;
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: "crowd".to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: "crowd".to_owned() };
     let (empty, began) = (Usage::of(server.process().id())?, Instant::now());
 
-    let mut crowd = Crowd::at(server.address(0), &place).await?;
-    crowd.open(0, options.workflows).await?;
+    let mut open_workflows = OpenWorkflows::at(server.address(0), &place).await?;
+    open_workflows.open(0, options.workflows).await?;
     let (open, seconds) = (Usage::of(server.process().id())?, began.elapsed().as_secs_f64());
     let metrics = metrics_of(&server)?;
     let [used, cached, evicted] =
@@ -97,14 +97,14 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let sample = |first: usize| {
         (first..options.workflows).step_by((options.workflows / options.sample.max(1)).max(2)).take(options.sample)
     };
-    let mut sample_finished = crowd.finish(sample(0)).await?;
+    let mut sample_finished = open_workflows.finish(sample(0)).await?;
     let peak = Usage::of(server.process().id())?.peak_bytes;
-    drop(crowd);
+    drop(open_workflows);
 
     server.stop();
     server.restart();
-    let crowd = Crowd::at(server.address(0), &place).await?;
-    sample_finished += crowd.finish(sample(1)).await?;
+    let open_workflows = OpenWorkflows::at(server.address(0), &place).await?;
+    sample_finished += open_workflows.finish(sample(1)).await?;
     let restarted = Usage::of(server.process().id())?;
     Ok(Figures {
         workflows: options.workflows,
@@ -130,4 +130,4 @@ fn metrics_of(server: &Server) -> anyhow::Result<String> {
 
 const MB: f64 = 1e6;
 /// Maximum resident memory of a history host.
-const MOST_MB: f64 = 600.0;
+const MAX_RESIDENT_MB: f64 = 600.0;

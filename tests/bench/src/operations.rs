@@ -12,14 +12,14 @@ use tonic::Status;
 
 use crate::{
     load::input_of,
-    worker::{Client, Place, queue_named, survive, with_deadline},
+    worker::{Client, Target, back_off_if_retryable, queue_named, with_deadline},
 };
 
 /// Create an endpoint named after the queue, and start its workers. A worker ends only on a non-retryable error.
-pub(crate) async fn handle(
+pub(crate) async fn start_handlers(
     address: &str,
     client: &Client,
-    place: &Place,
+    place: &Target,
     pollers: usize,
 ) -> anyhow::Result<JoinSet<Status>> {
     let target = json!({"worker": {"namespace": place.namespace, "taskQueue": place.queue}});
@@ -29,9 +29,9 @@ pub(crate) async fn handle(
         .call("CreateNexusEndpoint", spec)
         .await
         .map_err(|refusal| anyhow::anyhow!("{refusal}"))?;
-    let worker = |(mut client, place): (Client, Place)| async move {
+    let worker = |(mut client, place): (Client, Target)| async move {
         loop {
-            if let Err(status) = survive(answer(&mut client, &place).await).await {
+            if let Err(status) = back_off_if_retryable(answer(&mut client, &place).await).await {
                 return status;
             }
         }
@@ -39,7 +39,7 @@ pub(crate) async fn handle(
     Ok(std::iter::repeat_n((client.clone(), place.clone()), pollers).map(worker).collect())
 }
 
-async fn answer(client: &mut Client, place: &Place) -> Result<(), Status> {
+async fn answer(client: &mut Client, place: &Target) -> Result<(), Status> {
     let (namespace, task_queue) = (place.namespace.clone(), Some(queue_named(&place.queue)));
     let poll = api::PollNexusTaskQueueRequest { namespace: namespace.clone(), task_queue, ..Default::default() };
     let task = client.poll_nexus_task_queue(with_deadline(poll)).await?.into_inner();
@@ -60,7 +60,7 @@ async fn answer(client: &mut Client, place: &Place) -> Result<(), Status> {
 }
 
 /// Run one operation, and check its result.
-pub(crate) async fn execute(client: &mut Client, place: &Place, operation_id: String) -> anyhow::Result<()> {
+pub(crate) async fn execute(client: &mut Client, place: &Target, operation_id: String) -> anyhow::Result<()> {
     let (namespace, input) = (place.namespace.clone(), input_of(&operation_id).payloads.pop());
     let start = api::StartNexusOperationExecutionRequest {
         namespace: namespace.clone(),

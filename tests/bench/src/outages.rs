@@ -21,7 +21,7 @@ use tokio::task::block_in_place;
 use crate::{
     side::milliseconds,
     steady::{Outcome, Rate, Steady, start_idle},
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures what clients and workers notice of a lost cluster.
@@ -117,7 +117,7 @@ impl Database {
 }
 
 impl Fault {
-    fn strike(self, quorum: &mut Quorum, database: Option<&Database>) {
+    fn inject(self, quorum: &mut Quorum, database: Option<&Database>) {
         match (self, database) {
             (Self::Killed, _) => quorum.a.kill(),
             (Self::Stopped, _) => send(quorum.a.process().id(), "STOP"),
@@ -127,7 +127,7 @@ impl Fault {
         }
     }
 
-    fn mend(self, quorum: &mut Quorum, database: Option<&Database>) {
+    fn repair(self, quorum: &mut Quorum, database: Option<&Database>) {
         match (self, database) {
             (Self::Killed, _) => quorum.a.restart(),
             (Self::Stopped, _) => send(quorum.a.process().id(), "CONT"),
@@ -156,7 +156,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let policy = [&policy[..], &["--minimum-stay", "1s"]].concat();
     let _ = block_in_place(|| quorum.at_a(&policy).ok());
     let addresses = [quorum.a.address(0).to_owned(), quorum.b.address(0).to_owned()];
-    let place = Place { namespace: "shop".to_owned(), queue: "outages".to_owned() };
+    let place = Target { namespace: "shop".to_owned(), queue: "outages".to_owned() };
     let signalled = ["signalled".to_owned()];
     start_idle(&Raw::connect(&addresses[0]).await?, "shop", &signalled[0]).await?;
     let rate = Rate { per_second: 20.0, workers: 4, pause: Duration::from_millis(5) };
@@ -167,22 +167,22 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let (mut first_ms, mut second_ms, mut client_gap_ms) = (Vec::new(), Vec::new(), Vec::new());
     for (fault, took) in faults.into_iter().zip([&mut first_ms, &mut second_ms]) {
         for round in 0..options.rounds {
-            tokio::time::sleep(CALM).await;
+            tokio::time::sleep(SETTLE_TIME).await;
             ensure!(
                 block_in_place(|| state(&quorum))?.0 == "a",
                 "round {round}: the namespace failed over before the fault"
             );
-            load.look_from_now_on();
-            let struck = SystemTime::now();
-            block_in_place(|| fault.strike(&mut quorum, database.as_ref()));
+            load.reset_stalls();
+            let injected = SystemTime::now();
+            block_in_place(|| fault.inject(&mut quorum, database.as_ref()));
             let version = block_in_place(|| until_active(&quorum, "b")).with_context(|| format!("round {round}"))?;
-            let first = load.first_task(version).await.duration_since(struck).unwrap_or_default();
+            let first = load.first_task(version).await.duration_since(injected).unwrap_or_default();
             took.push(milliseconds(first));
-            tokio::time::sleep(CALM).await;
-            client_gap_ms.extend(load.standstills().into_values().max().map(milliseconds));
+            tokio::time::sleep(SETTLE_TIME).await;
+            client_gap_ms.extend(load.longest_stalls().into_values().max().map(milliseconds));
             block_in_place(|| {
-                fault.mend(&mut quorum, database.as_ref());
-                bring_home(&quorum)
+                fault.repair(&mut quorum, database.as_ref());
+                fail_back(&quorum)
             })?;
         }
     }
@@ -233,7 +233,7 @@ fn harmless(quorum: &Quorum, options: &Options) -> anyhow::Result<usize> {
 
 /// Wait until `b` reports that `cluster` is active. Returns the failover version.
 fn until_active(quorum: &Quorum, cluster: &str) -> anyhow::Result<i64> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + FAILOVER_TIMEOUT;
     while Instant::now() < until {
         if let Ok((active, version)) = state(quorum)
             && active == cluster
@@ -242,7 +242,7 @@ fn until_active(quorum: &Quorum, cluster: &str) -> anyhow::Result<i64> {
         }
         std::thread::sleep(Duration::from_millis(20));
     }
-    anyhow::bail!("the namespace is not active in {cluster} after {} s", PATIENCE.as_secs())
+    anyhow::bail!("the namespace is not active in {cluster} after {} s", FAILOVER_TIMEOUT.as_secs())
 }
 
 /// The active cluster and failover version, according to `b`.
@@ -254,8 +254,8 @@ fn state(quorum: &Quorum) -> anyhow::Result<(String, i64)> {
 }
 
 /// Fail the namespace back as soon as `a` can take it.
-fn bring_home(quorum: &Quorum) -> anyhow::Result<()> {
-    let until = Instant::now() + PATIENCE;
+fn fail_back(quorum: &Quorum) -> anyhow::Result<()> {
+    let until = Instant::now() + FAILOVER_TIMEOUT;
     loop {
         let outcome = quorum.at_b(&["failover", "shop", "--to", "a"]);
         match outcome.success {
@@ -275,11 +275,11 @@ fn send(process: u32, signal: &str) {
 const SLOW: Duration = Duration::from_millis(100);
 
 /// Settling time before and after a fault.
-const CALM: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// How many times a member flaps, and the length of each phase.
 const FLAPS: usize = 5;
 const FLAP: Duration = Duration::from_millis(300);
 
 /// Timeout for a failover.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);

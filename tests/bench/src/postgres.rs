@@ -14,7 +14,7 @@ use crate::{
     load::{Load, percentile},
     replication::{NAMESPACE, register},
     side::milliseconds,
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures what a workflow costs the databases of two clusters.
@@ -69,12 +69,12 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     register(&a, &b).await?;
     load(&a, &b, "warm-up", 100, options.concurrency).await?;
 
-    let resting = counted(&databases).await?;
-    tokio::time::sleep(REST).await;
+    let idle = counted(&databases).await?;
+    tokio::time::sleep(IDLE_TIME).await;
     let before = counted(&databases).await?;
     let outcome = load(&a, &b, "load", options.workflows, options.concurrency).await?;
     let after = counted(&databases).await?;
-    let cost = |at: usize| Cost::of(options.workflows, resting[at], before[at], after[at]);
+    let cost = |at: usize| Cost::of(options.workflows, idle[at], before[at], after[at]);
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     let workflows = options.workflows as f64;
     Ok(Figures {
@@ -95,7 +95,7 @@ async fn load(
     workflows: usize,
     concurrency: usize,
 ) -> anyhow::Result<crate::load::Outcome> {
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() };
     let outcome = Load { place, workflows, concurrency }.run(a.address(0)).await.context("the load")?;
     let standby = Raw::connect(b.address(0)).await?.without_redirection();
     let query = format!("TaskQueue = '{queue}' AND ExecutionStatus = 'Completed'");
@@ -112,7 +112,7 @@ async fn load(
 /// Read the counters once every connection has flushed its statistics, which it does within ten seconds of its last
 /// transaction.
 async fn counted(databases: &[Database; 2]) -> anyhow::Result<[Counters; 2]> {
-    tokio::time::sleep(TOLD).await;
+    tokio::time::sleep(STATS_FLUSH_DELAY).await;
     let [a, b] = databases.each_ref().map(Counters::of);
     Ok([a?, b?])
 }
@@ -130,19 +130,20 @@ impl Counters {
 
 impl Cost {
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
-    fn of(workflows: usize, resting: Counters, before: Counters, after: Counters) -> Self {
+    fn of(workflows: usize, idle: Counters, before: Counters, after: Counters) -> Self {
         let workflows = workflows as f64;
         Self {
             transactions_per_workflow: (after.transactions - before.transactions) / workflows,
             log_bytes_per_workflow: (after.log_bytes - before.log_bytes) / workflows,
             page_images_per_workflow: (after.page_images - before.page_images) / workflows,
-            idle_transactions_per_second: (before.transactions - resting.transactions) / (REST + TOLD).as_secs_f64(),
+            idle_transactions_per_second: (before.transactions - idle.transactions)
+                / (IDLE_TIME + STATS_FLUSH_DELAY).as_secs_f64(),
         }
     }
 }
 
 /// See [`counted`].
-const TOLD: Duration = Duration::from_secs(11);
+const STATS_FLUSH_DELAY: Duration = Duration::from_secs(11);
 
 /// Length of the idle period in which background activity is measured.
-const REST: Duration = Duration::from_secs(9);
+const IDLE_TIME: Duration = Duration::from_secs(9);

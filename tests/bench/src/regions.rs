@@ -14,11 +14,11 @@ use serde::Serialize;
 use tests::{raw::Client as Raw, regions::Regions};
 
 use crate::{
-    handover::Spread,
+    handover::Percentiles,
     load::percentile,
     side::milliseconds,
     steady::{Outcome, Rate, Steady, latencies, start_idle},
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures graceful handovers while hosts are killed.
@@ -45,9 +45,9 @@ pub(crate) struct Options {
 #[derive(Debug, Serialize)]
 pub(crate) struct Figures {
     /// The baseline, without killing a host.
-    undisturbed: Moves,
+    undisturbed: FailoverStats,
     /// Keyed by the service of the killed host.
-    killed: BTreeMap<String, Moves>,
+    killed: BTreeMap<String, FailoverStats>,
     workflows_finished: usize,
     workflow_p99_ms: f64,
     signals_acknowledged: usize,
@@ -62,21 +62,21 @@ pub(crate) struct Figures {
 
 /// Statistics for a set of failovers.
 #[derive(Debug, Serialize)]
-struct Moves {
+struct FailoverStats {
     moves: usize,
     /// Commands that were retried because their outcome was unknown or the namespace did not fail over.
     repeated_commands: usize,
     /// The distinct errors of those commands.
     refusals: BTreeSet<String>,
     /// How long writes were paused, for the failovers whose command reported it.
-    paused: Spread,
+    paused: Percentiles,
     /// For each failover, the longest time that a signalled run went without a signal.
-    client_gap: Spread,
+    client_gap: Percentiles,
 }
 
 /// Accumulates the measurements of failovers.
 #[derive(Default)]
-struct Seen {
+struct Samples {
     moves: usize,
     repeated: usize,
     refusals: BTreeSet<String>,
@@ -84,8 +84,8 @@ struct Seen {
     gaps: Vec<Duration>,
 }
 
-impl Seen {
-    fn add(&mut self, moved: &tests::regions::Moved, gap: Duration) {
+impl Samples {
+    fn add(&mut self, moved: &tests::regions::CompletedFailover, gap: Duration) {
         self.moves += 1;
         self.repeated += moved.refusals.len();
         self.refusals.extend(moved.refusals.iter().map(|refusal| refusal.trim().to_owned()));
@@ -93,9 +93,15 @@ impl Seen {
         self.gaps.push(gap);
     }
 
-    fn figures(self) -> Moves {
-        let (paused, client_gap) = (Spread::of(self.paused), Spread::of(self.gaps));
-        Moves { moves: self.moves, repeated_commands: self.repeated, refusals: self.refusals, paused, client_gap }
+    fn figures(self) -> FailoverStats {
+        let (paused, client_gap) = (Percentiles::of(self.paused), Percentiles::of(self.gaps));
+        FailoverStats {
+            moves: self.moves,
+            repeated_commands: self.repeated,
+            refusals: self.refusals,
+            paused,
+            client_gap,
+        }
     }
 }
 
@@ -120,28 +126,28 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     for id in &signalled {
         start_idle(&client, "default", id).await?;
     }
-    let place = Place { namespace: "default".to_owned(), queue: "steady".to_owned() };
+    let place = Target { namespace: "default".to_owned(), queue: "steady".to_owned() };
     let rate = Rate { per_second: options.rate, workers: 4, pause: Duration::from_millis(20) };
     let load = Steady::start(addresses, place, &signalled, rate).await?;
     let every = Duration::from_millis(options.every);
-    let gap = |load: &Steady| load.standstills().into_values().max().unwrap_or_default();
+    let gap = |load: &Steady| load.longest_stalls().into_values().max().unwrap_or_default();
     tokio::time::sleep(every).await;
 
-    let mut undisturbed = Seen::default();
+    let mut undisturbed = Samples::default();
     for to in ["b", "a"].repeat(4) {
-        load.look_from_now_on();
+        load.reset_stalls();
         let moving = regions.hand_over(to);
         let moved = tokio::task::spawn_blocking(|| moving.join().expect("the failover succeeds")).await?;
         tokio::time::sleep(every).await;
         undisturbed.add(&moved, gap(&load));
     }
-    let mut killed = BTreeMap::<String, Seen>::new();
+    let mut killed = BTreeMap::<String, Samples>::new();
     let mut after = options.after.iter().cycle();
     for round in 0..options.rounds {
         for (host, service) in services.iter().enumerate() {
             for to in ["b", "a"] {
                 let cluster = (host + round) % 2;
-                load.look_from_now_on();
+                load.reset_stalls();
                 let moving = regions.hand_over(to);
                 tokio::time::sleep(Duration::from_millis(after.next().copied().unwrap_or_default())).await;
                 regions.clusters[cluster].hosts[host].1.kill();
@@ -157,7 +163,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let Outcome { workflows, acknowledged, lost, doubled, differing, repeated, fatal, .. } = load.end().await?;
     Ok(Figures {
         undisturbed: undisturbed.figures(),
-        killed: killed.into_iter().map(|(name, seen)| (name, seen.figures())).collect(),
+        killed: killed.into_iter().map(|(name, samples)| (name, samples.figures())).collect(),
         workflows_finished: workflows.len(),
         workflow_p99_ms: milliseconds(percentile(&latencies(&workflows), 99)),
         signals_acknowledged: acknowledged,

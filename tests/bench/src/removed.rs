@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::{
     load::{connect, input_of, start},
     replication::{NAMESPACE, register},
-    worker::{Client, Place, survive},
+    worker::{Client, Target, back_off_if_retryable},
 };
 
 /// Measures what removed runs leave behind.
@@ -60,8 +60,8 @@ impl Figures {
     /// was open.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let (Some(first), Some(last)) = (self.days.first(), self.days.last()) else { return Ok(()) };
-        let most = i64::try_from(self.open_when_the_peer_left)?;
-        ensure!(first.rows <= most, "{} rows are kept for {most} runs that the peer may have", first.rows);
+        let max_rows = i64::try_from(self.open_when_the_peer_left)?;
+        ensure!(first.rows <= max_rows, "{} rows are kept for {max_rows} runs that the peer may have", first.rows);
         ensure!(
             last.rows <= first.rows,
             "{} rows are kept after the last day, {} after the first",
@@ -77,11 +77,11 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let [mut a, mut b] = pair::start("bench-removed", Keep::OnDisk);
     pair::join(&a, &b);
     register(&a, &b).await?;
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: "nobody".to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: "nobody".to_owned() };
     begin_all(&a, &place, "open", options.open).await?;
     let copies = database(&b, "cluster-b.db");
     while count(&copies, "SELECT count(*) FROM run").await?[0] < i64::try_from(options.open)? {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     b.kill();
     end_all(&a, &place, "open", options.open).await?;
@@ -95,28 +95,28 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         ensure!(a.stop().success(), "the server did not shut down cleanly");
         a.restart_after(day);
         while count(&kept, "SELECT count(*) FROM run").await?[0] > 0 {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let rows = |category: u8| {
             format!("SELECT count(*), coalesce(sum(length(body)), 0) FROM task WHERE category = {category}")
         };
-        let marks = count(&kept, &rows(TOMBSTONES)).await?;
-        let told = count(&kept, &rows(REPLICATION)).await?;
+        let tombstones = count(&kept, &rows(TOMBSTONES)).await?;
+        let replication_tasks = count(&kept, &rows(REPLICATION)).await?;
         let pages = "SELECT (page_count - freelist_count) * page_size, 0 \
                      FROM pragma_page_count(), pragma_freelist_count(), pragma_page_size()";
         days.push(Day {
             day,
             removed: options.open + options.runs * usize::try_from(day)?,
-            rows: marks[0],
-            bytes: marks[1],
-            told_rows: told[0],
+            rows: tombstones[0],
+            bytes: tombstones[1],
+            told_rows: replication_tasks[0],
             used_bytes: count(&kept, pages).await?[0],
         });
     }
     Ok(Figures { open_when_the_peer_left: options.open, days })
 }
 
-async fn begin_all(server: &Server, place: &Place, name: &str, runs: usize) -> anyhow::Result<()> {
+async fn begin_all(server: &Server, place: &Target, name: &str, runs: usize) -> anyhow::Result<()> {
     let (client, place) = (connect(server.address(0)).await?, place.clone());
     in_lanes(name, runs, move |id| {
         let (mut client, place) = (client.clone(), place.clone());
@@ -125,7 +125,7 @@ async fn begin_all(server: &Server, place: &Place, name: &str, runs: usize) -> a
     .await
 }
 
-async fn end_all(server: &Server, place: &Place, name: &str, runs: usize) -> anyhow::Result<()> {
+async fn end_all(server: &Server, place: &Target, name: &str, runs: usize) -> anyhow::Result<()> {
     let (client, namespace) = (connect(server.address(0)).await?, place.namespace.clone());
     in_lanes(name, runs, move |id| end(client.clone(), namespace.clone(), id)).await
 }
@@ -138,7 +138,7 @@ async fn end(mut client: Client, namespace: String, id: String) -> anyhow::Resul
         ..Default::default()
     };
     while let Err(status) = client.terminate_workflow_execution(request.clone()).await {
-        survive(Err(status)).await?;
+        back_off_if_retryable(Err(status)).await?;
     }
     Ok(())
 }
@@ -170,10 +170,10 @@ fn database(server: &Server, name: &str) -> PathBuf {
 }
 
 /// The one or two numbers in the first row of a query result.
-async fn count(database: &PathBuf, question: &str) -> anyhow::Result<[i64; 2]> {
+async fn count(database: &PathBuf, sql: &str) -> anyhow::Result<[i64; 2]> {
     let options = SqliteConnectOptions::new().filename(database).read_only(true);
     let mut connection = SqliteConnection::connect_with(&options).await?;
-    let row = sqlx::query(sqlx::AssertSqlSafe(question)).fetch_one(&mut connection).await?;
+    let row = sqlx::query(sqlx::AssertSqlSafe(sql)).fetch_one(&mut connection).await?;
     let second = if row.len() > 1 { row.try_get(1)? } else { 0 };
     connection.close().await?;
     Ok([row.try_get(0)?, second])
@@ -185,4 +185,4 @@ const TOMBSTONES: u8 = 18;
 
 /// Number of concurrent calls.
 const LANES: usize = 50;
-const LOOK_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);

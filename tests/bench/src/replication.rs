@@ -25,7 +25,7 @@ use crate::{
     load::{Load, connect, input_of, percentile, start},
     side::milliseconds,
     usage::Usage,
-    worker::Place,
+    worker::Target,
 };
 
 /// The namespace that both clusters share.
@@ -93,7 +93,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     lags(&a, &b, "first", FIRST_STARTS).await?;
     let idle = lags(&a, &b, "idle", options.starts).await?;
     let before = [Usage::of(a.process().id())?, Usage::of(b.process().id())?];
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: "load".to_owned() };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: "load".to_owned() };
     let load = Load { place, workflows: options.workflows, concurrency: 10 };
     load.run(a.address(0)).await.context("the activity load")?;
     let used = [
@@ -136,14 +136,14 @@ pub(crate) async fn register_as(name: &str, clusters: &[&str], a: &Server, b: &S
 pub(crate) async fn lags(a: &Server, b: &Server, name: &str, starts: usize) -> anyhow::Result<Vec<Duration>> {
     let mut active = connect(a.address(0)).await?;
     let standby = Raw::connect(b.address(0)).await?.without_redirection();
-    let place = Place { namespace: NAMESPACE.to_owned(), queue: format!("lag {name}") };
+    let place = Target { namespace: NAMESPACE.to_owned(), queue: format!("lag {name}") };
     let mut next = tokio::time::interval(START_EVERY);
     let mut waiting: Vec<JoinHandle<Duration>> = Vec::new();
     for number in 0..starts {
         next.tick().await;
         let id = format!("lag-{name}-{number}");
         start(&mut active, &place, &id, input_of(&id)).await?;
-        waiting.push(tokio::spawn(until_there(standby.clone(), id)));
+        waiting.push(tokio::spawn(until_replicated(standby.clone(), id)));
     }
     let mut lags = Vec::new();
     for lag in waiting {
@@ -154,7 +154,7 @@ pub(crate) async fn lags(a: &Server, b: &Server, name: &str, starts: usize) -> a
 }
 
 /// Poll the standby until it has the run.
-async fn until_there(standby: Raw, id: String) -> Duration {
+async fn until_replicated(standby: Raw, id: String) -> Duration {
     let acknowledged = Instant::now();
     let request = json!({"namespace": NAMESPACE, "execution": {"workflowId": id}});
     while standby.call("DescribeWorkflowExecution", request.clone()).await.is_err() {
@@ -172,7 +172,7 @@ async fn under_load(a: &Server, b: &Server, starts: usize) -> anyhow::Result<Vec
             if stop.load(Ordering::Relaxed) {
                 break;
             }
-            let place = Place { namespace: NAMESPACE.to_owned(), queue: format!("load {round}") };
+            let place = Target { namespace: NAMESPACE.to_owned(), queue: format!("load {round}") };
             Load { place, workflows: 100, concurrency: 10 }.run(&address).await?;
         }
         anyhow::Ok(())
@@ -215,8 +215,8 @@ async fn first_task(client: Raw) -> anyhow::Result<()> {
         if task["taskToken"].is_null() {
             continue;
         }
-        let answer = json!({"namespace": NAMESPACE, "taskToken": task["taskToken"], "commands": []});
-        if client.call("RespondWorkflowTaskCompleted", answer).await.is_ok() {
+        let completion = json!({"namespace": NAMESPACE, "taskToken": task["taskToken"], "commands": []});
+        if client.call("RespondWorkflowTaskCompleted", completion).await.is_ok() {
             return Ok(());
         }
     }

@@ -80,8 +80,8 @@ impl fmt::Display for Report {
         }
         let peaks = sides.map(|side| side.as_ref().map(|figures| figures.peak_megabytes));
         line(f, "peak memory, MB", "", Better::Less, peaks)?;
-        let answers = sides.map(|side| side.as_ref().map(|figures| figures.first_answer_ms));
-        line(f, "start to first response, ms", "", Better::Less, answers)?;
+        let first_responses = sides.map(|side| side.as_ref().map(|figures| figures.first_answer_ms));
+        line(f, "start to first response, ms", "", Better::Less, first_responses)?;
         for (row, concurrency, times) in GOALS {
             let row = &ROWS[row];
             let Some(gain) = self.gain(row, concurrency) else { continue };

@@ -23,11 +23,11 @@ use tests::{
 use tokio::task::JoinSet;
 
 use crate::{
-    crowd::Crowd,
     load::{Load, connect, input_of, start},
+    open_workflows::OpenWorkflows,
     replication::{NAMESPACE, register},
     usage::Usage,
-    worker::{Client, Place, activity_poll, queue_named, survive, work, workflow_poll},
+    worker::{Client, Target, activity_poll, back_off_if_retryable, queue_named, work, workflow_poll},
 };
 
 /// Measures cost as things grow.
@@ -111,7 +111,7 @@ impl<'a> Meter<'a> {
 
     /// End the current interval, in which `done` operations ran, and start the next.
     #[allow(clippy::cast_precision_loss, reason = "counts far below 2^53")]
-    fn look(&mut self, done: usize) -> anyhow::Result<Cost> {
+    fn lap(&mut self, done: usize) -> anyhow::Result<Cost> {
         let (before, done) = (std::mem::replace(self, Self::start(self.server)?), done as f64);
         let seconds = (self.began - before.began).as_secs_f64();
         Ok(Cost { cpu_ms: (self.used - before.used) / done, per_second: done / seconds })
@@ -129,16 +129,20 @@ impl Figures {
                 continue;
             }
             let alike = self.rows.iter().filter(|other| (other.axis, other.what) == (row.axis, row.what));
-            let (least, most) = alike
-                .fold((f64::MAX, 0.0), |(least, most), row| (row.cost.cpu_ms.min(least), row.cost.cpu_ms.max(most)));
-            self.spreads.push((row.axis, row.what, most / least));
+            let (lowest, highest) = alike.fold((f64::MAX, 0.0), |(lowest, highest), row| {
+                (row.cost.cpu_ms.min(lowest), row.cost.cpu_ms.max(highest))
+            });
+            self.spreads.push((row.axis, row.what, highest / lowest));
         }
     }
 
     /// Check that the cost is flat along every axis.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        let steep: Vec<_> = self.spreads.iter().filter(|(_, _, spread)| *spread > FLAT).collect();
-        anyhow::ensure!(steep.is_empty(), "cost varies by more than a factor of {FLAT} between sizes: {steep:?}");
+        let steep: Vec<_> = self.spreads.iter().filter(|(_, _, spread)| *spread > MAX_COST_RATIO).collect();
+        anyhow::ensure!(
+            steep.is_empty(),
+            "cost varies by more than a factor of {MAX_COST_RATIO} between sizes: {steep:?}"
+        );
         Ok(())
     }
 }
@@ -162,7 +166,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
 
 async fn shards(options: &Options, figures: &mut Figures) -> anyhow::Result<()> {
     for count in &options.shards {
-        let server = alone(*count).await?;
+        let server = single_cluster(*count).await?;
         let cost = workflow_cost(&server, options).await?;
         figures.add(Axis::Shards, *count, "workflow", cost);
     }
@@ -170,12 +174,12 @@ async fn shards(options: &Options, figures: &mut Figures) -> anyhow::Result<()> 
 }
 
 async fn open(options: &Options, figures: &mut Figures) -> anyhow::Result<()> {
-    let server = alone(SHARDS).await?;
+    let server = single_cluster(SHARDS).await?;
     let mut opened = 0;
     for count in &options.open {
         {
-            let mut crowd = Crowd::at(server.address(0), &place("crowd")).await?;
-            crowd.open(opened, *count).await?;
+            let mut open_workflows = OpenWorkflows::at(server.address(0), &place("crowd")).await?;
+            open_workflows.open(opened, *count).await?;
         }
         opened = *count;
         let cost = workflow_cost(&server, options).await?;
@@ -185,24 +189,24 @@ async fn open(options: &Options, figures: &mut Figures) -> anyhow::Result<()> {
 }
 
 async fn events(options: &Options, figures: &mut Figures) -> anyhow::Result<()> {
-    let server = alone(SHARDS).await?;
+    let server = single_cluster(SHARDS).await?;
     let mut client = connect(server.address(0)).await?;
     let place = place("long");
     start(&mut client, &place, "long", input_of("long")).await?;
     // The number of signals is limited, so the history is grown with markers.
     for (round, size) in options.events.iter().enumerate() {
         while last_event(&server, "long").await? < size.saturating_sub(options.calls) {
-            note(&mut client, &place).await?;
+            record_markers(&mut client, &place).await?;
         }
         let (first, mut meter) = (round * options.calls, Meter::start(&server)?);
         signal_all(&client, "long", first..first + options.calls).await?;
-        figures.add(Axis::Events, *size, "signal", meter.look(options.calls)?);
+        figures.add(Axis::Events, *size, "signal", meter.lap(options.calls)?);
     }
     Ok(())
 }
 
 /// Complete a workflow task with many markers, and force a new workflow task.
-async fn note(client: &mut Client, place: &Place) -> anyhow::Result<()> {
+async fn record_markers(client: &mut Client, place: &Target) -> anyhow::Result<()> {
     let task = client.poll_workflow_task_queue(workflow_poll(place)).await?.into_inner();
     let marker = || Command {
         command_type: CommandType::RecordMarker.into(),
@@ -225,28 +229,28 @@ async fn note(client: &mut Client, place: &Place) -> anyhow::Result<()> {
 }
 
 async fn activities(options: &Options, figures: &mut Figures) -> anyhow::Result<()> {
-    let server = alone(SHARDS).await?;
+    let server = single_cluster(SHARDS).await?;
     let mut client = connect(server.address(0)).await?;
     workflow_cost(&server, options).await?;
     for size in &options.activities {
         let (id, place) = (format!("wide-{size}"), place(&format!("wide-{size}")));
         schedule(&mut client, &place, &id, *size).await?;
         let task = client.poll_activity_task_queue(activity_poll(&place)).await?.into_inner();
-        let alive = RecordActivityTaskHeartbeatRequest {
+        let heartbeat = RecordActivityTaskHeartbeatRequest {
             task_token: task.task_token.clone(),
             namespace: NAMESPACE.to_owned(),
             ..Default::default()
         };
         let mut meter = Meter::start(&server)?;
         for _ in 0..options.calls {
-            client.record_activity_task_heartbeat(alive.clone()).await?;
+            client.record_activity_task_heartbeat(heartbeat.clone()).await?;
         }
-        figures.add(Axis::Activities, *size, "heartbeat", meter.look(options.calls)?);
+        figures.add(Axis::Activities, *size, "heartbeat", meter.lap(options.calls)?);
         signal_all(&client, &id, 0..options.calls).await?;
-        figures.add(Axis::Activities, *size, "signal", meter.look(options.calls)?);
+        figures.add(Axis::Activities, *size, "signal", meter.lap(options.calls)?);
         client.respond_activity_task_completed(work(task, &place)).await?;
         // Fewer than are pending, and the same number for every size.
-        let ended = options.activities.iter().min().map_or(0, |least| least - 1);
+        let ended = options.activities.iter().min().map_or(0, |lowest| lowest - 1);
         for _ in 0..ended {
             let task = client.poll_activity_task_queue(activity_poll(&place)).await?.into_inner();
             client.respond_activity_task_completed(work(task, &place)).await?;
@@ -264,19 +268,19 @@ async fn standby(options: &Options, figures: &mut Figures) -> anyhow::Result<()>
         let (id, place) = (format!("wide-{size}"), place(&format!("wide-{size}")));
         schedule(&mut client, &place, &id, *size).await?;
         signal_all(&client, &id, 0..1).await?;
-        told(&a, &b, &id).await?;
+        until_replicated(&a, &b, &id).await?;
         // Applying a replicated signal is so cheap that the kernel's CPU clock needs more calls to resolve it.
         let calls = 4 * options.calls;
         let mut meter = Meter::start(&b)?;
         signal_all(&client, &id, 1..calls + 1).await?;
-        told(&a, &b, &id).await?;
-        figures.add(Axis::Standby, *size, "signal", meter.look(calls)?);
+        until_replicated(&a, &b, &id).await?;
+        figures.add(Axis::Standby, *size, "signal", meter.lap(calls)?);
     }
     Ok(())
 }
 
 /// Wait until `to` has received all events that `from` has of a run.
-async fn told(from: &Server, to: &Server, id: &str) -> anyhow::Result<()> {
+async fn until_replicated(from: &Server, to: &Server, id: &str) -> anyhow::Result<()> {
     let expected = last_event(from, id).await?;
     tests::wait::until_async("the standby to catch up", async || {
         let last = last_event(to, id).await.map_err(|error| error.to_string())?;
@@ -290,14 +294,14 @@ async fn told(from: &Server, to: &Server, id: &str) -> anyhow::Result<()> {
 async fn last_event(server: &Server, id: &str) -> anyhow::Result<usize> {
     let client = Raw::connect(server.address(0)).await?.without_redirection();
     let request = json!({"namespace": NAMESPACE, "execution": {"workflowId": id}, "maximumPageSize": 1});
-    let answer = client.call("GetWorkflowExecutionHistoryReverse", request).await;
-    let answer = answer.map_err(|refusal| anyhow::anyhow!("history of {id}: {refusal}"))?;
-    let last = answer["history"]["events"][0]["eventId"].as_str().context("an event has an id")?;
+    let response = client.call("GetWorkflowExecutionHistoryReverse", request).await;
+    let response = response.map_err(|refusal| anyhow::anyhow!("history of {id}: {refusal}"))?;
+    let last = response["history"]["events"][0]["eventId"].as_str().context("an event has an id")?;
     Ok(last.parse()?)
 }
 
 /// Start a run and make it schedule `count` activities.
-async fn schedule(client: &mut Client, place: &Place, id: &str, count: usize) -> anyhow::Result<()> {
+async fn schedule(client: &mut Client, place: &Target, id: &str, count: usize) -> anyhow::Result<()> {
     start(client, place, id, input_of(id)).await?;
     let task = client.poll_workflow_task_queue(workflow_poll(place)).await?.into_inner();
     let command = |number: usize| Command {
@@ -338,7 +342,7 @@ async fn signal_all(client: &Client, id: &str, numbers: std::ops::Range<usize>) 
                     ..Default::default()
                 };
                 while let Err(status) = client.signal_workflow_execution(request.clone()).await {
-                    survive(Err(status)).await?;
+                    back_off_if_retryable(Err(status)).await?;
                 }
             }
             anyhow::Ok(())
@@ -357,11 +361,11 @@ async fn workflow_cost(server: &Server, options: &Options) -> anyhow::Result<Cos
     load(&format!("warm-up-{number}"), 100).run(server.address(0)).await?;
     let mut meter = Meter::start(server)?;
     load(&format!("load-{}", meter.used), options.workflows).run(server.address(0)).await?;
-    meter.look(options.workflows)
+    meter.lap(options.workflows)
 }
 
 /// Start a single-cluster server with `shards` shards.
-async fn alone(shards: usize) -> anyhow::Result<Server> {
+async fn single_cluster(shards: usize) -> anyhow::Result<Server> {
     let server = pair::alone_with_shards("bench-scaling", Keep::OnDisk, shards);
     let request = json!({"namespace": NAMESPACE, "workflowExecutionRetentionPeriod": "86400s"});
     let registered = Raw::connect(server.address(0)).await?.call("RegisterNamespace", request).await;
@@ -369,8 +373,8 @@ async fn alone(shards: usize) -> anyhow::Result<Server> {
     Ok(server)
 }
 
-fn place(queue: &str) -> Place {
-    Place { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() }
+fn place(queue: &str) -> Target {
+    Target { namespace: NAMESPACE.to_owned(), queue: queue.to_owned() }
 }
 
 /// The server's CPU time so far, in milliseconds.
@@ -385,4 +389,4 @@ const LANES: usize = 4;
 /// The number of shards on all other axes.
 const SHARDS: usize = 4;
 /// Maximum ratio between the costs at any two sizes.
-const FLAT: f64 = 1.5;
+const MAX_COST_RATIO: f64 = 1.5;

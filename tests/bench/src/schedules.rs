@@ -62,8 +62,8 @@ struct Costs {
 impl Figures {
     /// Check that schedules kept up, and that nothing costs more than on Temporal's dev server.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
-        let wanted = number(self.meridian.schedules) / 100.0;
-        ensure!(self.meridian.actions_per_second > 0.95 * wanted, "schedules do not keep up");
+        let expected = number(self.meridian.schedules) / 100.0;
+        ensure!(self.meridian.actions_per_second > 0.95 * expected, "schedules do not keep up");
         ensure!(
             self.action_ratio > 1.0 && self.batch_ratio > 1.0,
             "Meridian uses more CPU time than Temporal's dev server"
@@ -74,8 +74,8 @@ impl Figures {
 
 /// Measure both servers.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
-    let temporal = one(Side::Temporal, options.theirs, options.their_batch, options).await?;
-    let meridian = one(Side::Meridian, options.schedules, options.batch, options).await?;
+    let temporal = measure_side(Side::Temporal, options.theirs, options.their_batch, options).await?;
+    let meridian = measure_side(Side::Meridian, options.schedules, options.batch, options).await?;
     Ok(Figures {
         action_ratio: temporal.cpu_ms_per_action / meridian.cpu_ms_per_action,
         batch_ratio: temporal.cpu_ms_per_workflow_of_batch / meridian.cpu_ms_per_workflow_of_batch,
@@ -84,10 +84,10 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     })
 }
 
-async fn one(side: Side, schedules: usize, batch: usize, options: &Options) -> anyhow::Result<Costs> {
+async fn measure_side(side: Side, schedules: usize, batch: usize, options: &Options) -> anyhow::Result<Costs> {
     let server = block_in_place(|| on_disk(side));
     let client = Raw::connect(server.address(0)).await?;
-    each(schedules, &client, schedule).await?;
+    call_concurrently(schedules, &client, schedule).await?;
     let acted = json!({"namespace": "default", "query": "WorkflowType = 'scheduled'"});
     let (before, used, began) = (count(&client, &acted).await?, Usage::of(server.process().id())?, Instant::now());
     tokio::time::sleep(Duration::from_secs(options.seconds)).await;
@@ -100,7 +100,7 @@ async fn one(side: Side, schedules: usize, batch: usize, options: &Options) -> a
     // Use a new server, because the schedules would keep running.
     let server = block_in_place(|| on_disk(side));
     let client = Raw::connect(server.address(0)).await?;
-    each(batch, &client, idle).await?;
+    call_concurrently(batch, &client, idle).await?;
     let all = json!({"namespace": "default", "query": "TaskQueue = 'nobody'"});
     while count(&client, &all).await? < batch {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -110,10 +110,10 @@ async fn one(side: Side, schedules: usize, batch: usize, options: &Options) -> a
         "namespace": "default", "jobId": "all", "reason": "to measure it", "visibilityQuery": all["query"],
         "terminationOperation": {}, "maxOperationsPerSecond": 100_000.0,
     });
-    client.call_patiently("StartBatchOperation", job).await.map_err(told)?;
+    client.call_with_retries("StartBatchOperation", job).await.map_err(to_error)?;
     let described = loop {
         let about = json!({"namespace": "default", "jobId": "all"});
-        let described = client.call_patiently("DescribeBatchOperation", about).await.map_err(told)?;
+        let described = client.call_with_retries("DescribeBatchOperation", about).await.map_err(to_error)?;
         if described["state"] != "BATCH_OPERATION_STATE_RUNNING" {
             break described;
         }
@@ -154,15 +154,15 @@ fn idle(number: usize) -> (&'static str, Value) {
 }
 
 /// Make `times` calls, several concurrently.
-async fn each(times: usize, client: &Raw, call: fn(usize) -> (&'static str, Value)) -> anyhow::Result<()> {
+async fn call_concurrently(times: usize, client: &Raw, call: fn(usize) -> (&'static str, Value)) -> anyhow::Result<()> {
     let mut lanes = JoinSet::new();
     for lane in 0..LANES {
         let client = client.clone();
         lanes.spawn(async move {
             for number in (lane..times).step_by(LANES) {
                 let (rpc, request) = call(number);
-                let answer = client.call_patiently(rpc, request).await;
-                answer.map_err(|refusal| anyhow::anyhow!("{rpc} {number}: {refusal}"))?;
+                let response = client.call_with_retries(rpc, request).await;
+                response.map_err(|refusal| anyhow::anyhow!("{rpc} {number}: {refusal}"))?;
             }
             anyhow::Ok(())
         });
@@ -173,12 +173,12 @@ async fn each(times: usize, client: &Raw, call: fn(usize) -> (&'static str, Valu
     Ok(())
 }
 
-fn told(refusal: Refusal) -> anyhow::Error {
+fn to_error(refusal: Refusal) -> anyhow::Error {
     anyhow::anyhow!("{refusal}")
 }
 
 async fn count(client: &Raw, about: &Value) -> anyhow::Result<usize> {
-    let counted = client.call_patiently("CountWorkflowExecutions", about.clone()).await;
+    let counted = client.call_with_retries("CountWorkflowExecutions", about.clone()).await;
     let counted = counted.map_err(|refusal| anyhow::anyhow!("count: {refusal}"))?;
     // JSON omits a zero count.
     counted["count"].as_str().unwrap_or("0").parse().context("a count")

@@ -10,7 +10,7 @@ use crate::{
     Options, checkpoint,
     load::{Load, Outcome, percentile},
     usage::Usage,
-    worker::Place,
+    worker::Target,
 };
 
 /// Which server.
@@ -51,7 +51,7 @@ pub(crate) fn measure(side: Side, options: &Options) -> anyhow::Result<Figures> 
     let process = server.process().id();
     let runtime = tokio::runtime::Runtime::new()?;
     let run = |queue: String, workflows, concurrency| {
-        let place = Place { namespace: "default".to_owned(), queue };
+        let place = Target { namespace: "default".to_owned(), queue };
         runtime.block_on(Load { place, workflows, concurrency }.run(address))
     };
     run("warm-up".to_owned(), options.warm_up, 10)?;
@@ -67,7 +67,7 @@ pub(crate) fn measure(side: Side, options: &Options) -> anyhow::Result<Figures> 
         levels.push(Level::of(concurrency, &outcome, used));
     }
     let peak_megabytes = Usage::of(process)?.peak_bytes / 1e6;
-    Ok(Figures { first_answer_ms: milliseconds(server.first_answer()), peak_megabytes, levels })
+    Ok(Figures { first_answer_ms: milliseconds(server.time_to_first_response()), peak_megabytes, levels })
 }
 
 fn start(side: Side, options: &Options) -> Server {

@@ -25,13 +25,13 @@ use tonic::{Code, Status};
 use crate::{
     load::{connect, input_of, result, start},
     replication::RETRIED,
-    worker::{self, Client, Place, result_for},
+    worker::{self, Client, Target, result_for},
 };
 
 /// A running load.
 pub(crate) struct Steady {
     addresses: [String; 2],
-    place: Place,
+    place: Target,
     shared: Arc<Shared>,
     workers: JoinSet<()>,
     signalling: JoinSet<()>,
@@ -123,7 +123,7 @@ impl Steady {
     /// Start the load. `runs` must already exist; they receive the signals.
     pub(crate) async fn start(
         addresses: [String; 2],
-        place: Place,
+        place: Target,
         runs: &[String],
         rate: Rate,
     ) -> anyhow::Result<Self> {
@@ -147,7 +147,7 @@ impl Steady {
             }
         }
         let clients = [Raw::connect(&addresses[0]).await?, Raw::connect(&addresses[1]).await?];
-        let clients = clients.map(|client| client.with_deadline(PATIENCE));
+        let clients = clients.map(|client| client.with_deadline(CALL_TIMEOUT));
         let mut signalling = JoinSet::new();
         for id in runs {
             signalling.spawn(signal(clients.clone(), place.namespace.clone(), id.clone(), shared.clone()));
@@ -162,18 +162,18 @@ impl Steady {
     }
 
     /// Reset the longest time between two signals of each run.
-    pub(crate) fn look_from_now_on(&self) {
+    pub(crate) fn reset_stalls(&self) {
         lock(&self.shared.runs).values_mut().for_each(|run| run.longest = Duration::ZERO);
     }
 
     /// For each signalled run, the longest time without a signal since the last reset.
-    pub(crate) fn standstills(&self) -> BTreeMap<String, Duration> {
+    pub(crate) fn longest_stalls(&self) -> BTreeMap<String, Duration> {
         let runs = lock(&self.shared.runs);
         runs.iter().map(|(id, run)| (id.clone(), run.longest.max(run.last.elapsed()))).collect()
     }
 
     /// Whether any run has gone without a signal for longer than a busy machine would explain.
-    pub(crate) fn stands_still(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         lock(&self.shared.runs).values().any(|run| run.last.elapsed() > self.shared.pause + Duration::from_millis(500))
     }
 
@@ -214,7 +214,7 @@ pub(crate) fn latencies<'a>(workflows: impl IntoIterator<Item = &'a (Instant, Du
 /// Start a run that has no worker, so that it only receives signals.
 pub(crate) async fn start_idle(client: &Raw, namespace: &str, id: &str) -> anyhow::Result<()> {
     let start = merged(request::start(id, "nobody"), json!({"namespace": namespace}));
-    let started = client.call_patiently("StartWorkflowExecution", start).await;
+    let started = client.call_with_retries("StartWorkflowExecution", start).await;
     started.map(drop).map_err(|refusal| anyhow::anyhow!("start {id}: {refusal}"))
 }
 
@@ -223,7 +223,7 @@ pub(crate) async fn start_idle(client: &Raw, namespace: &str, id: &str) -> anyho
 async fn start_at(
     rate: f64,
     addresses: [String; 2],
-    place: Place,
+    place: Target,
     shared: Arc<Shared>,
 ) -> anyhow::Result<Vec<(Instant, Duration)>> {
     let mut clients = Vec::new();
@@ -250,12 +250,12 @@ async fn start_at(
     Ok(driven.join_all().await)
 }
 
-async fn drive(mut client: Client, place: &Place, number: usize, shared: &Shared) -> anyhow::Result<()> {
+async fn drive(mut client: Client, place: &Target, number: usize, shared: &Shared) -> anyhow::Result<()> {
     let id = format!("{}-{number}", place.queue);
     let run = start(&mut client, place, &id, input_of(&id)).await.with_context(|| format!("start {id}"))?;
     let mut found = result(&mut client, place, &id, run.clone()).await;
     let is_missing = |error: &anyhow::Error| error.downcast_ref().map(Status::code) == Some(Code::NotFound);
-    let until = Instant::now() + 6 * PATIENCE;
+    let until = Instant::now() + 6 * CALL_TIMEOUT;
     while found.as_ref().is_err_and(is_missing) && Instant::now() < until {
         let Some(_) = lock(&shared.stranded).as_mut().map(|stranded| stranded.insert(number)) else { break };
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -267,7 +267,7 @@ async fn drive(mut client: Client, place: &Place, number: usize, shared: &Shared
 }
 
 /// Process workflow tasks until aborted, because workflows in progress need a worker until the end.
-async fn workflow_worker(mut client: Client, place: Place, shared: Arc<Shared>) {
+async fn workflow_worker(mut client: Client, place: Target, shared: Arc<Shared>) {
     loop {
         let outcome =
             match client.poll_workflow_task_queue(worker::workflow_poll(&place)).await.map(tonic::Response::into_inner)
@@ -279,46 +279,46 @@ async fn workflow_worker(mut client: Client, place: Place, shared: Arc<Shared>) 
                     if let Some(version) = started.map(|event| event.version) {
                         lock(&shared.first_tasks).entry(version).or_insert_with(SystemTime::now);
                     }
-                    let answer = worker::decide(task, &place);
-                    answered(&shared, || {
-                        let (mut client, answer) = (client.clone(), answer.clone());
-                        async move { client.respond_workflow_task_completed(answer).await.map(drop) }
+                    let completion = worker::decide(task, &place);
+                    respond_with_retries(&shared, || {
+                        let (mut client, completion) = (client.clone(), completion.clone());
+                        async move { client.respond_workflow_task_completed(completion).await.map(drop) }
                     })
                     .await
                 }
                 Err(status) => Err(status),
             };
-        survive(outcome, &shared).await;
+        handle_error(outcome, &shared).await;
     }
 }
 
-async fn activity_worker(mut client: Client, place: Place, shared: Arc<Shared>) {
+async fn activity_worker(mut client: Client, place: Target, shared: Arc<Shared>) {
     loop {
         let outcome =
             match client.poll_activity_task_queue(worker::activity_poll(&place)).await.map(tonic::Response::into_inner)
             {
                 Ok(task) if task.task_token.is_empty() => continue,
                 Ok(task) => {
-                    let answer = worker::work(task, &place);
-                    answered(&shared, || {
-                        let (mut client, answer) = (client.clone(), answer.clone());
-                        async move { client.respond_activity_task_completed(answer).await.map(drop) }
+                    let completion = worker::work(task, &place);
+                    respond_with_retries(&shared, || {
+                        let (mut client, completion) = (client.clone(), completion.clone());
+                        async move { client.respond_activity_task_completed(completion).await.map(drop) }
                     })
                     .await
                 }
                 Err(status) => Err(status),
             };
-        survive(outcome, &shared).await;
+        handle_error(outcome, &shared).await;
     }
 }
 
 /// Report the result of a task, retrying as SDKs do.
-async fn answered<F>(shared: &Shared, answer: impl Fn() -> F) -> Result<(), Status>
+async fn respond_with_retries<F>(shared: &Shared, respond: impl Fn() -> F) -> Result<(), Status>
 where
     F: Future<Output = Result<(), Status>>,
 {
     loop {
-        match answer().await {
+        match respond().await {
             Err(status) if RETRIED.contains(&status.code()) => {
                 shared.repeated();
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -330,7 +330,7 @@ where
 
 /// Back off after an error. Errors that SDKs retry, and tasks lost while a worker had them, are tolerated; others are
 /// recorded as fatal.
-async fn survive(outcome: Result<(), Status>, shared: &Shared) {
+async fn handle_error(outcome: Result<(), Status>, shared: &Shared) {
     let Err(status) = outcome else { return };
     let is_lost_task = status.code() == Code::NotFound;
     let is_late = matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded);
@@ -349,9 +349,9 @@ async fn signal(clients: [Raw; 2], namespace: String, id: String, shared: Arc<Sh
         }
         let name = format!("{id}-{number}");
         let fields = json!({"namespace": namespace, "signalName": name, "requestId": name});
-        let run = part(&id, number / SIGNALS_OF_A_RUN);
+        let run = part(&id, number / SIGNALS_PER_RUN);
         if 0 < number
-            && number % SIGNALS_OF_A_RUN == 0
+            && number % SIGNALS_PER_RUN == 0
             && let Err(error) = start_idle(&clients[1], &namespace, &run).await
         {
             return shared.fatal(error);
@@ -402,7 +402,7 @@ async fn stored(client: &Raw, namespace: &str, id: &str) -> anyhow::Result<(Vec<
 }
 
 /// The history of a run once it is identical at both addresses; `None` if it does not converge.
-async fn alike(clients: &[Raw; 2], namespace: &str, id: &str) -> anyhow::Result<Option<Vec<Value>>> {
+async fn converged_history(clients: &[Raw; 2], namespace: &str, id: &str) -> anyhow::Result<Option<Vec<Value>>> {
     for _ in 0..100 {
         if let (Ok(a), Ok(b)) = (stored(&clients[0], namespace, id).await, stored(&clients[1], namespace, id).await)
             && a.0 == b.0
@@ -418,7 +418,7 @@ async fn alike(clients: &[Raw; 2], namespace: &str, id: &str) -> anyhow::Result<
 async fn differing(clients: &[Raw; 2], namespace: &str, ids: impl Iterator<Item = String>) -> anyhow::Result<usize> {
     let mut differing = 0;
     for id in ids {
-        let events = alike(clients, namespace, &id).await?.unwrap_or_default();
+        let events = converged_history(clients, namespace, &id).await?.unwrap_or_default();
         let count =
             |kind: &str| events.iter().filter(|event| event["eventType"] == format!("EVENT_TYPE_{kind}")).count();
         let once = ["WORKFLOW_EXECUTION_STARTED", "ACTIVITY_TASK_COMPLETED", "WORKFLOW_EXECUTION_COMPLETED"];
@@ -433,8 +433,8 @@ async fn check_signals(clients: &[Raw; 2], namespace: &str, shared: &Shared) -> 
     let runs = std::mem::take(&mut *lock(&shared.runs));
     for (id, run) in runs {
         let mut events = Vec::new();
-        for number in 0..run.signals.len().div_ceil(SIGNALS_OF_A_RUN) {
-            events.extend(alike(clients, namespace, &part(&id, number)).await?.unwrap_or_default());
+        for number in 0..run.signals.len().div_ceil(SIGNALS_PER_RUN) {
+            events.extend(converged_history(clients, namespace, &part(&id, number)).await?.unwrap_or_default());
         }
         let name =
             |event: &Value| event["workflowExecutionSignaledEventAttributes"]["signalName"].as_str().map(str::to_owned);
@@ -448,7 +448,7 @@ async fn check_signals(clients: &[Raw; 2], namespace: &str, shared: &Shared) -> 
 }
 
 /// A run rejects more than 10,000 signals, so another run takes over before that limit.
-const SIGNALS_OF_A_RUN: usize = 9_000;
+const SIGNALS_PER_RUN: usize = 9_000;
 
 /// How long SDKs wait for a response before they retry.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);

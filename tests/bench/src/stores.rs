@@ -23,7 +23,7 @@ use crate::{
     load::{Load, percentile},
     side::milliseconds,
     usage::Usage,
-    worker::Place,
+    worker::Target,
 };
 
 /// Measures one cluster on each kind of database.
@@ -112,7 +112,7 @@ pub(crate) async fn start(stores: &[&Datastore], more: &str) -> anyhow::Result<S
 }
 
 fn load(queue: &str, workflows: usize, concurrency: usize) -> Load {
-    Load { place: Place { namespace: "default".into(), queue: queue.into() }, workflows, concurrency }
+    Load { place: Target { namespace: "default".into(), queue: queue.into() }, workflows, concurrency }
 }
 
 async fn levels(server: &Server, options: &Options, counters: impl Fn() -> Counters) -> anyhow::Result<Value> {
@@ -142,10 +142,10 @@ async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Val
     let probing = probe(&client, format!("probe-{concurrency}"), 200);
     // Warm up: the first search loads much of the search engine.
     probe(&client, format!("first-{concurrency}"), 1).await?;
-    let beside = load(&format!("beside-{concurrency}"), 1_000_000, concurrency);
+    let background = load(&format!("beside-{concurrency}"), 1_000_000, concurrency);
     let mut times = tokio::select! {
         times = probing => times?,
-        ended = beside.run(server.address(0)) => anyhow::bail!("the load ended: {ended:?}"),
+        ended = background.run(server.address(0)) => anyhow::bail!("the load ended: {ended:?}"),
     };
     times.sort_unstable();
     Ok(json!({"p50_ms": milliseconds(percentile(&times, 50)), "p99_ms": milliseconds(percentile(&times, 99))}))
@@ -153,16 +153,16 @@ async fn listed_after(server: &Server, concurrency: usize) -> anyhow::Result<Val
 
 /// A single query checks all runs that are still missing, so that polling is not the search engine's main load.
 async fn probe(client: &Client, name: String, runs: usize) -> anyhow::Result<Vec<Duration>> {
-    let (tell, started) = mpsc::channel();
+    let (sender, started) = mpsc::channel();
     let starting = async {
         for id in (0..runs).map(|number| format!("{name}-{number}")) {
             client.call("StartWorkflowExecution", request::start(&id, &name)).await.map_err(anyhow::Error::msg)?;
-            tell.send((id, Instant::now()))?;
+            sender.send((id, Instant::now()))?;
             sleep(Duration::from_millis(170)).await;
         }
         anyhow::Ok(())
     };
-    let looking = async {
+    let polling = async {
         let (mut missing, mut times) = (BTreeMap::new(), Vec::new());
         while times.len() < runs {
             sleep(Duration::from_millis(50)).await;
@@ -177,5 +177,5 @@ async fn probe(client: &Client, name: String, runs: usize) -> anyhow::Result<Vec
         }
         Ok(times)
     };
-    Ok(tokio::try_join!(starting, looking)?.1)
+    Ok(tokio::try_join!(starting, polling)?.1)
 }

@@ -77,11 +77,11 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         let schedule = |name: &str| format!("{kind}-{name}");
         block_in_place(|| {
             for (name, sdk) in &sdks {
-                let wanted = json!({
+                let request = json!({
                     "address": addresses[0], "queue": name, "id": schedule(name), "workflow": "Greeting",
                     "args": ["Ada"], "every": 1,
                 });
-                sdk.ask("schedule", wanted).map_err(anyhow::Error::msg)?;
+                sdk.ask("schedule", request).map_err(anyhow::Error::msg)?;
             }
             anyhow::Ok(())
         })?;
@@ -92,7 +92,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
             let outcome = block_in_place(|| cli::meridian(&[&command, flags].concat()));
             ensure!(outcome.success, "failover {round}: {}", outcome.err);
         }
-        tokio::time::sleep(CALM).await;
+        tokio::time::sleep(SETTLE_TIME).await;
         let mut actions = Actions { moves: options.moves, ..Actions::default() };
         for (name, sdk) in &sdks {
             let id = schedule(name);
@@ -115,11 +115,11 @@ async fn count(addresses: &[String; 2], schedule: &str, actions: &mut Actions) -
         let time = |id: &String| id.strip_prefix(schedule)?.strip_prefix('-')?.parse::<Timestamp>().ok();
         let times: BTreeSet<i64> = runs.keys().filter_map(time).map(|time| time.seconds).collect();
         let (first, last) = times.first().zip(times.last()).context("the schedule has not acted")?;
-        let wanted = usize::try_from(last - first + 1)?;
-        actions.lost += wanted - times.len();
+        let expected = usize::try_from(last - first + 1)?;
+        actions.lost += expected - times.len();
         // Both clusters have the same runs, so count these only once.
         if cluster == 1 {
-            actions.times += wanted;
+            actions.times += expected;
             for (id, count) in runs.iter().filter(|(_, count)| **count > 1) {
                 actions.doubled += count - 1;
                 actions.unreported += usize::from(!reported.contains(id));
@@ -134,7 +134,7 @@ async fn closed_runs(client: &Raw, schedule: &str) -> anyhow::Result<BTreeMap<St
     let about = |query: String| json!({"namespace": "default", "query": query});
     loop {
         let open = about(format!("TemporalScheduledById = '{schedule}' AND ExecutionStatus = 'Running'"));
-        let open = client.call_patiently("CountWorkflowExecutions", open).await.map_err(told)?;
+        let open = client.call_with_retries("CountWorkflowExecutions", open).await.map_err(to_error)?;
         if open["count"].as_str().is_none_or(|count| count == "0") {
             break;
         }
@@ -144,7 +144,7 @@ async fn closed_runs(client: &Raw, schedule: &str) -> anyhow::Result<BTreeMap<St
     loop {
         let mut request = about(format!("TemporalScheduledById = '{schedule}'"));
         (request["pageSize"], request["nextPageToken"]) = (1_000.into(), token);
-        let page = client.call_patiently("ListWorkflowExecutions", request).await.map_err(told)?;
+        let page = client.call_with_retries("ListWorkflowExecutions", request).await.map_err(to_error)?;
         for execution in page["executions"].as_array().into_iter().flatten() {
             let id = execution["execution"]["workflowId"].as_str().context("a workflow id")?;
             *runs.entry(id.to_owned()).or_default() += 1;
@@ -161,7 +161,7 @@ async fn reported(client: &Raw) -> anyhow::Result<BTreeSet<String>> {
     let (mut reported, mut token) = (BTreeSet::new(), json!(""));
     loop {
         let request = json!({"namespace": "default", "nextPageToken": token});
-        let page = client.call_patiently("ListDivergences", request).await.map_err(told)?;
+        let page = client.call_with_retries("ListDivergences", request).await.map_err(to_error)?;
         let runs = page["runs"].as_array().into_iter().flatten();
         reported.extend(runs.filter_map(|run| run["workflowId"].as_str()).map(str::to_owned));
         token = page["nextPageToken"].clone();
@@ -171,7 +171,7 @@ async fn reported(client: &Raw) -> anyhow::Result<BTreeSet<String>> {
     }
 }
 
-fn told(refusal: Refusal) -> anyhow::Error {
+fn to_error(refusal: Refusal) -> anyhow::Error {
     anyhow::anyhow!("{refusal}")
 }
 
@@ -179,4 +179,4 @@ const LANGUAGES: [(&str, Language); 3] =
     [("python", Language::Python), ("typescript", Language::TypeScript), ("go", Language::Go)];
 
 /// Time for replication to catch up.
-const CALM: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);

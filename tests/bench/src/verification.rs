@@ -54,9 +54,9 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     while let Some(ended) = starts.join_next().await {
         ended??;
     }
-    let alike = tests::wait::until_async("the clusters to converge", async || {
-        let answer = verify(&a, 10);
-        if answer["same"] == true { Ok(answer) } else { Err(answer.to_string()) }
+    let identical = tests::wait::until_async("the clusters to converge", async || {
+        let report = verify(&a, 10);
+        if report["same"] == true { Ok(report) } else { Err(report.to_string()) }
     })
     .await;
     // With the link cut, `a` keeps writing. `b` does not receive the writes, but still responds.
@@ -64,22 +64,22 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
     let made = 64.min(options.runs);
     for number in 0..made {
         let signal = merged(request::signal(&id(number)), json!({"namespace": NAMESPACE}));
-        client.call_patiently("SignalWorkflowExecution", signal).await.map_err(|why| anyhow::anyhow!("{why}"))?;
+        client.call_with_retries("SignalWorkflowExecution", signal).await.map_err(|why| anyhow::anyhow!("{why}"))?;
     }
-    let apart = verify(&a, 0);
+    let diverged = verify(&a, 0);
     drop(to_b);
     Ok(Figures {
         runs: options.runs,
-        alike_runs_per_second: rate(&alike),
-        one_by_one_runs_per_second: rate(&apart),
-        found: apart["differences"].as_array().map_or(0, Vec::len),
+        alike_runs_per_second: rate(&identical),
+        one_by_one_runs_per_second: rate(&diverged),
+        found: diverged["differences"].as_array().map_or(0, Vec::len),
         made,
     })
 }
 
 async fn start(client: &Raw, number: usize) -> anyhow::Result<()> {
     let start = merged(request::start(&id(number), "nobody"), json!({"namespace": NAMESPACE}));
-    let started = client.call_patiently("StartWorkflowExecution", start).await;
+    let started = client.call_with_retries("StartWorkflowExecution", start).await;
     started.map(drop).map_err(|refusal| anyhow::anyhow!("start: {refusal}"))
 }
 
@@ -95,9 +95,9 @@ fn verify(server: &Server, patience: u32) -> Value {
     serde_json::from_str(&outcome.out).unwrap_or_else(|_| json!({"failed": outcome.err}))
 }
 
-fn rate(answer: &Value) -> f64 {
-    let runs = answer["runs_here"].as_f64().unwrap_or_default();
-    runs / answer["seconds"].as_f64().unwrap_or(f64::INFINITY)
+fn rate(report: &Value) -> f64 {
+    let runs = report["runs_here"].as_f64().unwrap_or_default();
+    runs / report["seconds"].as_f64().unwrap_or(f64::INFINITY)
 }
 
 /// Number of concurrent starts.

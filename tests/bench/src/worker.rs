@@ -27,7 +27,7 @@ use tonic::{
 use crate::replication::RETRIED;
 
 /// The long-poll timeout that SDKs use.
-const POLL: Duration = Duration::from_secs(70);
+const POLL_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// A client with its own connection.
 pub(crate) type Client = WorkflowServiceClient<InterceptedService<Channel, Bearer>>;
@@ -47,13 +47,13 @@ impl Interceptor for Bearer {
 
 /// The namespace and task queue that workers poll.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Target {
     pub(crate) namespace: String,
     pub(crate) queue: String,
 }
 
 /// Start `pollers` pollers each for workflow tasks and activity tasks. They run until the set is dropped.
-pub(crate) fn start(workflow: &Client, activity: &Client, place: &Place, pollers: usize) -> JoinSet<Status> {
+pub(crate) fn start(workflow: &Client, activity: &Client, place: &Target, pollers: usize) -> JoinSet<Status> {
     let mut workers = JoinSet::new();
     for _ in 0..pollers {
         workers.spawn(workflow_worker(workflow.clone(), place.clone()));
@@ -63,7 +63,7 @@ pub(crate) fn start(workflow: &Client, activity: &Client, place: &Place, pollers
 }
 
 /// A poll for a workflow task.
-pub(crate) fn workflow_poll(place: &Place) -> Request<PollWorkflowTaskQueueRequest> {
+pub(crate) fn workflow_poll(place: &Target) -> Request<PollWorkflowTaskQueueRequest> {
     with_deadline(PollWorkflowTaskQueueRequest {
         namespace: place.namespace.clone(),
         task_queue: Some(queue_named(&place.queue)),
@@ -73,7 +73,7 @@ pub(crate) fn workflow_poll(place: &Place) -> Request<PollWorkflowTaskQueueReque
 }
 
 /// A poll for an activity task.
-pub(crate) fn activity_poll(place: &Place) -> Request<PollActivityTaskQueueRequest> {
+pub(crate) fn activity_poll(place: &Target) -> Request<PollActivityTaskQueueRequest> {
     with_deadline(PollActivityTaskQueueRequest {
         namespace: place.namespace.clone(),
         task_queue: Some(queue_named(&place.queue)),
@@ -83,37 +83,37 @@ pub(crate) fn activity_poll(place: &Place) -> Request<PollActivityTaskQueueReque
 }
 
 /// Returns only on a non-retryable error.
-async fn workflow_worker(mut client: Client, place: Place) -> Status {
+async fn workflow_worker(mut client: Client, place: Target) -> Status {
     loop {
-        let answered =
+        let outcome =
             match client.poll_workflow_task_queue(workflow_poll(&place)).await.map(tonic::Response::into_inner) {
                 Ok(task) if task.task_token.is_empty() => continue,
                 Ok(task) => client.respond_workflow_task_completed(decide(task, &place)).await.map(drop),
                 Err(status) => Err(status),
             };
-        if let Err(status) = survive(answered).await {
+        if let Err(status) = back_off_if_retryable(outcome).await {
             return status;
         }
     }
 }
 
 /// Returns only on a non-retryable error.
-async fn activity_worker(mut client: Client, place: Place) -> Status {
+async fn activity_worker(mut client: Client, place: Target) -> Status {
     loop {
-        let answered =
+        let outcome =
             match client.poll_activity_task_queue(activity_poll(&place)).await.map(tonic::Response::into_inner) {
                 Ok(task) if task.task_token.is_empty() => continue,
                 Ok(task) => client.respond_activity_task_completed(work(task, &place)).await.map(drop),
                 Err(status) => Err(status),
             };
-        if let Err(status) = survive(answered).await {
+        if let Err(status) = back_off_if_retryable(outcome).await {
             return status;
         }
     }
 }
 
 /// Schedule one activity with the workflow's input, then complete the workflow with the activity's result.
-pub(crate) fn decide(task: PollWorkflowTaskQueueResponse, place: &Place) -> RespondWorkflowTaskCompletedRequest {
+pub(crate) fn decide(task: PollWorkflowTaskQueueResponse, place: &Target) -> RespondWorkflowTaskCompletedRequest {
     let events = task.history.unwrap_or_default().events;
     let command = match events.iter().rev().find_map(activity_result) {
         Some(result) => Command {
@@ -147,7 +147,7 @@ pub(crate) fn decide(task: PollWorkflowTaskQueueResponse, place: &Place) -> Resp
     }
 }
 
-pub(crate) fn work(task: PollActivityTaskQueueResponse, place: &Place) -> RespondActivityTaskCompletedRequest {
+pub(crate) fn work(task: PollActivityTaskQueueResponse, place: &Target) -> RespondActivityTaskCompletedRequest {
     RespondActivityTaskCompletedRequest {
         task_token: task.task_token,
         result: task.input.map(result_for),
@@ -184,14 +184,14 @@ pub(crate) fn queue_named(name: &str) -> TaskQueue {
 
 pub(crate) fn with_deadline<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(POLL);
+    request.set_timeout(POLL_TIMEOUT);
     request
 }
 
 /// Back off after an error that SDKs retry; return any other error.
-pub(crate) async fn survive(answered: Result<(), Status>) -> Result<(), Status> {
+pub(crate) async fn back_off_if_retryable(outcome: Result<(), Status>) -> Result<(), Status> {
     use tonic::Code::{Cancelled, DeadlineExceeded};
-    match answered {
+    match outcome {
         Err(status) if [Cancelled, DeadlineExceeded].contains(&status.code()) || RETRIED.contains(&status.code()) => {
             tokio::time::sleep(Duration::from_millis(100)).await;
             Ok(())

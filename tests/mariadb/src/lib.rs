@@ -33,7 +33,7 @@ impl Server {
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
         let user = kept::other_user(&["mysql"]);
-        Self(Kept::start(KEEPER, kept::folder("mariadb", user), &programs(), user, settings))
+        Self(Kept::start(KEEPER, kept::folder("mariadb", user), &bin_dir(), user, settings))
     }
 
     /// The URL of a database on this server, which need not exist. The system database `mysql` always exists.
@@ -80,7 +80,7 @@ impl Server {
     /// If the query fails.
     #[must_use]
     pub fn ask(&self, database: &str, query: &str) -> String {
-        let mut command = Command::new(programs().join("mariadb"));
+        let mut command = Command::new(bin_dir().join("mariadb"));
         command.args(["--no-defaults", "--batch", "--skip-column-names", "--user=root"]);
         command.arg(format!("--socket={}", self.socket().display())).args(["-e", query, database]);
         let output = command.output().expect("run mariadb");
@@ -95,7 +95,7 @@ impl Server {
     /// If there is no such database.
     #[must_use]
     pub fn dump(&self, database: &str) -> String {
-        let mut command = Command::new(programs().join("mariadb-dump"));
+        let mut command = Command::new(bin_dir().join("mariadb-dump"));
         command
             .args(["--no-defaults", "--user=root", "--hex-blob"])
             .arg(format!("--socket={}", self.socket().display()));
@@ -115,17 +115,17 @@ impl Server {
 
     /// Kills the server with `kill -9`.
     pub fn kill(&self) {
-        self.0.tell("kill");
+        self.0.send_command("kill");
     }
 
     /// Start again after [`Self::kill`].
     pub fn restart(&self) {
-        self.0.tell("start");
+        self.0.send_command("start");
     }
 }
 
 /// The folder of MariaDB's binaries, from the search path.
-fn programs() -> PathBuf {
+fn bin_dir() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_whole = |folder: &PathBuf| ["mariadb", "mariadb-install-db"].iter().all(|name| folder.join(name).exists());
     std::env::split_paths(&path).find(is_whole).unwrap_or_else(|| {

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_that_somebody_listens_on_are_passed_over() {
+    fn ports_in_use_are_skipped() {
         let (mut holders, test) = (Holders::new(), Arc::default());
         assert_eq!(holders.give(2, &test, |place| place != 1), Some(2));
         assert_eq!(holders.give(1, &test, |_| false), None);

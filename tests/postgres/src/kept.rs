@@ -34,14 +34,14 @@ impl Kept {
     ///
     /// If the server does not start.
     #[must_use]
-    pub fn start(script: &str, folder: PathBuf, programs: &Path, user: Option<&str>, settings: &[&str]) -> Self {
+    pub fn start(script: &str, folder: PathBuf, bin_dir: &Path, user: Option<&str>, settings: &[&str]) -> Self {
         let mut command = Command::new("sh");
-        command.arg("-c").arg(script).arg("keeper").args([&folder, programs]).arg(user.unwrap_or_default());
+        command.arg("-c").arg(script).arg("keeper").args([&folder, bin_dir]).arg(user.unwrap_or_default());
         command.args(settings).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("start sh");
         let (input, output) = (child.stdin.take(), child.stdout.take().expect("piped"));
         let kept = Self { folder, keeper: Mutex::new(Keeper { child, input, output: BufReader::new(output) }) };
-        kept.tell("start");
+        kept.send_command("start");
         kept
     }
 
@@ -56,13 +56,13 @@ impl Kept {
     /// # Panics
     ///
     /// If the command fails.
-    pub fn tell(&self, command: &str) {
+    pub fn send_command(&self, command: &str) {
         let mut keeper = self.keeper.lock().expect("a test that failed is over");
         let input = keeper.input.as_mut().expect("not ended");
         input.write_all(format!("{command}\n").as_bytes()).expect("the keeper lives");
-        let mut answer = String::new();
-        keeper.output.read_line(&mut answer).expect("the keeper answers");
-        assert_eq!(answer.trim(), "done", "{command}: see {}", self.folder.join("log").display());
+        let mut response = String::new();
+        keeper.output.read_line(&mut response).expect("the keeper answers");
+        assert_eq!(response.trim(), "done", "{command}: see {}", self.folder.join("log").display());
     }
 }
 
@@ -97,13 +97,13 @@ pub fn other_user(users: &[&'static str]) -> Option<&'static str> {
 pub fn folder(kind: &str, user: Option<&str>) -> PathBuf {
     static NEXT: AtomicU32 = AtomicU32::new(1);
     let name = format!("{kind}-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let build = std::env::current_exe().ok().and_then(|program| {
-        let target = program.ancestors().find(|folder| folder.join("CACHEDIR.TAG").exists())?;
+    let build = std::env::current_exe().ok().and_then(|binary| {
+        let target = binary.ancestors().find(|folder| folder.join("CACHEDIR.TAG").exists())?;
         Some(target.join("tmp"))
     });
     for parent in build.into_iter().chain([std::env::temp_dir()]) {
         let folder = parent.join(&name);
-        if folder.as_os_str().len() > LONGEST_FOLDER || fs::create_dir_all(&folder).is_err() {
+        if folder.as_os_str().len() > MAX_FOLDER_PATH_LEN || fs::create_dir_all(&folder).is_err() {
             continue;
         }
         let Some(user) = user else { return folder };
@@ -119,4 +119,4 @@ pub fn folder(kind: &str, user: Option<&str>) -> PathBuf {
 }
 
 /// A socket path has at most 107 bytes.
-const LONGEST_FOLDER: usize = 80;
+const MAX_FOLDER_PATH_LEN: usize = 80;

@@ -46,7 +46,7 @@ impl Server {
     }
 
     fn start_in(folder: PathBuf, user: Option<&str>, settings: &[&str]) -> Self {
-        Self(Kept::start(KEEPER, folder, &programs(), user, settings))
+        Self(Kept::start(KEEPER, folder, &bin_dir(), user, settings))
     }
 
     /// The URL of a database on this server, which need not exist. The database `postgres` always exists.
@@ -87,7 +87,7 @@ impl Server {
     /// If the query fails.
     #[must_use]
     pub fn ask(&self, database: &str, query: &str) -> String {
-        let mut command = Command::new(programs().join("psql"));
+        let mut command = Command::new(bin_dir().join("psql"));
         command.args(["-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-d", &self.url(database), "-c", query]);
         let output = command.output().expect("run psql");
         assert!(output.status.success(), "{query}: {}", String::from_utf8_lossy(&output.stderr));
@@ -105,7 +105,7 @@ impl Server {
 
     /// Kills the server and all its connections immediately, as a power loss would.
     pub fn kill(&self) {
-        self.0.tell("kill");
+        self.0.send_command("kill");
     }
 
     /// Creates a standby that has this server's current data and receives no further changes.
@@ -117,7 +117,7 @@ impl Server {
     pub fn standby(&self) -> Self {
         let (user, folder) = (user(), kept::folder("postgres", user()));
         let data = folder.join("data");
-        let mut copy = Command::new(programs().join("pg_basebackup"));
+        let mut copy = Command::new(bin_dir().join("pg_basebackup"));
         copy.args(["--checkpoint=fast", "--no-sync", "--dbname", &self.url("postgres"), "--pgdata"]).arg(&data);
         assert!(copy.status().expect("run pg_basebackup").success());
         fs::write(data.join("standby.signal"), "").expect("write a file");
@@ -129,12 +129,12 @@ impl Server {
 
     /// Start again after [`Self::kill`].
     pub fn restart(&self) {
-        self.0.tell("start");
+        self.0.send_command("start");
     }
 }
 
 /// The folder of PostgreSQL's binaries: the newest Debian version, or else from the search path.
-fn programs() -> PathBuf {
+fn bin_dir() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<(u32, PathBuf)> = versions
         .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path().join("bin"))))
@@ -142,7 +142,7 @@ fn programs() -> PathBuf {
     found.sort();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let all = found.into_iter().rev().map(|(_, folder)| folder).chain(std::env::split_paths(&path));
-    let is_whole = |folder: &PathBuf| ["initdb", "pg_ctl", "psql"].iter().all(|program| folder.join(program).exists());
+    let is_whole = |folder: &PathBuf| ["initdb", "pg_ctl", "psql"].iter().all(|binary| folder.join(binary).exists());
     all.into_iter().find(is_whole).unwrap_or_else(|| {
         panic!(
             "PostgreSQL 15 or newer is not installed (Debian: apt-get install postgresql, which tests/run does as root)"

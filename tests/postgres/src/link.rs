@@ -18,7 +18,9 @@ use std::{
 mod mariadb;
 mod postgres;
 
-pub use self::{mariadb::DOUBTS as MARIADB_DOUBTS, postgres::DOUBTS as POSTGRES_DOUBTS};
+pub use self::{
+    mariadb::AMBIGUOUS_ERRORS as MARIADB_AMBIGUOUS_ERRORS, postgres::AMBIGUOUS_ERRORS as POSTGRES_AMBIGUOUS_ERRORS,
+};
 
 /// A proxy to a server, on its own port.
 #[derive(Debug)]
@@ -34,14 +36,14 @@ struct State {
     is_lost: AtomicBool,
     /// Whether to drop all traffic from the next commit on.
     loses_commit: AtomicBool,
-    doubts: Mutex<VecDeque<Doubt>>,
+    injected_errors: Mutex<VecDeque<AmbiguousError>>,
     /// The delay of each response, in microseconds.
     late: AtomicU64,
 }
 
 /// An error that a client receives in place of its commit's success, leaving the outcome unknown.
 #[derive(Clone, Copy, Debug)]
-pub struct Doubt {
+pub struct AmbiguousError {
     /// The severity, in PostgreSQL's terms. After anything but an `ERROR` the connection is closed.
     pub severity: &'static str,
     /// The SQLSTATE, for MariaDB preceded by the error number: `1053 08S01`.
@@ -65,7 +67,7 @@ trait Protocol: Send + 'static {
     fn is_last(message: &[u8]) -> bool;
 
     /// Encodes the error that replaces a response whose last message is `end`.
-    fn doubt(doubt: Doubt, end: &[u8]) -> Vec<u8>;
+    fn encode_error(injected: AmbiguousError, end: &[u8]) -> Vec<u8>;
 }
 
 impl Link {
@@ -98,7 +100,7 @@ impl Link {
             for stream in listener.incoming().map_while(Result::ok) {
                 let server = passes.server.lock().expect("whole").clone();
                 // If the server is unreachable, the client's connection is dropped.
-                let _ = pass(stream, &server, client(), &passes);
+                let _ = forward(stream, &server, client(), &passes);
             }
         });
         Self { port, state }
@@ -109,7 +111,7 @@ impl Link {
     /// # Panics
     ///
     /// If a proxy thread has panicked.
-    pub fn lead_to(&self, folder: &Path) {
+    pub fn redirect_to(&self, folder: &Path) {
         let mut server = self.state.server.lock().expect("whole");
         *server = folder.join(server.file_name().expect("a socket"));
     }
@@ -150,8 +152,8 @@ impl Link {
     /// # Panics
     ///
     /// If a proxy thread has panicked.
-    pub fn doubt(&self, doubt: Doubt) {
-        self.state.doubts.lock().expect("no panic here").push_back(doubt);
+    pub fn inject_error(&self, injected: AmbiguousError) {
+        self.state.injected_errors.lock().expect("no panic here").push_back(injected);
     }
 
     /// The number of injected errors that have not been sent yet.
@@ -160,21 +162,23 @@ impl Link {
     ///
     /// If a proxy thread has panicked.
     #[must_use]
-    pub fn doubts(&self) -> usize {
-        self.state.doubts.lock().expect("no panic here").len()
+    pub fn pending_errors(&self) -> usize {
+        self.state.injected_errors.lock().expect("no panic here").len()
     }
 }
 
-fn pass<P: Protocol>(client: TcpStream, server: &Path, protocol: P, state: &Arc<State>) -> io::Result<()> {
+fn forward<P: Protocol>(client: TcpStream, server: &Path, protocol: P, state: &Arc<State>) -> io::Result<()> {
     let server = UnixStream::connect(server)?;
     client.set_nodelay(true)?;
     let commits = Arc::new(AtomicBool::new(false));
     let ends = (client.try_clone()?, server.try_clone()?);
     let (noted, lost) = (Arc::clone(&commits), Arc::clone(state));
-    thread::spawn(move || until_lost(ends, &lost, |client, server| ask(client, server, protocol, &noted, &lost)));
+    thread::spawn(move || {
+        until_lost(ends, &lost, |client, server| forward_requests(client, server, protocol, &noted, &lost))
+    });
     let lost = Arc::clone(state);
     thread::spawn(move || {
-        until_lost((client, server), &lost, |client, server| answer::<P>(client, server, &commits, &lost))
+        until_lost((client, server), &lost, |client, server| forward_responses::<P>(client, server, &commits, &lost))
     });
     Ok(())
 }
@@ -194,7 +198,7 @@ fn until_lost(
     let _ = server.shutdown(Shutdown::Both);
 }
 
-fn ask(
+fn forward_requests(
     client: &mut TcpStream,
     server: &mut UnixStream,
     mut protocol: impl Protocol,
@@ -218,7 +222,7 @@ fn ask(
     }
 }
 
-fn answer<P: Protocol>(
+fn forward_responses<P: Protocol>(
     client: &mut TcpStream,
     server: &mut UnixStream,
     commits: &AtomicBool,
@@ -232,17 +236,17 @@ fn answer<P: Protocol>(
         if P::is_last(&message) {
             thread::sleep(Duration::from_micros(state.late.load(Ordering::SeqCst)));
         }
-        let mut doubts = state.doubts.lock().expect("no panic here");
-        let doubt = doubts.front().copied().filter(|_| commits.load(Ordering::SeqCst));
+        let mut injected_errors = state.injected_errors.lock().expect("no panic here");
+        let injected = injected_errors.front().copied().filter(|_| commits.load(Ordering::SeqCst));
         if P::is_last(&message) {
             commits.store(false, Ordering::SeqCst);
         }
-        match doubt {
+        match injected {
             None => client.write_all(&message)?,
-            Some(doubt) if P::is_last(&message) => {
-                doubts.pop_front();
-                client.write_all(&P::doubt(doubt, &message))?;
-                if doubt.severity != "ERROR" {
+            Some(injected) if P::is_last(&message) => {
+                injected_errors.pop_front();
+                client.write_all(&P::encode_error(injected, &message))?;
+                if injected.severity != "ERROR" {
                     return Ok(());
                 }
             }

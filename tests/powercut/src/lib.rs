@@ -70,7 +70,7 @@ unsafe fn remember_write(path: Option<PathBuf>, buffer: *const c_void, written: 
 }
 
 /// Replays a file's recorded changes. The lock is held throughout, so that two syncs stay in order.
-fn play(path: &Path) {
+fn replay(path: &Path) {
     if env::var_os("POWERCUT_LIES").is_some() && path.as_os_str().as_bytes().ends_with(b"-wal") {
         return;
     }
@@ -152,7 +152,7 @@ pub extern "C" fn ftruncate64(descriptor: c_int, length: off_t) -> c_int {
 pub extern "C" fn fsync(descriptor: c_int) -> c_int {
     match database(descriptor) {
         Some(path) => {
-            play(&path);
+            replay(&path);
             0
         }
         // SAFETY: the argument is forwarded unchanged.

@@ -15,7 +15,7 @@ pub enum Fault {
     #[default]
     None,
     /// A batch that changes a shard is written, but its client gets a timeout.
-    AnswerIsLost,
+    ResponseIsLost,
     /// The client of such a batch gets a timeout, and the batch is held until [`Link::release`].
     BatchIsLate,
     /// Such a batch is written. Its response is lost, and the fault becomes [`Self::NoQuorum`].
@@ -71,7 +71,7 @@ impl Link {
         let link =
             Self { address: listener.local_addr().expect("an address").to_string(), node, state: Arc::default() };
         let passing = link.clone();
-        thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(passing.pass(client))));
+        thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(passing.forward(client))));
         link
     }
 
@@ -98,17 +98,17 @@ impl Link {
         self.state.lock().expect("no panic here")
     }
 
-    fn pass(&self, from: TcpStream) -> io::Result<()> {
+    fn forward(&self, from: TcpStream) -> io::Result<()> {
         let node = TcpStream::connect(&self.node)?;
         node.set_nodelay(true).and(from.set_nodelay(true))?;
         let client = Arc::new(Mutex::new((from.try_clone()?, BTreeSet::new())));
-        let (link, answers, answered) = (self.clone(), node.try_clone()?, client.clone());
-        thread::spawn(move || link.ask(from, &node, &client).or_else(|_| node.shutdown(Shutdown::Both)));
-        thread::spawn(move || answer(answers, &answered));
+        let (link, responses, shared_client) = (self.clone(), node.try_clone()?, client.clone());
+        thread::spawn(move || link.forward_requests(from, &node, &client).or_else(|_| node.shutdown(Shutdown::Both)));
+        thread::spawn(move || forward_responses(responses, &shared_client));
         Ok(())
     }
 
-    fn ask(&self, from: TcpStream, mut node: &TcpStream, client: &Client) -> io::Result<()> {
+    fn forward_requests(&self, from: TcpStream, mut node: &TcpStream, client: &Client) -> io::Result<()> {
         let mut from = BufReader::new(from);
         loop {
             let request = frame(&mut from)?;
@@ -129,7 +129,7 @@ impl Link {
                     client.0.write_all(&error(stream, TIMEOUT))?;
                     continue;
                 }
-                Fault::AnswerIsLost if changes_shard() => _ = client.1.insert(stream),
+                Fault::ResponseIsLost if changes_shard() => _ = client.1.insert(stream),
                 Fault::QuorumGoes if changes_shard() => {
                     client.1.insert(stream);
                     state.fault = Fault::NoQuorum;
@@ -142,13 +142,13 @@ impl Link {
     }
 }
 
-fn answer(node: TcpStream, client: &Client) -> io::Result<()> {
+fn forward_responses(node: TcpStream, client: &Client) -> io::Result<()> {
     let mut node = BufReader::new(node);
     loop {
-        let answer = frame(&mut node)?;
-        let (stream, mut client) = ([answer[2], answer[3]], client.lock().expect("no panic here"));
-        let is_lost = client.1.remove(&stream) && answer[4] == RESULT;
-        client.0.write_all(&if is_lost { error(stream, TIMEOUT) } else { answer })?;
+        let response = frame(&mut node)?;
+        let (stream, mut client) = ([response[2], response[3]], client.lock().expect("no panic here"));
+        let is_lost = client.1.remove(&stream) && response[4] == RESULT;
+        client.0.write_all(&if is_lost { error(stream, TIMEOUT) } else { response })?;
     }
 }
 

@@ -66,12 +66,12 @@ impl Server {
 
     /// `kill -9`.
     pub fn kill(&self) {
-        self.kept.tell("kill");
+        self.kept.send_command("kill");
     }
 
     /// Restarts the server on its existing data, with additional variables.
     pub fn restart(&self, variables: &[String]) {
-        self.kept.tell(&format!("start {}", variables.join(" ")));
+        self.kept.send_command(&format!("start {}", variables.join(" ")));
         self.until_it_listens();
     }
 

@@ -56,7 +56,7 @@ async fn limits_follow_their_file() {
     let log = || fs::read_to_string(server.folder().join("log")).unwrap_or_default();
     wait::until("a line about the file", || match log().contains("cannot be used, and the old one is kept") {
         true => Ok(()),
-        false => Err(server.process().last_words()),
+        false => Err(server.process().log_tail()),
     });
     assert!(refused("slow").await.is_some(), "what was said before counts");
 
@@ -94,8 +94,8 @@ limit.maxIDLength: [{value: 40}]",
     let memo = json!({"memo": {"fields": {"a": payload(&large)}}});
     assert_eq!(start(memo).await, too_much("Memo size exceeds limit."));
     let long = "w".repeat(41);
-    let told = "WorkflowId exceeds maximum allowed length (41/40)";
-    assert_eq!(start(json!({"workflowId": long})).await, too_much(told));
+    let message = "WorkflowId exceeds maximum allowed length (41/40)";
+    assert_eq!(start(json!({"workflowId": long})).await, too_much(message));
     let elsewhere = json!({"namespace": "other", "input": payloads(&[large])});
     assert!(start(elsewhere).await.is_ok(), "other namespaces have the usual limit");
 }
@@ -140,7 +140,7 @@ impl Limited {
         let has_all = |line: &str| words.iter().all(|word| line.contains(word));
         wait::until(&words.join(" "), || match self.log().lines().any(has_all) {
             true => Ok(()),
-            false => Err(self.server.process().last_words()),
+            false => Err(self.server.process().log_tail()),
         });
     }
 
@@ -188,7 +188,7 @@ async fn runs_may_grow_as_the_file_says() {
     limited.write("limit.historyCount.error: [{value: 5, constraints: {namespace: small}}]");
     limited.until_logged(&["has changed", "limit.historyCount.error"]);
     let refusal = wait::until_async("a refusal", async || match signal(&client, "small", "w", 10).await {
-        Ok(answer) => Err(answer),
+        Ok(response) => Err(response),
         Err(refusal) => Ok(refusal),
     });
     let refusal = refusal.await;
@@ -203,7 +203,7 @@ async fn runs_may_grow_as_the_file_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn task_queues_answer_so_many_calls() {
+async fn task_queue_calls_are_rate_limited() {
     let (_limited, client) = Limited::start("dynamic-matching", "matching.rps: [{value: 2}]").await;
     let describe = json!({"namespace": "default", "taskQueue": {"name": "q"}, "taskQueueType": 1});
     let refusal = wait::until_async("a refusal", async || {
@@ -247,11 +247,11 @@ async fn as_many_workflows_are_in_memory_as_the_file_says() {
 
 /// Queries wait for their runs' first workflow task, which no worker takes, until the host has no capacity for more.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_says_that_too_much_waits() {
-    const MOST: usize = 64 << 20;
+async fn a_host_rejects_requests_when_too_many_bytes_wait() {
+    const MAX_WAITING_BYTES: usize = 64 << 20;
     const LARGE: usize = 1_900_000;
     let (limited, client) = Limited::start("dynamic-waiting", "").await;
-    let runs: Vec<String> = (0..MOST / LARGE + 5).map(|number| format!("w{number}")).collect();
+    let runs: Vec<String> = (0..MAX_WAITING_BYTES / LARGE + 5).map(|number| format!("w{number}")).collect();
     let mut waiting = JoinSet::new();
     for id in &runs {
         client.call("StartWorkflowExecution", request::start(id, "q")).await.expect("started");
@@ -268,7 +268,7 @@ async fn a_host_says_that_too_much_waits() {
     assert_eq!(refusal.details[0]["cause"], "RESOURCE_EXHAUSTED_CAUSE_SYSTEM_OVERLOADED");
     let metrics = limited.metrics();
     assert!(metrics.sum("history_requests_refused", &[]) > 0.0, "{}", metrics.text());
-    assert!(metrics.sum("history_requests_waiting_bytes", &[]) <= MOST as f64, "{}", metrics.text());
+    assert!(metrics.sum("history_requests_waiting_bytes", &[]) <= MAX_WAITING_BYTES as f64, "{}", metrics.text());
 
     // Every termination is admitted, and frees capacity.
     for id in &runs {
@@ -384,7 +384,7 @@ frontend.shutdownDrainDuration: [{value: 1h}]";
     let stopped = Command::new("kill").arg(limited.server.process().id().to_string()).status();
     assert!(stopped.expect("kill runs").success());
     wait::until_eq(&503, || pages::page(&pages::http(&address), "/readyz").0);
-    client.call_patiently("StartWorkflowExecution", request::start("late", "q")).await.expect("it still answers");
+    client.call_with_retries("StartWorkflowExecution", request::start("late", "q")).await.expect("it still answers");
     limited.server.kill();
 }
 

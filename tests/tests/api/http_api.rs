@@ -15,22 +15,22 @@ use tests::{
 
 /// In the documentation, each command is followed by its response. `"..."` matches anything.
 #[test]
-fn commands_of_the_page_are_answered_as_it_says() {
+fn documented_commands_return_the_documented_responses() {
     let server = Server::meridian("http-api-page", 1, &[]);
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/http-api.md");
     let text = fs::read_to_string(file).expect("the page");
     let mut seen = 0;
     for part in text.split("```sh\n").skip(1) {
         let (command, rest) = part.split_once("```").expect("the end of a command");
-        let (_, answer) = rest.split_once("```json\n").expect("an answer");
-        let expected = answer.split_once("```").expect("the end of an answer").0;
+        let (_, response) = rest.split_once("```json\n").expect("an answer");
+        let expected = response.split_once("```").expect("the end of an answer").0;
         let expected: Value = serde_json::from_str(expected).unwrap_or_else(|error| panic!("{error}: {expected}"));
         let command = command.replace("localhost:7243", &http(server.address(0)));
         let output = Command::new("sh").args(["-euc", &command]).output().expect("a shell");
-        let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| {
+        let response: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| {
             panic!("{error}: {command}{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()))
         });
-        assert!(fits(&expected, &answer), "{command}{answer:#}\nis not\n{expected:#}");
+        assert!(fits(&expected, &response), "{command}{response:#}\nis not\n{expected:#}");
         seen += 1;
     }
     assert!(seen >= 4, "{seen} commands");
@@ -58,7 +58,7 @@ fn fits(expected: &Value, seen: &Value) -> bool {
 #[test]
 fn with_tls_and_tokens_the_api_takes_both() {
     let (ca, issuer) = (Authority::new("http-api"), Issuer::new("http-api-keys"));
-    ca.vouch("client", "client.example");
+    ca.issue("client", "client.example");
     let [a, _b] = secured::pair_with("http-api-tls", Some(&ca), &issuer.configuration());
     let port = http(a.address());
     let curl = |arguments: &[&str]| {

@@ -48,7 +48,7 @@ fn builds_of(address: &str, run: &Run<'_>) -> Vec<String> {
 }
 
 /// Waits until a run is waiting for its signal. Returns the build on which it started.
-fn settled(address: &str, run: &Run<'_>) -> String {
+fn until_waiting(address: &str, run: &Run<'_>) -> String {
     wait::until("the first activity", || match builds_of(address, run) {
         builds if 2 <= builds.len() => Ok(builds[0].clone()),
         builds => Err(builds),
@@ -60,7 +60,7 @@ fn finish(run: &Run<'_>) -> Value {
     run.result()
 }
 
-fn a_rollout_goes_on_in_the_other_cluster(language: Language) {
+fn a_rollout_continues_in_the_other_cluster(language: Language) {
     let (server, sdk) = (Server::meridian(&format!("rollout-{language:?}"), 2, &[]), Sdk::start(language));
     let (a, b) = (server.address(0), server.address(1));
     deploy(&sdk, "old", a, a);
@@ -70,13 +70,13 @@ fn a_rollout_goes_on_in_the_other_cluster(language: Language) {
     // Workflow ids determine which runs are in a ramp, so these numbers are deterministic.
     let mut on_new = |stage: &str| {
         let runs: Vec<_> = (0..20).map(|n| sdk.run(a, "shop", &format!("{stage}-{n}"), "Stays", json!([]))).collect();
-        pinned.extend(runs.into_iter().map(|run| (settled(a, &run), run)));
+        pinned.extend(runs.into_iter().map(|run| (until_waiting(a, &run), run)));
         pinned.iter().rev().take(20).filter(|(build, _)| build == "new").count()
     };
     let ramp =
         |percentage: u32| on_build(a, "new", &format!("set-ramping-version --yes --percentage {percentage}")).ok();
     let forth = sdk.run(a, "shop", "forth", "Moves", json!([]));
-    assert_eq!(settled(a, &forth), "old");
+    assert_eq!(until_waiting(a, &forth), "old");
 
     ramp(10);
     assert!((1..=5).contains(&on_new("tenth")));
@@ -90,7 +90,7 @@ fn a_rollout_goes_on_in_the_other_cluster(language: Language) {
     assert_eq!(on_new("all"), 20);
     assert_eq!(finish(&forth), json!(["old", "new"]));
     let back = sdk.run(a, "shop", "back", "Moves", json!([]));
-    assert_eq!(settled(a, &back), "new");
+    assert_eq!(until_waiting(a, &back), "new");
     let _ = temporal(a, END_RAMP).ok();
     assert_eq!(on_new("none"), 0);
     assert_eq!(finish(&back), json!(["new", "old"]));
@@ -106,17 +106,17 @@ fn a_rollout_goes_on_in_the_other_cluster(language: Language) {
 
 #[test]
 fn python_workers_are_rolled_out() {
-    a_rollout_goes_on_in_the_other_cluster(Language::Python);
+    a_rollout_continues_in_the_other_cluster(Language::Python);
 }
 
 #[test]
 fn typescript_workers_are_rolled_out() {
-    a_rollout_goes_on_in_the_other_cluster(Language::TypeScript);
+    a_rollout_continues_in_the_other_cluster(Language::TypeScript);
 }
 
 #[test]
 fn go_workers_are_rolled_out() {
-    a_rollout_goes_on_in_the_other_cluster(Language::Go);
+    a_rollout_continues_in_the_other_cluster(Language::Go);
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn runs_keep_their_builds_in_the_other_cluster_and_follow_redirects() {
 }
 
 #[tokio::test]
-async fn a_build_that_its_set_has_replaced_is_told_so() {
+async fn polls_of_a_build_that_its_set_has_replaced_are_rejected() {
     let [a, _b] = clusters("build-sets");
     for change in [
         "add-new-default --build-id one",
@@ -111,10 +111,10 @@ async fn started(client: &Client, id: &str) -> String {
     call(client, "StartWorkflowExecution", request::start(id, "shop")).await;
     let task = call(client, "PollWorkflowTaskQueue", json!({"taskQueue": {"name": "shop"}})).await;
     let commands = ["a", "b", "c"].map(|name| activity(name, id, json!({"requestEagerExecution": true})));
-    let answer =
+    let response =
         call(client, "RespondWorkflowTaskCompleted", json!({"taskToken": task["taskToken"], "commands": commands}))
             .await;
-    answer["activityTasks"].as_array().into_iter().flatten().filter_map(|task| task["activityId"].as_str()).collect()
+    response["activityTasks"].as_array().into_iter().flatten().filter_map(|task| task["activityId"].as_str()).collect()
 }
 
 #[tokio::test]

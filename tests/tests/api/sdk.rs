@@ -84,8 +84,8 @@ fn check(run: &Run<'_>, expected: Value) {
     assert_eq!(run.result(), expected, "{}", run.id);
 }
 
-fn failure(told: &str) -> Value {
-    json!({"failure": told})
+fn failure(message: &str) -> Value {
+    json!({"failure": message})
 }
 
 scenarios! {
@@ -95,20 +95,20 @@ scenarios! {
     }
 
     fn activities_run_without_a_workflow(scene) {
-        let wanted = json!({
+        let request = json!({
             "address": SERVER.address(0), "queue": scene.queue, "id": scene.id("alone"), "activity": "greet",
             "args": ["Ada"],
         });
-        assert_eq!(scene.sdk.ask("execute_activity", wanted), Ok(json!("Hello, Ada!")));
+        assert_eq!(scene.sdk.ask("execute_activity", request), Ok(json!("Hello, Ada!")));
     }
 
     fn schedules_start_workflows(scene) {
         let id = scene.id("schedule");
-        let wanted = json!({
+        let request = json!({
             "address": SERVER.address(0), "queue": scene.queue, "id": id, "workflow": "Greeting", "args": ["Ada"],
             "every": 1,
         });
-        scene.sdk.ask("schedule", wanted).expect("create a schedule");
+        scene.sdk.ask("schedule", request).expect("create a schedule");
         let done = format!("TemporalScheduledById = '{id}' AND ExecutionStatus = 'Completed'");
         wait::until("two actions", || {
             let count = scene.count(&done);
@@ -132,7 +132,7 @@ scenarios! {
         check(&run, json!(55));
     }
 
-    fn updates_are_validated_and_answered(scene) {
+    fn updates_are_validated_and_completed(scene) {
         let run = scene.run("Account", json!([]));
         assert_eq!(run.update("deposit", json!([5])), json!(5));
         assert_eq!(run.update("deposit", json!([-1])), failure("application Nothing: nothing to deposit"));
@@ -272,7 +272,7 @@ scenarios! {
         let id = scene.id("Counter");
         scene.start(&id, "Counter", json!({"timeout": 1_000})).expect("start");
         let result = scene.sdk.ask("result", json!({"address": SERVER.address(0), "id": id})).expect("wait");
-        assert!(result["failure"].as_str().is_some_and(|told| told.starts_with("timeout")), "{result}");
+        assert!(result["failure"].as_str().is_some_and(|message| message.starts_with("timeout")), "{result}");
     }
 
     fn signal_with_start_signals_the_running_one(scene) {

@@ -102,7 +102,7 @@ async fn fields_of_a_start() {
     let start = raw::rpcs().find(|method| method.name() == "StartWorkflowExecution").expect("an RPC");
     for field in start.input().fields().filter(|field| !FIELDS.contains(&field.name())) {
         let good = request::start(&format!("with {}", field.name()), "queue");
-        let request = merged(good, json!({field.json_name(): something(&field)}));
+        let request = merged(good, json!({field.json_name(): non_default_value(&field)}));
         let refusal = client.call("StartWorkflowExecution", request).await.expect_err(field.name());
         assert!([Code::Unimplemented, Code::InvalidArgument].contains(&refusal.code), "{}: {refusal}", field.name());
         assert!(refusal.message.contains(field.name()), "{}: {refusal}", field.name());
@@ -110,7 +110,7 @@ async fn fields_of_a_start() {
 }
 
 /// A non-default value of the field's type.
-fn something(field: &FieldDescriptor) -> Value {
+fn non_default_value(field: &FieldDescriptor) -> Value {
     let one = match field.kind() {
         Kind::Bool => json!(true),
         Kind::String => json!("* * * * *"),
@@ -131,9 +131,9 @@ fn filled(message: &MessageDescriptor) -> Value {
     match first {
         Some(field) if field.is_map() => {
             let Kind::Message(entry) = field.kind() else { unreachable!("a map has entries") };
-            json!({field.json_name(): {"key": something(&entry.map_entry_value_field())}})
+            json!({field.json_name(): {"key": non_default_value(&entry.map_entry_value_field())}})
         }
-        Some(field) => json!({field.json_name(): something(&field)}),
+        Some(field) => json!({field.json_name(): non_default_value(&field)}),
         None => json!({}),
     }
 }
@@ -156,10 +156,10 @@ async fn commands() {
         client.call("StartWorkflowExecution", start).await.unwrap_or_else(|refusal| panic!("start: {refusal}"));
         let poll = json!({"namespace": "default", "taskQueue": {"name": name}});
         let task = client.call("PollWorkflowTaskQueue", poll).await.unwrap_or_else(|refusal| panic!("poll: {refusal}"));
-        let answer = json!({
+        let completion = json!({
             "namespace": "default", "taskToken": task["taskToken"], "commands": [{"commandType": value.name()}],
         });
-        let refusal = client.call("RespondWorkflowTaskCompleted", answer).await.expect_err(name);
+        let refusal = client.call("RespondWorkflowTaskCompleted", completion).await.expect_err(name);
         assert!([Code::Unimplemented, Code::InvalidArgument].contains(&refusal.code), "{name}: {refusal}");
         assert!(refusal.message.contains(&camel_case(name)), "{name}: {refusal}");
     }

@@ -1,7 +1,7 @@
 //! The metrics of a working cluster, under the names and labels that Temporal dashboards expect.
 
 use serde_json::json;
-use tests::{apart::Apart, load::Stubborn, raw::Client, request};
+use tests::{apart::Apart, load::RetryingClient, raw::Client, request};
 use tonic::Code;
 
 /// Each service counts its own work: the frontend that received a call, and the service that handled it.
@@ -10,7 +10,7 @@ async fn a_small_load_is_counted_by_the_services_that_it_passes() {
     const STARTS: u32 = 3;
     let cluster = Apart::start("watching", scratch_postgres::shared(), &["frontend", "history", "matching"]);
     let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
-    Stubborn::new(cluster.addresses()).call("RegisterNamespace", request).await.expect("registered");
+    RetryingClient::new(cluster.addresses()).call("RegisterNamespace", request).await.expect("registered");
     let client = Client::connect(&cluster.addresses()[0]).await.expect("connect");
     for number in 0..STARTS {
         let id = format!("w{number}");

@@ -15,7 +15,7 @@ fn a_person_sees_workflows_and_asks_them() {
     let browser = Browser::installed();
     let server = Server::meridian("web-ui", 1, &[]);
     let (_pages, pages) = Server::temporal_with_ui("web-ui-pages");
-    let ui = Ui::before(&pages, &http(server.address(0)));
+    let ui = Ui::in_front_of(&pages, &http(server.address(0)));
     let (sdk, at) = (Sdk::start(Language::Python), server.address(0));
     sdk.work("main", at, "queue");
     let _ = sdk.run(at, "queue", "greeting", "Greeting", json!(["world"])).result();

@@ -71,7 +71,7 @@ fn commands_need_no_more_than_their_role_and_pages_show_nothing_without_one() {
     assert_eq!(run(&reader, &a, "status").json()["clusters"].as_array().map(Vec::len), Some(2));
     assert_eq!(run(&team, &a, "policy default --mode recommend").json()["policies"][0]["mode"], "recommend");
     let journal = run(&reader, &a, "quorum journal").json();
-    let authors = journal["deeds"].as_array().expect("deeds").iter().map(|deed| &deed["who"]);
+    let authors = journal["deeds"].as_array().expect("deeds").iter().map(|entry| &entry["who"]);
     assert_eq!(Vec::from_iter(authors), ["somebody"; 2], "{journal}");
 
     let page = |name| tests::pages::page(&tests::pages::http(b.address()), &format!("/namespaces/{name}/active"));
@@ -81,7 +81,7 @@ fn commands_need_no_more_than_their_role_and_pages_show_nothing_without_one() {
 #[test]
 fn certificates_have_permissions_in_every_cluster_and_the_audit_log_says_who_did_what() {
     let (ca, folder) = (Authority::new("certificate-permissions"), provision::scratch("certificate-permissions-audit"));
-    ["ops", "billing"].iter().for_each(|name| ca.vouch(name, &format!("{name}.example")));
+    ["ops", "billing"].iter().for_each(|name| ca.issue(name, &format!("{name}.example")));
     let log = folder.join("audit.json");
     let more = format!(
         "authorization: {{authorizer: default, claimMapper: default, certificatePermissions: {{ops.example: \
@@ -134,13 +134,13 @@ fn clusters_without_certificates_know_each_other_by_secrets() {
     let start = |id: &str| format!("workflow start --type T --task-queue q --workflow-id {id}");
     let _ = ask(&a, &writer, &start("one")).ok();
     let _ = ask(&b, &writer, &start("two")).ok();
-    let move_to_b = ["failover", "default", "--to=b", "--address", a.address()];
-    let _ = cli::meridian_with(&admin, &move_to_b).ok();
+    let fail_over_to_b = ["failover", "default", "--to=b", "--address", a.address()];
+    let _ = cli::meridian_with(&admin, &fail_over_to_b).ok();
     let _ = ask(&b, &writer, "workflow signal --workflow-id one --name n").ok();
 
     // A new secret is valid alongside the old one until both clusters have it.
     fs::write(&file, "the-next-secret-of-both-clusters\nthe-secret-of-both-clusters\n").expect("write secrets");
-    [&a, &b].iter().for_each(|server| server.says("new secrets of the cluster are used"));
+    [&a, &b].iter().for_each(|server| server.until_logged("new secrets of the cluster are used"));
     let _ = cli::meridian_with(&admin, &["failover", "default", "--to=a", "--address", a.address()]).ok();
 }
 
@@ -157,7 +157,7 @@ fn a_cluster_with_another_secret_is_refused() {
     let plain = Environment::default().and("TEMPORAL_TLS", "false");
     let admin = plain.and("TEMPORAL_API_KEY", &issuer.token(&["temporal-system:admin"]));
     secured::join(&a, &b, &admin);
-    a.says("the caller shows a secret that this cluster shares with no connected cluster of that name");
+    a.until_logged("the caller shows a secret that this cluster shares with no connected cluster of that name");
 }
 
 /// Responds like Open Policy Agent, with a policy that forbids all terminations.
@@ -191,7 +191,7 @@ fn a_service_of_the_operator_decides() {
 }
 
 #[test]
-fn workers_go_on_with_renewed_tokens() {
+fn workers_continue_with_renewed_tokens() {
     let issuer = Issuer::new("renewal-keys");
     let [a, b] = secured::pair_with("renewal", None, &issuer.configuration());
     let admin = a.environment().and("TEMPORAL_API_KEY", &issuer.token(&["temporal-system:admin"]));

@@ -15,7 +15,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-use scratch_postgres::link::{Doubt, Link, MARIADB_DOUBTS, POSTGRES_DOUBTS};
+use scratch_postgres::link::{AmbiguousError, Link, MARIADB_AMBIGUOUS_ERRORS, POSTGRES_AMBIGUOUS_ERRORS};
 use serde_json::{Value, json};
 use tests::{load::Load, pair, raw::Client, server::Server};
 
@@ -75,27 +75,27 @@ async fn the_database_is_killed_under_load() {
 
 /// A commit succeeds but returns an error, as happens with servers and poolers when a session breaks.
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_are_doubted_under_load() {
+async fn commits_have_unknown_outcomes_under_load() {
     let database = scratch_postgres::shared();
     let link = Link::to_postgres(database.folder());
     let server = pair::on_linked_postgres("doubted", &link, database, &database.create());
-    survive(with_namespace(server).await, doubts(&link, &POSTGRES_DOUBTS)).await;
-    assert_eq!(link.doubts(), 0);
+    survive(with_namespace(server).await, ambiguous_errors(&link, &POSTGRES_AMBIGUOUS_ERRORS)).await;
+    assert_eq!(link.pending_errors(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_are_doubted_under_load_on_mariadb() {
+async fn commits_have_unknown_outcomes_under_load_on_mariadb() {
     let database = scratch_mariadb::shared();
     let link = Link::to_mariadb(&database.socket());
     let server = pair::on_linked_mariadb("doubted-on-mariadb", &link, database, &database.create());
-    survive(with_namespace(server).await, doubts(&link, &MARIADB_DOUBTS)).await;
-    assert_eq!(link.doubts(), 0);
+    survive(with_namespace(server).await, ambiguous_errors(&link, &MARIADB_AMBIGUOUS_ERRORS)).await;
+    assert_eq!(link.pending_errors(), 0);
 }
 
 /// Returns a fault that injects each of these errors in turn.
-fn doubts(link: &Link, doubts: &[Doubt]) -> impl Fn(&mut Server) {
+fn ambiguous_errors(link: &Link, ambiguous_errors: &[AmbiguousError]) -> impl Fn(&mut Server) {
     let next = AtomicUsize::new(0);
-    move |_| link.doubt(doubts[next.fetch_add(1, Ordering::Relaxed) % doubts.len()])
+    move |_| link.inject_error(ambiguous_errors[next.fetch_add(1, Ordering::Relaxed) % ambiguous_errors.len()])
 }
 
 /// One cluster on its own PostgreSQL database, with the load's namespace.
@@ -163,13 +163,13 @@ fn forget_unsynced(folder: &Path) {
 }
 
 /// Puts a server under load, injects a fault repeatedly, and checks the result.
-async fn survive(mut server: Server, harm: impl Fn(&mut Server)) {
+async fn survive(mut server: Server, inject_fault: impl Fn(&mut Server)) {
     let kills = env::var("TESTS_KILLS").map_or(8, |kills| kills.parse().expect("TESTS_KILLS is a number"));
     let load = Load::on(&server.addresses()[..1]);
     for kill in 0..kills {
         // Vary the number of acknowledgements, so that the fault hits different operations.
         load.more(20 + kill * 7 % 13).await;
-        harm(&mut server);
+        inject_fault(&mut server);
     }
     let ledger = load.end().await;
     for address in server.addresses() {

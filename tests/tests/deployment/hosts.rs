@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tests::{
     apart::Apart,
     cli,
-    load::{Load, Stubborn},
+    load::{Load, RetryingClient},
     raw::Client,
     request::{self, merged},
     server::Server,
@@ -20,17 +20,17 @@ use tokio::task::JoinSet;
 const EIGHT: [&str; 8] = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
 
 /// The number of acknowledgements between two actions on hosts.
-const A_WHILE: usize = 16;
+const ACKS_PER_STEP: usize = 16;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_host_is_killed_and_restarted_under_load() {
     let mut cluster = start("killed-hosts").await;
     let load = Load::on(&cluster.addresses());
     for host in 0..cluster.hosts.len() {
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
         say("killed", &cluster, host);
         cluster.hosts[host].1.kill();
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
         cluster.hosts[host].1.restart();
     }
     end(load, &cluster).await;
@@ -41,11 +41,11 @@ async fn every_host_is_drained_and_restarted_under_load() {
     let mut cluster = start("drained-hosts").await;
     let load = Load::on(&cluster.addresses());
     for host in 0..cluster.hosts.len() {
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
         say("drained", &cluster, host);
         let server = &mut cluster.hosts[host].1;
-        assert!(server.stop().success(), "{}", server.process().last_words());
-        load.more(A_WHILE).await;
+        assert!(server.stop().success(), "{}", server.process().log_tail());
+        load.more(ACKS_PER_STEP).await;
         cluster.hosts[host].1.restart();
     }
     end(load, &cluster).await;
@@ -63,14 +63,14 @@ async fn a_host_that_was_stopped_writes_nothing_that_others_did_not_expect() {
     let load = Load::on(&addresses);
     let mut refused = 0.0;
     for host in [2, 3, 5] {
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
         say("stopped", &cluster, host);
         let owned = || written::owned(&cluster, database, &cluster.user(host));
         assert_eq!(!owned().is_empty(), cluster.hosts[host].0 == "history");
-        let inside = Client::connect(&cluster.internal_address(host)).await.expect("connect").inside();
+        let inside = Client::connect(&cluster.internal_address(host)).await.expect("connect").internal();
         signal(&cluster.hosts[host].1, "-STOP");
         let calls: JoinSet<_> = idle.iter().map(|id| ask(inside.clone(), request::signal(id))).collect();
-        load.more(3 * A_WHILE).await;
+        load.more(3 * ACKS_PER_STEP).await;
         wait::until_eq(&BTreeSet::new(), owned);
         signal(&cluster.hosts[host].1, "-CONT");
         let _ = calls.join_all().await;
@@ -79,7 +79,7 @@ async fn a_host_that_was_stopped_writes_nothing_that_others_did_not_expect() {
     }
     check(&Written::read(&cluster, database, &addresses[0]).await, &cluster);
     assert!(refused > 0.0, "nobody tried");
-    load.more(3 * A_WHILE).await;
+    load.more(3 * ACKS_PER_STEP).await;
     end(load, &cluster).await;
     check(&Written::read(&cluster, database, &addresses[0]).await, &cluster);
 }
@@ -100,25 +100,25 @@ async fn hosts_are_drained_and_resumed_by_an_operator_under_load() {
     let addresses = cluster.addresses();
     let load = Load::on(&addresses);
     for host in [2, 5, 1] {
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
         let process = cluster.internal_address(host);
-        let order = |order: &str| {
-            let said = cli::meridian(&["cluster", order, &process, "--address", &addresses[0], "-o", "json"]).ok();
+        let command = |command: &str| {
+            let said = cli::meridian(&["cluster", command, &process, "--address", &addresses[0], "-o", "json"]).ok();
             serde_json::from_str::<Value>(&said).expect("JSON")
         };
         let owned = || written::owned(&cluster, database, &cluster.user(host));
-        let drained = order("drain");
+        let drained = command("drain");
         assert_eq!((&drained["draining"], &drained["shards"]), (&json!(true), &json!([])), "{drained}");
         // The other hosts have been asked to acquire the shards; the last of them may not have done so yet.
         wait::until_eq(&BTreeSet::new(), owned);
-        load.more(2 * A_WHILE).await;
+        load.more(2 * ACKS_PER_STEP).await;
         assert_eq!(owned(), BTreeSet::new(), "it is given nothing");
-        assert_eq!(order("resume")["draining"], false);
+        assert_eq!(command("resume")["draining"], false);
         if cluster.hosts[host].0 == "history" {
             wait::until("its shards to come back", || if owned().is_empty() { Err("it has none") } else { Ok(()) });
         }
     }
-    load.more(A_WHILE).await;
+    load.more(ACKS_PER_STEP).await;
     end(load, &cluster).await;
     check(&Written::read(&cluster, database, &addresses[0]).await, &cluster);
 }
@@ -168,7 +168,7 @@ async fn polls_of_a_frontend_that_is_gone_are_given_nothing() {
 
 /// Starts workflows that no worker serves, in most shards.
 async fn start_idle(addresses: &[String]) -> Vec<String> {
-    let mut client = Stubborn::new(addresses.to_vec());
+    let mut client = RetryingClient::new(addresses.to_vec());
     let ids: Vec<_> = (0..60).map(|number| format!("idle-{number}")).collect();
     for id in &ids {
         let patch = json!({"workflowType": {"name": "idle"}});
@@ -188,7 +188,7 @@ async fn start(name: &str) -> Apart {
 
 async fn register(cluster: Apart) -> Apart {
     let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
-    Stubborn::new(cluster.addresses()).call("RegisterNamespace", request).await.expect("registered");
+    RetryingClient::new(cluster.addresses()).call("RegisterNamespace", request).await.expect("registered");
     cluster
 }
 

@@ -44,7 +44,7 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         (WORKFLOW, name)
             if ["Get", "List", "Count", "Scan", "Describe", "Query", "Validate"]
                 .iter()
-                .any(|look| name.starts_with(look)) =>
+                .any(|prefix| name.starts_with(prefix)) =>
         {
             (Namespace, Read)
         }
@@ -107,14 +107,14 @@ async fn who_may_call_what() {
                 }
                 let is_off = outcome.as_ref().is_err_and(|refusal| refusal.message.contains(SWITCHED_OFF));
                 let over_http = by_http(server.address(0), &method, &issuer.token(&[permission]), namespace);
-                for (way, is_denied) in
+                for (transport, is_denied) in
                     [("gRPC", code == Code::PermissionDenied && !is_off), ("HTTP", over_http.unwrap_or(!may))]
                 {
                     seen += 1;
                     if is_denied == may {
                         let verb = if may { "refused" } else { "allowed" };
                         wrong.push(format!(
-                            "{permission} is {verb} {} of {namespace:?} by {way}: {outcome:?}",
+                            "{permission} is {verb} {} of {namespace:?} by {transport}: {outcome:?}",
                             method.full_name()
                         ));
                     }

@@ -15,17 +15,17 @@ fn a_database_is_prepared_by_command() {
     let url = server.url(&name);
     let store = format!("database {name} at {}:5432", server.folder().display());
     let schema = |verb: &str| meridian(&["schema", verb, "--store", &url, "-o", "json"]);
-    let answer = |version: Option<i64>, before: Option<i64>| json!({"store": store, "version": version, "before": before, "known": 5});
-    assert_eq!(schema("version").json(), answer(None, None));
+    let expected = |version: Option<i64>, before: Option<i64>| json!({"store": store, "version": version, "before": before, "known": 5});
+    assert_eq!(schema("version").json(), expected(None, None));
     let refused = schema("update");
     assert_eq!(refused.code, Some(1));
     assert_eq!(refused.err, format!("meridian: {store} has no tables yet: run meridian schema setup --store URL\n"));
-    assert_eq!(schema("setup").json(), answer(Some(5), None));
+    assert_eq!(schema("setup").json(), expected(Some(5), None));
     for verb in ["setup", "update", "version"] {
-        assert_eq!(schema(verb).json(), answer(Some(5), Some(5)), "{verb}");
+        assert_eq!(schema(verb).json(), expected(Some(5), Some(5)), "{verb}");
     }
     server.query(&name, "UPDATE meridian_schema SET version = 6");
-    assert_eq!(schema("version").json(), answer(Some(6), Some(6)));
+    assert_eq!(schema("version").json(), expected(Some(6), Some(6)));
     for verb in ["setup", "update"] {
         let refused = schema(verb);
         assert!(!refused.success && refused.err.contains("has schema version 6 and this program knows"), "{refused:?}");
@@ -77,11 +77,11 @@ fn a_file_of_authorities_replaces_those_of_the_system() {
     let server = scratch_postgres::TlsServer::start();
     let system = Environment::default().and("SSL_CERT_FILE", &server.authority.display().to_string());
     let url = format!("postgres://meridian@{}:{}/postgres?sslmode=", scratch_postgres::NAME, server.port);
-    let look = |rest: &str| meridian_with(&system, &["schema", "version", "--store", &format!("{url}{rest}")]);
-    let _ = look("verify-full").ok();
-    let _ = look(&format!("require&sslrootcert={}", server.authority.display())).ok();
+    let check = |rest: &str| meridian_with(&system, &["schema", "version", "--store", &format!("{url}{rest}")]);
+    let _ = check("verify-full").ok();
+    let _ = check(&format!("require&sslrootcert={}", server.authority.display())).ok();
     for mode in ["require", "verify-ca", "verify-full"] {
-        let refusal = look(&format!("{mode}&sslrootcert={}", server.stranger.display())).refused();
+        let refusal = check(&format!("{mode}&sslrootcert={}", server.stranger.display())).refused();
         assert!(refusal.contains("invalid peer certificate"), "{mode}: {refusal}");
     }
 }

@@ -8,7 +8,7 @@ use tests::{
     apart::Apart,
     certificates::{Authority, Environment},
     cli,
-    load::{Load, Stubborn},
+    load::{Load, RetryingClient},
     raw::Client,
     sdk::{Language, Sdk},
     secured, wait,
@@ -25,24 +25,24 @@ fn the_example_starts_as_it_stands() {
 }
 
 #[test]
-fn whoever_is_not_who_it_should_be_is_refused() {
+fn a_party_with_the_wrong_identity_is_refused() {
     let ca = Authority::new("refusals");
     let stranger = Authority::in_folder(ca.folder(), "stranger");
     let [a, _b] = secured::pair("tls-refusals", Some(&ca));
-    ca.vouch("known", "known.example");
-    ca.vouch_formerly("old", "known.example");
-    stranger.vouch("unknown", "known.example");
-    let look = |environment: &Environment| {
+    ca.issue("known", "known.example");
+    ca.issue_expired("old", "known.example");
+    stranger.issue("unknown", "known.example");
+    let connect = |environment: &Environment| {
         let ours = cli::meridian_with(environment, &["status", "--address", a.address()]);
         let theirs = cli::temporal_with(environment, &["operator", "namespace", "list", "--address", a.address()]);
         [ours, theirs]
     };
-    let _ = look(&ca.environment(Some("known"), None)).map(cli::Outcome::ok);
+    let _ = connect(&ca.environment(Some("known"), None)).map(cli::Outcome::ok);
     // Checks our command's error and the server's log.
-    let check = |authority: &Authority, shows, expects, said: &str, told: &str| {
-        let [ours, _theirs] = look(&authority.environment(shows, expects)).map(cli::Outcome::refused);
+    let check = |authority: &Authority, shows, expects, said: &str, logged: &str| {
+        let [ours, _theirs] = connect(&authority.environment(shows, expects)).map(cli::Outcome::refused);
         assert_eq!(ours.trim_end(), format!("meridian: {} {said}", a.address()));
-        a.says(told);
+        a.until_logged(logged);
     };
     let not_believed =
         |why: &str| format!("is not reached by TLS: it does not accept the certificate that it is shown ({why})");
@@ -72,16 +72,16 @@ fn whoever_is_not_who_it_should_be_is_refused() {
         "is not reached by TLS: wrong name: its certificate is for another one; give that name with --tls-server-name",
         "it does not accept the certificate that it is shown (bad certificate)",
     );
-    let [ours, _theirs] = look(&Environment::default()).map(cli::Outcome::refused);
+    let [ours, _theirs] = connect(&Environment::default()).map(cli::Outcome::refused);
     assert!(ours.contains(" is reached by TLS; give --tls, "), "{ours}");
-    a.says("it does not speak TLS");
+    a.until_logged("it does not speak TLS");
 }
 
 #[test]
 fn sdks_work_by_tls() {
     let ca = Authority::new("sdks");
     let [a, b] = secured::pair("tls-sdks", Some(&ca));
-    ca.vouch("client", "client.example");
+    ca.issue("client", "client.example");
     let client = ca.environment(Some("client"), None);
     secured::join(&a, &b, &client);
     secured::register(&a, &b, &client);
@@ -104,33 +104,33 @@ fn sdks_work_by_tls() {
 fn a_peer_is_the_cluster_that_its_certificate_names() {
     let ca = Authority::new("impostor");
     let [a, mut b] = secured::pair("tls-impostor", Some(&ca));
-    ca.vouch("client", "client.example");
+    ca.issue("client", "client.example");
     let client = ca.environment(Some("client"), None);
     secured::join(&a, &b, &client);
-    ca.vouch("b", "x");
+    ca.issue("b", "x");
     b.restart();
-    a.says("a caller speaks for another cluster than it has shown to be");
-    a.says("wrong name: its certificate is for another one");
+    a.until_logged("a caller speaks for another cluster than it has shown to be");
+    a.until_logged("wrong name: its certificate is for another one");
 }
 
 #[test]
-fn a_certificate_that_ended_is_said_loudly_and_a_bad_one_changes_nothing() {
+fn an_expired_certificate_is_reported_and_a_bad_one_changes_nothing() {
     let ca = Authority::new("ended");
     let [a, mut b] = secured::pair("tls-ended", Some(&ca));
-    ca.vouch("client", "client.example");
+    ca.issue("client", "client.example");
     let client = ca.environment(Some("client"), None);
     fs::write(ca.folder().join("a.key"), "no key").expect("write a file");
-    a.says("new certificates cannot be used, and the old ones are kept");
+    a.until_logged("new certificates cannot be used, and the old ones are kept");
     let _ = cli::meridian_with(&client, &["status", "--address", a.address()]).ok();
     assert!(a.metric("certificate_refresh_failures") > 0.0);
 
-    ca.vouch_formerly("b", "b");
+    ca.issue_expired("b", "b");
     b.restart();
-    b.says("a certificate has expired, or is about to");
+    b.until_logged("a certificate has expired, or is about to");
     // One for the listener, and one for calls to the other cluster.
     wait::until_eq(&2.0, || b.metric("certificates_expired"));
     let _ = cli::meridian_with(&client, &["status", "--address", b.address()]).refused();
-    b.says("it does not accept the certificate that it is shown (expired)");
+    b.until_logged("it does not accept the certificate that it is shown (expired)");
 }
 
 /// All certificates are replaced by those of another CA while workflows run on one cluster and replicate to the other.
@@ -139,7 +139,7 @@ fn a_certificate_that_ended_is_said_loudly_and_a_bad_one_changes_nothing() {
 fn every_certificate_is_replaced_under_load() {
     let ca = Authority::new("replaced");
     let [a, b] = secured::pair("tls-replaced", Some(&ca));
-    ca.vouch("client", "client.example");
+    ca.issue("client", "client.example");
     let client = ca.environment(Some("client"), None);
     secured::join(&a, &b, &client);
     secured::register(&a, &b, &client);
@@ -160,7 +160,7 @@ fn every_certificate_is_replaced_under_load() {
     let (old, new) = (ca.pem(), next.pem());
     secured::replace([&a, &b], || ca.is_replaced_by(&[&old, &new]));
     work();
-    secured::replace([&a, &b], || ["a", "b"].iter().for_each(|cluster| next.vouch(cluster, cluster)));
+    secured::replace([&a, &b], || ["a", "b"].iter().for_each(|cluster| next.issue(cluster, cluster)));
     work();
     secured::replace([&a, &b], || ca.is_replaced_by(&[&new]));
     work();
@@ -169,24 +169,24 @@ fn every_certificate_is_replaced_under_load() {
         assert_eq!(server.metric("tls_handshakes_refused"), 0.0);
     }
     // The old certificates are rejected, and the new ones are accepted.
-    let look = |client| cli::temporal_with(client, &["operator", "namespace", "list", "--address", a.address()]);
-    let _ = look(&client).refused();
-    next.vouch("client", "client.example");
-    let _ = look(&client).ok();
+    let connect = |client| cli::temporal_with(client, &["operator", "namespace", "list", "--address", a.address()]);
+    let _ = connect(&client).refused();
+    next.issue("client", "client.example");
+    let _ = connect(&client).ok();
 }
 
 /// The hosts of one cluster have all their certificates replaced under load, and are then restarted one by one.
 #[tokio::test(flavor = "multi_thread")]
 async fn hosts_reach_each_other_by_tls_alone() {
     let ca = Authority::new("hosts");
-    ca.vouch("host", "host");
+    ca.issue("host", "host");
     let services = ["frontend", "history", "history", "matching", "worker"];
     let mut cluster = Apart::start_by_tls("tls-hosts", &ca, scratch_postgres::shared(), &services);
     let addresses = cluster.addresses();
     let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
-    Stubborn::new(addresses.clone()).call("RegisterNamespace", request).await.expect("registered");
+    RetryingClient::new(addresses.clone()).call("RegisterNamespace", request).await.expect("registered");
     let load = Load::on(&addresses);
-    load.more(A_WHILE).await;
+    load.more(ACKS_PER_STEP).await;
     let log = |server: &tests::server::Server| fs::read_to_string(server.folder().join("log")).unwrap_or_default();
 
     // An outsider's gossip is ignored, and its calls are refused.
@@ -195,17 +195,17 @@ async fn hosts_reach_each_other_by_tls_alone() {
     socket.send_to(b"I am a host", ("127.0.0.1", port + 20)).expect("sent");
     wait::until("a line about gossip", || match log(&cluster.hosts[0].1).contains("gossip is not heard") {
         true => Ok(()),
-        false => Err(cluster.hosts[0].1.process().last_words()),
+        false => Err(cluster.hosts[0].1.process().log_tail()),
     });
     let inside = format!("127.0.0.1:{}", port + 110);
     let _ = cli::meridian(&["cluster", "members", "--address", &inside]).refused();
     let stranger = Authority::in_folder(ca.folder(), "stranger");
-    stranger.vouch("unknown", "host");
+    stranger.issue("unknown", "host");
     let unknown = ca.environment(Some("unknown"), Some("host"));
     let _ = cli::meridian_with(&unknown, &["cluster", "members", "--address", &inside]).refused();
     wait::until("a line about somebody unknown", || match log(&cluster.hosts[1].1).contains("unknown CA") {
         true => Ok(()),
-        false => Err(cluster.hosts[1].1.process().last_words()),
+        false => Err(cluster.hosts[1].1.process().log_tail()),
     });
 
     let next = Authority::in_folder(ca.folder(), "next");
@@ -213,7 +213,7 @@ async fn hosts_reach_each_other_by_tls_alone() {
     for change in 0..3 {
         match change {
             0 => ca.is_replaced_by(&[&old, &new]),
-            1 => next.vouch("host", "host"),
+            1 => next.issue("host", "host"),
             _ => ca.is_replaced_by(&[&new]),
         }
         for (_, server) in &cluster.hosts {
@@ -223,12 +223,12 @@ async fn hosts_reach_each_other_by_tls_alone() {
                 count => Err(count),
             });
         }
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
     }
     for host in 0..cluster.hosts.len() {
-        assert!(cluster.hosts[host].1.stop().success(), "{}", cluster.hosts[host].1.process().last_words());
+        assert!(cluster.hosts[host].1.stop().success(), "{}", cluster.hosts[host].1.process().log_tail());
         cluster.hosts[host].1.restart();
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
     }
     let ledger = load.end().await;
     ledger.check(&Client::connect(&addresses[0]).await.expect("connect")).await;
@@ -242,7 +242,7 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     let ca = Authority::new("regions");
     let services = ["frontend", "history", "history", "matching", "worker"];
     let clusters = Apart::pair_by_tls("tls-regions", &ca, scratch_postgres::shared(), &services);
-    ca.vouch("client", "client.example");
+    ca.issue("client", "client.example");
     let client = ca.environment(Some("client"), None);
     let [a, b] = clusters.each_ref().map(|cluster| cluster.client_address(0));
     let temporal = |address: &str, command: &[&str]| {
@@ -265,7 +265,7 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     let sdk = Sdk::start_with(Language::Python, &client);
     sdk.work("main", &a, "queue");
     let mut started = 0;
-    let mut move_to = |to: &str, from: &str| {
+    let mut fail_over_to = |to: &str, from: &str| {
         let ids = (started..started + 10).map(|number| format!("workflow-{number}"));
         started += 10;
         let runs: Vec<_> = ids.map(|id| sdk.run(&a, "queue", &id, "Greeting", json!(["Ada"]))).collect();
@@ -275,8 +275,8 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
         });
         runs.iter().for_each(|run| assert_eq!(run.result(), json!("Hello, Ada!")));
     };
-    move_to("b", &a);
-    move_to("a", &b);
+    fail_over_to("b", &a);
+    fail_over_to("a", &b);
 
     let log = |server: &tests::server::Server| fs::read_to_string(server.folder().join("log")).unwrap_or_default();
     let next = Authority::in_folder(ca.folder(), "next");
@@ -284,7 +284,7 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     for change in 0..3 {
         match change {
             0 => ca.is_replaced_by(&[&old, &new]),
-            1 => ["host", "a", "b", "client"].iter().for_each(|shown| next.vouch(shown, shown)),
+            1 => ["host", "a", "b", "client"].iter().for_each(|shown| next.issue(shown, shown)),
             _ => ca.is_replaced_by(&[&new]),
         }
         for (_, server) in clusters.iter().flat_map(|cluster| &cluster.hosts) {
@@ -294,8 +294,8 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
                 count => Err(count),
             });
         }
-        move_to("b", &a);
-        move_to("a", &b);
+        fail_over_to("b", &a);
+        fail_over_to("a", &b);
     }
     for cluster in &clusters {
         for host in 0..cluster.hosts.len() {
@@ -307,4 +307,4 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
 }
 
 /// The number of acknowledgements between two certificate changes.
-const A_WHILE: usize = 16;
+const ACKS_PER_STEP: usize = 16;

@@ -11,7 +11,7 @@ use super::{files, none, root, text};
 const ENDS: &[&str] = &["/", ".rs", ".proto", ".sh", ".toml", ".txt", ".md", ".yaml", ".yml"];
 
 /// The binaries whose commands are checked, and where those commands are declared.
-const PROGRAMS: &[(&str, &[&str])] =
+const BINARIES: &[(&str, &[&str])] =
     &[("meridian", &["cluster/src/commands", "cluster/cli/src"]), ("simulate", &["simulations/cli/src/args.rs"])];
 
 #[test]
@@ -22,7 +22,7 @@ fn documents_name_files_that_exist() {
         let text = text(&root().join(&document));
         for named in quoted(&text) {
             let is_path = ENDS.iter().any(|end| named.ends_with(end) && named != *end);
-            if is_path && !named.contains(char::is_whitespace) && !is_there(&files, &document, named) {
+            if is_path && !named.contains(char::is_whitespace) && !path_exists(&files, &document, named) {
                 findings.push(format!("{} names {named}, which does not exist", document.display()));
             }
         }
@@ -70,15 +70,15 @@ fn links_lead_somewhere() {
 #[test]
 fn documents_name_commands_that_exist() {
     let mut findings = Vec::new();
-    for (program, places) in PROGRAMS {
+    for (binary, places) in BINARIES {
         let is_source = |file: &PathBuf| {
             places.iter().any(|place| file.starts_with(place)) && file.extension().is_some_and(|end| end == "rs")
         };
         let source: String =
             files().iter().filter(|file| is_source(file)).map(|file| text(&root().join(file))).collect();
-        assert!(!commands(&source, "Command").is_empty(), "the commands of {program} were not found");
+        assert!(!commands(&source, "Command").is_empty(), "the commands of {binary} were not found");
         for document in documents() {
-            for line in command_lines(&text(&root().join(&document)), program) {
+            for line in command_lines(&text(&root().join(&document)), binary) {
                 let mut group = Some("Command".to_owned());
                 for word in line.iter().take_while(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-')) {
                     let Some(known) = group.as_ref().map(|group| commands(&source, group)) else { break };
@@ -88,7 +88,7 @@ fn documents_name_commands_that_exist() {
                     }
                     let Some(below) = known.get(word) else {
                         let line = line.join(" ");
-                        findings.push(format!("{}: {program} {line}: there is no {word}", document.display()));
+                        findings.push(format!("{}: {binary} {line}: there is no {word}", document.display()));
                         break;
                     };
                     group = below.clone();
@@ -105,7 +105,7 @@ fn documents() -> Vec<PathBuf> {
 
 /// Whether a file or folder that a document mentions exists: relative to the repository root or the document's folder,
 /// or as a path suffix.
-fn is_there(files: &[PathBuf], document: &Path, named: &str) -> bool {
+fn path_exists(files: &[PathBuf], document: &Path, named: &str) -> bool {
     // `/a/b.rs` and `/a/`, so that a suffix matches only whole path components.
     let end = format!("/{}", named.trim_start_matches('/'));
     let is_end = |file: &PathBuf| {
@@ -164,12 +164,12 @@ fn headings(text: &str) -> BTreeSet<String> {
 }
 
 /// The arguments that a document passes to a binary: the words after its name, or after `--` where cargo runs it.
-fn command_lines(text: &str, program: &str) -> Vec<Vec<String>> {
+fn command_lines(text: &str, binary: &str) -> Vec<Vec<String>> {
     let examples = lines(text).filter(|(is_code, _)| *is_code).map(|(_, line)| line);
     let lines = examples.chain(quoted(text)).map(|line| line.split('#').next().unwrap_or_default());
     let after = lines.filter_map(|line| {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let at = words.iter().position(|word| word.rsplit('/').next() == Some(program))?;
+        let at = words.iter().position(|word| word.rsplit('/').next() == Some(binary))?;
         let by_cargo = words[..at].contains(&"cargo").then(|| words.iter().position(|word| *word == "--")).flatten();
         let is_built = words[..at].contains(&"cargo") && by_cargo.is_none();
         (!is_built).then(|| words[by_cargo.unwrap_or(at) + 1..].iter().map(ToString::to_string).collect())

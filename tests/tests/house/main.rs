@@ -117,7 +117,7 @@ const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", 
 const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types"];
 
 /// The maximum number of lines in a Rust file. A longer file does several things and should be split.
-const LONGEST_FILE: usize = 900;
+const MAX_FILE_LINES: usize = 900;
 
 #[test]
 fn packages_depend_only_on_those_below_them() {
@@ -194,9 +194,12 @@ fn core_and_messages_do_without_std() {
 #[test]
 fn files_are_short_enough_to_read() {
     let lines = |file: &PathBuf| text(&root().join(file)).lines().count();
-    let long = rust().into_iter().map(|file| (lines(&file), file)).filter(|(lines, _)| *lines > LONGEST_FILE);
+    let long = rust().into_iter().map(|file| (lines(&file), file)).filter(|(lines, _)| *lines > MAX_FILE_LINES);
     let findings = long.map(|(lines, file)| {
-        format!("{} has {lines} lines, more than {LONGEST_FILE}: let a part that owns its state escape", file.display())
+        format!(
+            "{} has {lines} lines, more than {MAX_FILE_LINES}: let a part that owns its state escape",
+            file.display()
+        )
     });
     none(&findings.collect::<Vec<String>>());
 }

@@ -5,14 +5,14 @@ use std::{collections::BTreeSet, path::Path};
 use super::{none, root, rust, text};
 
 /// The sentence by which such a crate declares itself.
-const PROMISE: &str = "The modules are in reading order: each depends on those above it.";
+const MARKER: &str = "The modules are in reading order: each depends on those above it.";
 
 #[test]
 fn modules_depend_only_on_those_above_them() {
     let mut findings = Vec::new();
     let files = rust();
-    let promising = files.iter().filter(|file| file.ends_with("src/lib.rs") && one_line(file).contains(PROMISE));
-    for lib in promising {
+    let marked = files.iter().filter(|file| file.ends_with("src/lib.rs") && one_line(file).contains(MARKER));
+    for lib in marked {
         let source = text(&root().join(lib));
         let modules: Vec<&str> = source.lines().filter_map(module).collect();
         let folder = lib.parent().expect("the folder of lib.rs");

@@ -76,7 +76,7 @@ async fn a_deleted_namespace_is_gone_from_every_cluster() {
         "namespace": "orders", "isGlobalNamespace": true, "workflowExecutionRetentionPeriod": "86400s",
         "activeClusterName": "a", "clusters": [{"clusterName": "a"}, {"clusterName": "b"}],
     });
-    a.call_patiently("RegisterNamespace", register.clone()).await.expect("a namespace");
+    a.call_with_retries("RegisterNamespace", register.clone()).await.expect("a namespace");
     let until_counted = async |client: &Client, count: &str| {
         wait::until_async(count, async || {
             let counted = client.call("CountWorkflowExecutions", json!({"namespace": "orders"})).await;
@@ -88,7 +88,7 @@ async fn a_deleted_namespace_is_gone_from_every_cluster() {
     };
     for number in 0..50 {
         let start = merged(request::start(&format!("order-{number}"), "q"), json!({"namespace": "orders"}));
-        a.call_patiently("StartWorkflowExecution", start).await.expect("it starts");
+        a.call_with_retries("StartWorkflowExecution", start).await.expect("it starts");
     }
     until_counted(&b, "50").await;
 
@@ -129,7 +129,7 @@ async fn a_child_in_a_namespace_that_is_active_in_the_other_cluster() {
             "namespace": name, "isGlobalNamespace": true, "workflowExecutionRetentionPeriod": "86400s",
             "activeClusterName": active, "clusters": [{"clusterName": "a"}, {"clusterName": "b"}],
         });
-        clients[usize::from(active == "b")].call_patiently("RegisterNamespace", request).await.expect("a namespace");
+        clients[usize::from(active == "b")].call_with_retries("RegisterNamespace", request).await.expect("a namespace");
         for client in &clients {
             wait::until_async(name, async || {
                 let count = client.call("CountWorkflowExecutions", json!({"namespace": name})).await;
@@ -140,15 +140,15 @@ async fn a_child_in_a_namespace_that_is_active_in_the_other_cluster() {
     }
     let work = async |client: &Client, namespace: &str, commands: Value| {
         let poll = json!({"namespace": namespace, "taskQueue": {"name": "q"}, "identity": "worker"});
-        let task = client.call_patiently("PollWorkflowTaskQueue", poll).await.expect("a task");
+        let task = client.call_with_retries("PollWorkflowTaskQueue", poll).await.expect("a task");
         let done = json!({"namespace": namespace, "taskToken": task["taskToken"], "commands": commands});
-        client.call_patiently("RespondWorkflowTaskCompleted", done).await.expect("the task is completed");
+        client.call_with_retries("RespondWorkflowTaskCompleted", done).await.expect("the task is completed");
     };
     let start = json!({
         "namespace": "orders", "workflowId": "parent", "workflowType": {"name": "T"}, "taskQueue": {"name": "q"},
         "requestId": "start",
     });
-    clients[0].call_patiently("StartWorkflowExecution", start).await.expect("the parent starts");
+    clients[0].call_with_retries("StartWorkflowExecution", start).await.expect("the parent starts");
     let child = request::command::child("child", "q", json!({"namespace": "bills"}));
     work(&clients[0], "orders", json!([child])).await;
     // The parent learns that the child has started.
@@ -271,7 +271,7 @@ async fn tree_shows_version_histories() {
     let a = Client::connect(server.address(0)).await.expect("connect");
     let signal = async |id: &str| {
         let request = request::merged(request::signal("run"), json!({"requestId": id}));
-        a.call_patiently("SignalWorkflowExecution", request)
+        a.call_with_retries("SignalWorkflowExecution", request)
             .await
             .unwrap_or_else(|refusal| panic!("signal: {refusal}"));
     };
@@ -304,8 +304,8 @@ fn every_command_speaks_json() {
     let status = cli::meridian(&["status", "--address", server.address(0), "--output", "json"]).json();
     assert!(status.to_string().contains("default"), "{status}");
     let failover = ["failover", "default", "--to", "b", "--address", server.address(1), "--output", "json"];
-    let moved = cli::meridian(&failover).json().to_string();
-    assert!(moved.contains('1') && moved.contains('2'), "the old and the new version: {moved}");
+    let output = cli::meridian(&failover).json().to_string();
+    assert!(output.contains('1') && output.contains('2'), "the old and the new version: {output}");
 }
 
 #[test]

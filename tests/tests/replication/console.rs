@@ -16,8 +16,8 @@ use tests::{
 };
 
 #[test]
-fn an_operator_moves_namespaces_and_looks_after_quarantine() {
-    let program = Browser::installed();
+fn an_operator_fails_namespaces_over_and_handles_quarantine() {
+    let binary = Browser::installed();
     let [a, mut b] = pair::start("console", Keep::OnDisk);
     pair::join(&a, &b);
     pair::register(&a, "shop");
@@ -26,7 +26,7 @@ fn an_operator_moves_namespaces_and_looks_after_quarantine() {
     let known = ["workflow", "describe", "-n", "shop", "-w", "order-1"];
     wait::until("the workflow on b", || cli::temporal(b.address(0), &known).success.then_some(()).ok_or("not yet"));
 
-    let mut browser = Browser::start(&program, "console-browser");
+    let mut browser = Browser::start(&binary, "console-browser");
     let (at_a, at_b) =
         (format!("http://{}/console", http(a.address(0))), format!("http://{}/console", http(b.address(0))));
     browser.open(&at_a);
@@ -96,7 +96,7 @@ fn an_operator_moves_namespaces_and_looks_after_quarantine() {
 
 #[test]
 fn many_namespaces_and_strange_names_stay_usable() {
-    let program = Browser::installed();
+    let binary = Browser::installed();
     let server = Server::meridian("console-many", 1, &[]);
     let address = server.address(0).to_owned();
     let registering = thread::spawn(move || {
@@ -114,7 +114,7 @@ fn many_namespaces_and_strange_names_stay_usable() {
         });
     });
     registering.join().expect("they are registered");
-    let mut browser = Browser::start(&program, "console-many-browser");
+    let mut browser = Browser::start(&binary, "console-many-browser");
     let console = format!("http://{}/console", http(server.address(0)));
     browser.open(&console);
     browser.reads(&["1001 namespaces.", "<img src=x onerror=document.title='owned'>"]);

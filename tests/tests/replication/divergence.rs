@@ -128,7 +128,7 @@ impl World {
             for report in &reports {
                 check_report(report);
             }
-            let content = |report: &Value| (report["lost"].clone(), report["kept_up_to"].clone(), fates(report));
+            let content = |report: &Value| (report["lost"].clone(), report["kept_up_to"].clone(), outcomes(report));
             assert_eq!(content(&reports[0]), content(&reports[1]), "{id}");
         }
         let command = ["replication", "report", "default", "--won-by=2", "-o", "json", "--address", self.b.address(0)];
@@ -149,8 +149,8 @@ impl World {
         wait::until("both to hold the same", || {
             let command = ["replication", "verify", "default", "-o", "json", "--address", self.a.address(0)];
             let outcome = cli::meridian(&command);
-            let answer: Value = serde_json::from_str(&outcome.out).unwrap_or_default();
-            if outcome.success && answer["same"] == true { Ok(()) } else { Err(outcome) }
+            let response: Value = serde_json::from_str(&outcome.out).unwrap_or_default();
+            if outcome.success && response["same"] == true { Ok(()) } else { Err(outcome) }
         });
     }
 }
@@ -164,17 +164,17 @@ fn check_report(report: &Value) {
     let kept = id(&report["kept_up_to"]).expect("an event");
     let lost = report["lost"].as_str().and_then(|items| items.split(' ').next_back().map(|last| json!(last)));
     let last = lost.as_ref().and_then(id).expect("an event");
-    let listed: Vec<_> = fates(report).iter().map(|(event, ..)| event.clone()).collect();
+    let listed: Vec<_> = outcomes(report).iter().map(|(event, ..)| event.clone()).collect();
     let expected: Vec<_> = (kept + 1..=last).map(|event| format!("{event}@1")).collect();
     assert_eq!(listed, expected, "every event behind the fork");
-    for (event, kind, fate) in fates(report) {
+    for (event, kind, outcome) in outcomes(report) {
         let expected = if kind == "WORKFLOW_EXECUTION_SIGNALED" { "reapplied" } else { "discarded" };
-        assert_eq!(fate, expected, "{event} {kind}");
+        assert_eq!(outcome, expected, "{event} {kind}");
     }
     assert!(report["bytes"].as_i64().is_some_and(|bytes| bytes > 0), "{report}");
 }
 
-fn fates(report: &Value) -> Vec<(String, String, String)> {
+fn outcomes(report: &Value) -> Vec<(String, String, String)> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let listed = report["listed"].as_array().into_iter().flatten();
     listed.map(|event| (text(&event["event"]), text(&event["type"]), text(&event["fate"]))).collect()
@@ -199,13 +199,13 @@ async fn stored(address: &str, id: &str) -> (bytes::Bytes, Vec<Value>) {
 /// The signals of a history, in order, as `name arguments`.
 fn signals(events: &[Value]) -> Vec<String> {
     let signals = events.iter().map(|event| &event["workflowExecutionSignaledEventAttributes"]);
-    let told = |signal: &Value| {
+    let describe = |signal: &Value| {
         let name = signal["signalName"].as_str()?;
         let payloads = signal["input"]["payloads"].as_array().cloned().unwrap_or_default();
         let arguments = payloads.iter().filter_map(|payload| raw::text(payload["data"].as_str()?));
         Some(format!("{name} [{}]", arguments.collect::<Vec<_>>().join(" ")))
     };
-    signals.filter_map(told).collect()
+    signals.filter_map(describe).collect()
 }
 
 /// Generates two tests per scenario.
@@ -272,11 +272,11 @@ fn what_is_behind_is_named() {
     let command = ["replication", "verify", "default", "--patience=0", "-o", "json", "--address", world.a.address(0)];
     let outcome = cli::meridian(&command);
     assert!(!outcome.success && outcome.err.contains("has not been acknowledged"), "{outcome:?}");
-    let answer: Value = serde_json::from_str(&outcome.out).expect("an answer in JSON");
-    assert_eq!((&answer["different"], &answer["moving"], &answer["same"]), (&json!(1), &json!(1), &json!(false)));
-    let difference = &answer["differences"][0];
-    assert_eq!(difference["workflow_id"], json!(ids[1]), "{answer}");
-    assert_eq!(difference["aspects"][0]["what"], "current-branch", "{answer}");
+    let response: Value = serde_json::from_str(&outcome.out).expect("an answer in JSON");
+    assert_eq!((&response["different"], &response["moving"], &response["same"]), (&json!(1), &json!(1), &json!(false)));
+    let difference = &response["differences"][0];
+    assert_eq!(difference["workflow_id"], json!(ids[1]), "{response}");
+    assert_eq!(difference["aspects"][0]["what"], "current-branch", "{response}");
     world.heal();
     world.verify();
 }

@@ -30,7 +30,7 @@ fn active(server: &Server, namespace: &str) -> Value {
 }
 
 #[test]
-fn a_drill_moves_namespaces_there_and_back_and_leaves_evidence() {
+fn a_drill_fails_namespaces_over_and_back_and_leaves_evidence() {
     let [a, b] = pair::start("drills", Keep::InMemory);
     pair::join(&a, &b);
     pair::register(&a, "default");
@@ -95,7 +95,7 @@ fn a_drill_that_is_aborted_leaves_everything_where_it_was() {
 }
 
 #[test]
-fn people_are_told_of_failovers_and_of_drills_that_fail() {
+fn failovers_and_failed_drills_send_notifications() {
     let posted: Arc<Mutex<Vec<Posted>>> = Arc::default();
     let taken = posted.clone();
     // The webhook rejects the first message.

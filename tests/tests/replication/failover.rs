@@ -77,11 +77,11 @@ async fn stored(address: &str, id: &str, last: &str) -> (bytes::Bytes, Vec<Value
 /// The ids of the workflows that the cluster at `address` finds in its own store.
 fn found_in(address: &str, query: &str) -> Value {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let answer = runtime.block_on(async {
+    let response = runtime.block_on(async {
         let client = Client::connect(address).await.expect("connect").without_redirection();
         client.call("ListWorkflowExecutions", json!({"namespace": "default", "query": query})).await
     });
-    let found = answer.unwrap_or_else(|refusal| panic!("{query}: {refusal}"));
+    let found = response.unwrap_or_else(|refusal| panic!("{query}: {refusal}"));
     let executions = found["executions"].as_array().cloned().unwrap_or_default();
     executions.into_iter().map(|execution| execution["execution"]["workflowId"].clone()).collect()
 }
@@ -169,7 +169,7 @@ scenarios! {
     }
 
     /// Updates continue while the namespace fails over and back. Each is applied once.
-    fn updates_go_on_meanwhile(world) {
+    fn updates_continue_meanwhile(world) {
         let run = world.start("Account", json!([]));
         assert_eq!(run.update("deposit", json!([1])), json!(1));
         std::thread::scope(|scope| {
@@ -240,7 +240,7 @@ scenarios! {
     }
 
     /// A parent and its children fail over together, with their pending external requests.
-    fn family_moves(world) {
+    fn family_fails_over(world) {
         let run = world.start("Family", json!([true]));
         world.failover("b", world.a());
         let run = run.at(world.b());
@@ -250,7 +250,7 @@ scenarios! {
     }
 
     /// A cron workflow continues in the other cluster. So do clients that use every kind of start.
-    fn starts_and_schedules_go_on_elsewhere(world) {
+    fn starts_and_schedules_continue_elsewhere(world) {
         let start = |at: &str, id: &str, workflow: &str, options: Value| {
             let mut request = json!({"address": at, "queue": "queue", "id": id, "workflow": workflow, "args": []});
             request.as_object_mut().expect("an object").extend(options.as_object().expect("an object").clone());

@@ -84,7 +84,10 @@ async fn connect(address: &str) -> Client {
 
 async fn start(client: &Client, id: &str) {
     let start = merged(request::start(id, "queue"), json!({"namespace": NAMESPACE}));
-    client.call_patiently("StartWorkflowExecution", start).await.unwrap_or_else(|refusal| panic!("start: {refusal}"));
+    client
+        .call_with_retries("StartWorkflowExecution", start)
+        .await
+        .unwrap_or_else(|refusal| panic!("start: {refusal}"));
 }
 
 async fn signal(client: &Client, id: &str, name: &str) -> Result<Value, tests::raw::Refusal> {
@@ -135,9 +138,9 @@ async fn work(client: Client, over: Arc<AtomicBool>) {
         let poll = json!({"namespace": NAMESPACE, "taskQueue": {"name": "queue"}, "identity": "worker"});
         let Ok(task) = client.call("PollWorkflowTaskQueue", poll).await else { continue };
         if !task["taskToken"].is_null() {
-            let answer = json!({"namespace": NAMESPACE, "taskToken": task["taskToken"], "commands": []});
+            let completion = json!({"namespace": NAMESPACE, "taskToken": task["taskToken"], "commands": []});
             // A task that was in flight during the failover is lost, and is dispatched again.
-            let _ = client.call("RespondWorkflowTaskCompleted", answer).await;
+            let _ = client.call("RespondWorkflowTaskCompleted", completion).await;
         }
     }
 }
@@ -157,11 +160,11 @@ async fn namespace_goes_to_and_fro_under_load() {
     for (round, (to, versions)) in [("b", [1, 2]), ("a", [2, 11]), ("b", [11, 12]), ("a", [12, 21])].iter().enumerate()
     {
         let asked = world.address(round % 2).to_owned();
-        let moved = tokio::task::spawn_blocking(move || failover(&asked, &["--to", to, "--output", "json"]));
-        let moved = moved.await.expect("no panic").json();
-        assert_eq!([&moved["old_version"], &moved["new_version"]], [&json!(versions[0]), &json!(versions[1])]);
-        assert_eq!(moved["forced"], false);
-        assert!(moved["writes_paused_seconds"].is_number(), "{moved}");
+        let result = tokio::task::spawn_blocking(move || failover(&asked, &["--to", to, "--output", "json"]));
+        let result = result.await.expect("no panic").json();
+        assert_eq!([&result["old_version"], &result["new_version"]], [&json!(versions[0]), &json!(versions[1])]);
+        assert_eq!(result["forced"], false);
+        assert!(result["writes_paused_seconds"].is_number(), "{result}");
     }
     over.store(true, Ordering::Relaxed);
     for (run, signalling) in signalling.into_iter().enumerate() {
@@ -175,9 +178,9 @@ async fn namespace_goes_to_and_fro_under_load() {
             }
             let mut found = a.0;
             found.sort();
-            let mut wanted = acknowledged.clone();
-            wanted.sort();
-            if found == wanted { Ok(()) } else { Err(format!("{} of {} signals", found.len(), wanted.len())) }
+            let mut expected = acknowledged.clone();
+            expected.sort();
+            if found == expected { Ok(()) } else { Err(format!("{} of {} signals", found.len(), expected.len())) }
         })
         .await;
     }
@@ -242,7 +245,7 @@ async fn active_cluster_dies_meanwhile() {
     let _ = handover.join().expect("no panic").refused();
     let client = connect(world.address(0)).await;
     client
-        .call_patiently(
+        .call_with_retries(
             "SignalWorkflowExecution",
             merged(
                 request::signal("run"),
@@ -259,7 +262,7 @@ async fn active_cluster_dies_meanwhile() {
 /// A namespace can be handed over right after its creation, even if the target cluster has not received it yet, or has
 /// yet to learn that it has no earlier runs.
 #[tokio::test(flavor = "multi_thread")]
-async fn namespaces_move_as_soon_as_they_are_there() {
+async fn namespaces_fail_over_right_after_their_creation() {
     let world = World::new("handover-young", Keep::InMemory);
     let client = connect(world.address(0)).await;
     for name in ["one", "two", "three", "four", "five"] {
@@ -271,8 +274,8 @@ async fn namespaces_move_as_soon_as_they_are_there() {
             "clusters": [{"clusterName": "a"}, {"clusterName": "b"}],
         });
         client.call("RegisterNamespace", request).await.expect("registered");
-        let moved = ["failover", name, "--to", "b", "--address", world.address(0), "--output", "json"];
-        assert_eq!(cli::meridian(&moved).json()["new_version"], 2);
+        let result = ["failover", name, "--to", "b", "--address", world.address(0), "--output", "json"];
+        assert_eq!(cli::meridian(&result).json()["new_version"], 2);
     }
 }
 

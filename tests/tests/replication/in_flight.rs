@@ -59,7 +59,7 @@ fn count(events: &[Value], kind: &str) -> usize {
 }
 
 async fn accepted(client: &Client, rpc: &str, request: Value) -> Value {
-    client.call_patiently(rpc, request).await.unwrap_or_else(|refusal| panic!("{rpc}: {refusal}"))
+    client.call_with_retries(rpc, request).await.unwrap_or_else(|refusal| panic!("{rpc}: {refusal}"))
 }
 
 async fn poll(client: &Client, rpc: &str) -> Value {
@@ -71,9 +71,9 @@ async fn workflow_task(client: &Client) -> Value {
     poll(client, "PollWorkflowTaskQueue").await
 }
 
-async fn answer(client: &Client, task: &Value, commands: Value) -> Result<Value, Refusal> {
+async fn complete_task(client: &Client, task: &Value, commands: Value) -> Result<Value, Refusal> {
     let request = json!({"namespace": "default", "taskToken": task["taskToken"], "commands": commands});
-    client.call_patiently("RespondWorkflowTaskCompleted", request).await
+    client.call_with_retries("RespondWorkflowTaskCompleted", request).await
 }
 
 async fn start(client: &Client) -> Value {
@@ -90,13 +90,15 @@ async fn workflow_task_is_with_a_worker() {
     start(&world.a).await;
     let task = workflow_task(&world.a).await;
     world.failover("b");
-    let late = answer(&world.a, &task, json!([command::complete()])).await;
+    let late = complete_task(&world.a, &task, json!([command::complete()])).await;
     match late {
         Ok(_) => {}
         Err(refusal) => {
             assert_eq!(refusal.code, Code::NotFound, "what SDKs take for a lost task: {refusal}");
             let task = workflow_task(&world.b).await;
-            answer(&world.b, &task, json!([command::complete()])).await.expect("the task of the new side counts");
+            complete_task(&world.b, &task, json!([command::complete()]))
+                .await
+                .expect("the task of the new side counts");
         }
     }
     let events = world.converged("WORKFLOW_EXECUTION_COMPLETED").await;
@@ -112,14 +114,14 @@ async fn signals_are_buffered() {
         accepted(&world.a, "SignalWorkflowExecution", signal(id)).await;
     }
     world.failover("b");
-    let _ = answer(&world.a, &task, json!([])).await;
+    let _ = complete_task(&world.a, &task, json!([])).await;
     // The signals were acknowledged, so each is in the new active cluster's history once, and its worker sees them.
     loop {
         let task = workflow_task(&world.b).await;
         let seen =
             task["history"]["events"].as_array().map_or(0, |events| count(events, "WORKFLOW_EXECUTION_SIGNALED"));
         let commands = if seen == 3 { json!([command::complete()]) } else { json!([]) };
-        if answer(&world.b, &task, commands).await.is_ok() && seen == 3 {
+        if complete_task(&world.b, &task, commands).await.is_ok() && seen == 3 {
             break;
         }
     }
@@ -132,10 +134,10 @@ async fn timer_is_due() {
     let world = World::new("timer").await;
     start(&world.a).await;
     let task = workflow_task(&world.a).await;
-    answer(&world.a, &task, json!([command::timer("t", "0.5s")])).await.expect("start the timer");
+    complete_task(&world.a, &task, json!([command::timer("t", "0.5s")])).await.expect("start the timer");
     world.failover("b");
     let task = workflow_task(&world.b).await;
-    answer(&world.b, &task, json!([command::complete()])).await.expect("complete");
+    complete_task(&world.b, &task, json!([command::complete()])).await.expect("complete");
     let events = world.converged("WORKFLOW_EXECUTION_COMPLETED").await;
     assert_eq!(count(&events, "TIMER_FIRED"), 1, "{}", types(&events));
 }
@@ -147,18 +149,18 @@ async fn completion_goes_to_the_demoted_side() {
     start(&world.a).await;
     let task = workflow_task(&world.a).await;
     let fields = json!({"startToCloseTimeout": "2s", "retryPolicy": {"initialInterval": "0.1s"}});
-    answer(&world.a, &task, json!([command::activity("a", "queue", fields)])).await.expect("schedule");
+    complete_task(&world.a, &task, json!([command::activity("a", "queue", fields)])).await.expect("schedule");
     let activity = poll(&world.a, "PollActivityTaskQueue").await;
     world.failover("b");
     let result =
         |task: &Value| json!({"namespace": "default", "taskToken": task["taskToken"], "result": payloads(&[json!(1)])});
-    if let Err(refusal) = world.a.call_patiently("RespondActivityTaskCompleted", result(&activity)).await {
+    if let Err(refusal) = world.a.call_with_retries("RespondActivityTaskCompleted", result(&activity)).await {
         assert_eq!(refusal.code, Code::NotFound, "what SDKs take for a lost task: {refusal}");
         let again = poll(&world.b, "PollActivityTaskQueue").await;
         accepted(&world.b, "RespondActivityTaskCompleted", result(&again)).await;
     }
     let task = workflow_task(&world.b).await;
-    answer(&world.b, &task, json!([command::complete()])).await.expect("complete");
+    complete_task(&world.b, &task, json!([command::complete()])).await.expect("complete");
     let events = world.converged("WORKFLOW_EXECUTION_COMPLETED").await;
     assert_eq!(count(&events, "ACTIVITY_TASK_COMPLETED"), 1, "{}", types(&events));
 }
@@ -212,7 +214,7 @@ fn update(world: &World, id: &str) -> tokio::task::JoinHandle<Result<Value, Refu
 async fn update_is_accepted_and_its_caller_waits() {
     let world = World::new("accepted-update").await;
     start(&world.a).await;
-    answer(&world.a, &workflow_task(&world.a).await, json!([])).await.expect("completed");
+    complete_task(&world.a, &workflow_task(&world.a).await, json!([])).await.expect("completed");
     let accepted_one = update(&world, "accepted");
     let task = workflow_task(&world.a).await;
     let body = json!({
@@ -226,8 +228,8 @@ async fn update_is_accepted_and_its_caller_waits() {
     let admitted_one = update(&world, "admitted");
     workflow_task(&world.a).await;
     world.failover("b");
-    let told = accepted_one.await.expect("no panic").expect("it was written");
-    assert_eq!(told["stage"], "UPDATE_WORKFLOW_EXECUTION_LIFECYCLE_STAGE_ACCEPTED");
+    let response = accepted_one.await.expect("no panic").expect("it was written");
+    assert_eq!(response["stage"], "UPDATE_WORKFLOW_EXECUTION_LIFECYCLE_STAGE_ACCEPTED");
     let refusal = admitted_one.await.expect("no panic").expect_err("nothing was written");
     assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
 }

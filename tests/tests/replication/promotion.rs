@@ -20,7 +20,7 @@ fn a_promoted_replica_of_postgres_counts_as_a_restored_backup() {
     let replica = primary.standby();
     signal(&a, &b, "lost");
     primary.kill();
-    link.lead_to(replica.folder());
+    link.redirect_to(replica.folder());
     replica.query("postgres", "SELECT pg_promote()");
     check_nothing_is_lost(&a, &b);
 }
@@ -39,8 +39,8 @@ fn a_promoted_replica_of_mariadb_counts_as_a_restored_backup() {
     signal(&a, &b, "lost");
     // The old primary stays up, and keeps its connections.
     primary.query("mysql", "SET GLOBAL read_only = 1");
-    link.lead_to(replica.folder());
-    a.says("another server has become the database's primary");
+    link.redirect_to(replica.folder());
+    a.until_logged("another server has become the database's primary");
     check_nothing_is_lost(&a, &b);
 }
 
@@ -52,14 +52,14 @@ fn a_standby_is_never_read_from() {
     let standby = primary.standby();
     begin(&a, &b);
     let count = || cli::temporal(a.address(0), &["workflow", "count", "-n", "shop", "--command-timeout=8s"]);
-    link.lead_to(standby.folder());
+    link.redirect_to(standby.folder());
     primary.query(
         "postgres",
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'meridian'",
     );
     let stale = count();
     assert!(!stale.success, "the standby has no runs: {stale:?}");
-    link.lead_to(primary.folder());
+    link.redirect_to(primary.folder());
     wait::until("the primary's count", || Some(count()).filter(|count| count.out.trim() == "Total: 1").ok_or("none"));
     let connections = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'meridian'";
     wait::until_eq(&"0".to_owned(), || standby.ask("postgres", connections));

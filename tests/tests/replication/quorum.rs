@@ -29,10 +29,10 @@ fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     quorum.until_active("b");
     wait::until("b to answer", || start(quorum.b.address(0), "after").success.then_some(()).ok_or("refused"));
     let journal = quorum.at_b(&["quorum", "journal", "-o", "json"]).json();
-    let deeds = journal["deeds"].as_array().expect("deeds");
-    let moved = deeds.iter().find(|deed| deed["deed"] == "moved").expect("it was moved");
-    let (what, from, to, who) = (&moved["what"], &moved["from"], &moved["to"], &moved["who"]);
-    assert_eq!([what, from, to, who], ["shop", "a", "b", "the quorum"], "{moved}");
+    let entries = journal["deeds"].as_array().expect("deeds");
+    let failover = entries.iter().find(|entry| entry["deed"] == "moved").expect("it was moved");
+    let (what, from, to, who) = (&failover["what"], &failover["from"], &failover["to"], &failover["who"]);
+    assert_eq!([what, from, to, who], ["shop", "a", "b", "the quorum"], "{failover}");
 
     quorum.a.restart();
     // The former active cluster forwards the call.
@@ -58,8 +58,8 @@ fn a_cluster_whose_database_dies_is_replaced_and_takes_the_namespace_back_later(
     wait::until("b to answer", || start(quorum.b.address(0), "after").success.then_some(()).ok_or("refused"));
 
     database.restart();
-    let home = ["failover", "shop", "--to", "a"];
-    wait::until("a to take it back", || quorum.at_b(&home).success.then_some(()).ok_or("refused"));
+    let fail_back = ["failover", "shop", "--to", "a"];
+    wait::until("a to take it back", || quorum.at_b(&fail_back).success.then_some(()).ok_or("refused"));
     let _ = cli::temporal(quorum.a.address(0), &["workflow", "describe", "-n", "shop", "-w", "after"]).ok();
 }
 
@@ -89,7 +89,7 @@ fn another_cluster_has_every_write_as_long_as_one_confirms_it() {
 }
 
 #[test]
-fn without_a_majority_a_namespace_moves_only_when_that_is_said() {
+fn without_a_majority_a_failover_needs_an_explicit_override() {
     let mut quorum = Quorum::start("quorum-without-majority");
     let _ = quorum.at_a(&AUTOMATIC).ok();
     quorum.a.kill();
@@ -105,9 +105,9 @@ fn without_a_majority_a_namespace_moves_only_when_that_is_said() {
     quorum.witness.restart();
     wait::until("the journal to say it", || {
         let journal = quorum.at_b(&["quorum", "journal", "-o", "json"]).json();
-        let last = journal["deeds"].as_array().and_then(|deeds| deeds.last().cloned()).unwrap_or_default();
-        let is_told = last["to"] == "b" && last["why"] == "it was moved without the quorum";
-        if is_told { Ok(()) } else { Err(last) }
+        let last = journal["deeds"].as_array().and_then(|entries| entries.last().cloned()).unwrap_or_default();
+        let is_recorded = last["to"] == "b" && last["why"] == "it was moved without the quorum";
+        if is_recorded { Ok(()) } else { Err(last) }
     });
     quorum.a.restart();
     wait::until("a to pass on", || start(quorum.a.address(0), "through-a").success.then_some(()).ok_or("refused"));
@@ -144,7 +144,7 @@ fn while_it_is_paused_a_cluster_needs_no_majority() {
 }
 
 #[test]
-fn load_balancers_learn_where_a_namespace_is_answered() {
+fn load_balancers_learn_where_a_namespace_is_served() {
     let quorum = Quorum::start("quorum-pages");
     let page = |server: &Server, question: &str| {
         pages::page(&pages::http(server.address(0)), &format!("/namespaces/shop/{question}"))
@@ -180,7 +180,7 @@ fn a_policy_that_cannot_be_kept_is_refused() {
 }
 
 #[test]
-fn the_quorum_goes_on_when_its_leader_is_removed_and_keeps_running() {
+fn the_quorum_continues_when_its_leader_is_removed_and_keeps_running() {
     let quorum = Quorum::start("quorum-leader-leaves");
     let leader = || quorum.at_b(&["quorum", "status", "-o", "json"]).json()["leader"].as_str().map(str::to_owned);
     let removed = wait::until("a leader", || leader().ok_or("none"));
@@ -193,7 +193,7 @@ fn the_quorum_goes_on_when_its_leader_is_removed_and_keeps_running() {
 }
 
 #[test]
-fn a_witness_that_wants_a_secret_joins_those_who_share_one_with_it() {
+fn a_witness_that_requires_a_secret_joins_clusters_that_share_it() {
     let folder = provision::scratch("quorum-secrets");
     let [secret, other] = ["secret", "other"].map(|name| {
         fs::write(folder.join(name), format!("a-{name}-that-is-long-enough\n")).expect("write a secret");
@@ -218,19 +218,19 @@ fn a_witness_that_wants_a_secret_joins_those_who_share_one_with_it() {
 
 /// When the witness is back, it applies many log entries in one batch.
 #[test]
-fn every_move_is_in_the_log_of_every_member() {
+fn every_failover_is_in_the_log_of_every_member() {
     let mut quorum = Quorum::start("quorum-logs");
     let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
     quorum.witness.kill();
     for to in ["b", "a"] {
-        let moved = || quorum.at_a(&["failover", "shop", "--to", to]).success.then_some(()).ok_or("refused");
-        wait::until("a failover", moved);
+        let failover = || quorum.at_a(&["failover", "shop", "--to", to]).success.then_some(()).ok_or("refused");
+        wait::until("a failover", failover);
     }
     quorum.witness.restart();
     let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
-    let moves = journal["deeds"].as_array().expect("deeds").iter().filter(|deed| deed["deed"] == "moved").count();
-    assert!(2 <= moves, "{journal}");
-    wait::until_eq(&moves, || quorum.witness.log().lines().filter(|line| line.contains("Moved {")).count());
+    let failovers = journal["deeds"].as_array().expect("deeds").iter().filter(|entry| entry["deed"] == "moved").count();
+    assert!(2 <= failovers, "{journal}");
+    wait::until_eq(&failovers, || quorum.witness.log().lines().filter(|line| line.contains("Moved {")).count());
 }
 
 #[test]

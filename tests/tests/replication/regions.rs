@@ -7,7 +7,7 @@ use tests::{
     cli,
     load::{Load, Running},
     raw::Client,
-    regions::{Moved, Regions},
+    regions::{CompletedFailover, Regions},
     wait,
 };
 
@@ -15,13 +15,13 @@ use tests::{
 const EIGHT: [&str; 8] = ["frontend", "frontend", "history", "history", "history", "matching", "matching", "worker"];
 
 /// The number of acknowledgements between two actions on hosts.
-const A_WHILE: usize = 12;
+const ACKS_PER_STEP: usize = 12;
 
 /// When a host is killed.
 #[derive(Clone, Copy, Debug)]
 enum When {
     /// As the handover command starts.
-    AtOnce,
+    Immediately,
     /// While requests are still served, and the target cluster is unreachable.
     CatchingUp,
     /// While writes are held, and the target cluster receives no replication.
@@ -33,13 +33,13 @@ enum When {
 async fn a_namespace_goes_to_and_fro_while_hosts_are_killed() {
     let mut regions = Regions::start("killed-regions", scratch_postgres::shared(), &EIGHT).await;
     let load = Load::on(&regions.addresses());
-    let when = [When::AtOnce, When::CatchingUp, When::WritesWait];
+    let when = [When::Immediately, When::CatchingUp, When::WritesWait];
     for host in 0..EIGHT.len() {
-        load.more(A_WHILE).await;
+        load.more(ACKS_PER_STEP).await;
         let (to, killed) = (["b", "a"][host % 2], (host / 2 % 2, host));
-        let moved = hand_over(&mut regions, &load, to, killed, when[host % when.len()]).await;
-        say(&format!("{moved:?}"));
-        load.more(A_WHILE).await;
+        let failover = hand_over(&mut regions, &load, to, killed, when[host % when.len()]).await;
+        say(&format!("{failover:?}"));
+        load.more(ACKS_PER_STEP).await;
         regions.clusters[killed.0].hosts[killed.1].1.restart();
     }
     end(load, &regions).await;
@@ -52,12 +52,12 @@ async fn hand_over(
     to: &'static str,
     (cluster, host): (usize, usize),
     when: When,
-) -> Moved {
+) -> CompletedFailover {
     let service = regions.clusters[cluster].hosts[host].0;
     say(&format!("to {to}: host {host} of cluster {cluster}, {service}, is killed {when:?}"));
     let (old, new) = if to == "b" { (0, 1) } else { (1, 0) };
     let clogged = match when {
-        When::AtOnce => None,
+        When::Immediately => None,
         When::CatchingUp => Some(new),
         When::WritesWait => {
             // A host that has just started may still be about to acquire shards. Those would receive nothing through a
@@ -69,17 +69,17 @@ async fn hand_over(
     if let Some(link) = clogged {
         regions.links[link].clog();
     }
-    let moving = regions.hand_over(to);
+    let handover = regions.hand_over(to);
     match when {
-        When::AtOnce => {}
-        When::CatchingUp => load.more(A_WHILE / 2).await,
+        When::Immediately => {}
+        When::CatchingUp => load.more(ACKS_PER_STEP / 2).await,
         When::WritesWait => until_writes_wait(regions, old).await,
     }
     regions.clusters[cluster].hosts[host].1.kill();
     if let Some(link) = clogged {
         regions.links[link].heal();
     }
-    tokio::task::spawn_blocking(|| moving.join().expect("it moves")).await.expect("no panic")
+    tokio::task::spawn_blocking(|| handover.join().expect("it moves")).await.expect("no panic")
 }
 
 async fn until_writes_wait(regions: &Regions, cluster: usize) {

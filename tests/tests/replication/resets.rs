@@ -62,7 +62,7 @@ impl World {
 }
 
 #[test]
-fn a_run_made_by_a_reset_goes_on_in_the_other_cluster() {
+fn a_run_made_by_a_reset_continues_in_the_other_cluster() {
     let world = World::new("reset");
     let (a, b) = (world.server.address(0), world.server.address(1));
     let run = world.sdk.run(a, "queue", "counter", "Counter", json!([]));

@@ -19,7 +19,7 @@ const WORKFLOWS: usize = 10;
 
 /// `a` is active, writes after the copy was made, and is restored. It continues with everything that it wrote.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_active_cluster_goes_on_with_what_it_forgot() {
+async fn an_active_cluster_recovers_its_lost_writes_and_continues() {
     let [mut a, b] = start("restored-active");
     begin(&a).await;
     verify(&a);
@@ -46,8 +46,8 @@ async fn a_cluster_that_was_failed_over_from_stands_by() {
     signal(&a, "two").await;
     verify(&a);
     a.kill();
-    let move_it = ["operator", "namespace", "update", "--namespace=default", "--active-cluster=b"];
-    let _ = cli::temporal(b.address(0), &move_it).ok();
+    let fail_over = ["operator", "namespace", "update", "--namespace=default", "--active-cluster=b"];
+    let _ = cli::temporal(b.address(0), &fail_over).ok();
     signal(&b, "three").await;
     bring_back(&mut a, &copy);
     verify(&b);
@@ -76,7 +76,7 @@ async fn begin(server: &Server) {
             "namespace": "default", "workflowId": id, "workflowType": {"name": "Waits"}, "taskQueue": {"name": "nobody"},
             "requestId": format!("start of {id}"),
         });
-        let _ = client.call_patiently("StartWorkflowExecution", request).await.expect("started");
+        let _ = client.call_with_retries("StartWorkflowExecution", request).await.expect("started");
     }
     signal(server, "one").await;
 }
@@ -88,13 +88,13 @@ async fn signal(server: &Server, name: &str) {
             "namespace": "default", "workflowExecution": {"workflowId": id}, "signalName": name,
             "requestId": format!("{name} of {id}"),
         });
-        let _ = client.call_patiently("SignalWorkflowExecution", request).await.expect("signalled");
+        let _ = client.call_with_retries("SignalWorkflowExecution", request).await.expect("signalled");
     }
 }
 
 /// Copies a database and its log while the server is stopped.
 fn copy(server: &mut Server) -> PathBuf {
-    assert!(server.stop().success(), "{}", server.process().last_words());
+    assert!(server.stop().success(), "{}", server.process().log_tail());
     let copy = server.folder().join("backup");
     fs::create_dir(&copy).expect("a folder for the copy");
     put(server.folder(), &copy);
@@ -124,8 +124,8 @@ fn verify(server: &Server) {
     wait::until("both to hold the same", || {
         let command = ["replication", "verify", "default", "-o", "json", "--address", server.address(0)];
         let outcome = cli::meridian(&command);
-        let answer: Value = serde_json::from_str(&outcome.out).unwrap_or_default();
-        if outcome.success && answer["same"] == true { Ok(()) } else { Err(outcome) }
+        let response: Value = serde_json::from_str(&outcome.out).unwrap_or_default();
+        if outcome.success && response["same"] == true { Ok(()) } else { Err(outcome) }
     });
 }
 

@@ -25,16 +25,16 @@ enum Backup {
 
 #[test]
 fn a_backup_from_before_the_namespace_was_shared_does_not_take_it_back() {
-    check_the_move_stands("member-unshared", Backup::BeforeTheNamespaceIsShared);
+    check_the_failover_stands("member-unshared", Backup::BeforeTheNamespaceIsShared);
 }
 
 #[test]
 fn a_backup_without_peers_asks_the_one_that_the_operator_names() {
-    check_the_move_stands("member-alone", Backup::BeforeItHasPeers);
+    check_the_failover_stands("member-alone", Backup::BeforeItHasPeers);
 }
 
-fn check_the_move_stands(name: &str, backup: Backup) {
-    let (mut quorum, told) = start(name, backup);
+fn check_the_failover_stands(name: &str, backup: Backup) {
+    let (mut quorum, notified) = start(name, backup);
     quorum.a.kill();
     quorum.until_active("b");
     let peer = quorum.b.address(0).to_owned();
@@ -46,13 +46,13 @@ fn check_the_move_stands(name: &str, backup: Backup) {
     assert_eq!(begin(&quorum.b, "order"), Ok(first), "both clusters know one run of the workflow");
     until_taken_back(&quorum);
     assert_eq!([place(&quorum.a), place(&quorum.b)], [("b".to_owned(), 2), ("b".to_owned(), 2)]);
-    assert_eq!(moves(&quorum), [("b".to_owned(), 2)].into());
-    wait::until_eq(&moves(&quorum), || told.lock().expect("whole").clone());
+    assert_eq!(failovers(&quorum), [("b".to_owned(), 2)].into());
+    wait::until_eq(&failovers(&quorum), || notified.lock().expect("whole").clone());
 }
 
 #[test]
-fn a_namespace_that_stays_gets_its_new_version_from_the_quorum_and_no_move_is_told() {
-    let (mut quorum, told) = start("member-stays", Backup::UnderThePolicy);
+fn a_namespace_that_stays_gets_its_new_version_from_the_quorum_and_no_failover_is_notified() {
+    let (mut quorum, notified) = start("member-stays", Backup::UnderThePolicy);
     let _ = quorum.at_a(&["quorum", "pause"]).ok();
     quorum.a.kill();
     restore(&mut quorum.a, &[]);
@@ -63,24 +63,24 @@ fn a_namespace_that_stays_gets_its_new_version_from_the_quorum_and_no_move_is_to
     quorum.a.kill();
     quorum.a.restart();
     for to in ["b", "a"] {
-        let moved = || quorum.at_b(&["failover", "shop", "--to", to]).success.then_some(()).ok_or("refused");
-        wait::until("a failover", moved);
+        let failover = || quorum.at_b(&["failover", "shop", "--to", to]).success.then_some(()).ok_or("refused");
+        wait::until("a failover", failover);
     }
-    wait::until_eq(&2, || moves(&quorum).len());
-    wait::until_eq(&moves(&quorum), || told.lock().expect("whole").clone());
+    wait::until_eq(&2, || failovers(&quorum).len());
+    wait::until_eq(&failovers(&quorum), || notified.lock().expect("whole").clone());
 }
 
 /// Failovers, each as its target cluster and failover version.
-type Moves = BTreeSet<(String, i64)>;
+type Failovers = BTreeSet<(String, i64)>;
 
 /// Starts a quorum with the namespace `shop` in automatic mode and a backup of `a`. Also returns the failovers that a
 /// webhook was notified of.
-fn start(name: &str, backup: Backup) -> (Quorum, Arc<Mutex<Moves>>) {
-    let told = Arc::new(Mutex::new(Moves::new()));
+fn start(name: &str, backup: Backup) -> (Quorum, Arc<Mutex<Failovers>>) {
+    let notified = Arc::new(Mutex::new(Failovers::new()));
     let receiver = hook::start({
-        let told = told.clone();
+        let notified = notified.clone();
         move |posted| {
-            told.lock().expect("whole").insert(destination(&serde_json::from_str(&posted.body).expect("JSON")));
+            notified.lock().expect("whole").insert(destination(&serde_json::from_str(&posted.body).expect("JSON")));
             (200, String::new())
         }
     });
@@ -103,7 +103,7 @@ fn start(name: &str, backup: Backup) -> (Quorum, Arc<Mutex<Moves>>) {
     let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
     wait::until("a to hold a lease", || begin(&quorum.a, "first"));
     back_up_if(Backup::UnderThePolicy, &quorum.a);
-    (quorum, told)
+    (quorum, notified)
 }
 
 fn restore(server: &mut Server, options: &[&str]) {
@@ -138,13 +138,19 @@ fn place(server: &Server) -> (String, i64) {
     (shop["active"].as_str().unwrap_or_default().to_owned(), shop["failover_version"].as_i64().unwrap_or_default())
 }
 
-fn moves(quorum: &Quorum) -> Moves {
+fn failovers(quorum: &Quorum) -> Failovers {
     let journal = quorum.at_b(&["quorum", "journal", "-o", "json"]).json();
-    journal["deeds"].as_array().expect("deeds").iter().filter(|deed| deed["deed"] == "moved").map(destination).collect()
+    journal["deeds"]
+        .as_array()
+        .expect("deeds")
+        .iter()
+        .filter(|entry| entry["deed"] == "moved")
+        .map(destination)
+        .collect()
 }
 
-fn destination(moved: &Value) -> (String, i64) {
-    (moved["to"].as_str().unwrap_or_default().to_owned(), moved["failover_version"].as_i64().unwrap_or_default())
+fn destination(failover: &Value) -> (String, i64) {
+    (failover["to"].as_str().unwrap_or_default().to_owned(), failover["failover_version"].as_i64().unwrap_or_default())
 }
 
 const DATABASE: &str = "cluster-a.db";

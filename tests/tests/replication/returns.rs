@@ -25,16 +25,16 @@ async fn an_order_that_another_cluster_finished_is_not_worked_on_again() {
     pair::join(&a, &b);
     create(&a, &[&a, &b], &["a", "b"]);
     begin(&a, &["order", "other"]).await;
-    lists(&[&b], &["order", "other"]);
+    until_open(&[&b], &["order", "other"]);
     a.kill();
     let _ = cli::meridian(&["failover", "default", "--to", "b", "--force", "--yes", "--address", b.address(0)]).ok();
     work(&b, "order", command::complete()).await;
     restart_later(&mut b);
-    lists(&[&b], &["other"]);
+    until_open(&[&b], &["other"]);
     a.restart_after(LONG_AFTER);
     // A worker that has been waiting for `a` polls immediately.
     assert!(!is_given(&a, "order").await);
-    lists(&[&a, &b], &["other"]);
+    until_open(&[&a, &b], &["other"]);
     assert!(!is_given(&b, "order").await && is_given(&b, "other").await);
 }
 
@@ -49,22 +49,22 @@ async fn a_standby_that_was_away_takes_over_what_is_open_and_no_more() {
     pair::join(&b, &c);
     create(&a, &[&a, &b, &c], &["a", "b", "c"]);
     begin(&a, &["chain", "deleted", "order", "other"]).await;
-    lists(&[&b, &c], &["chain", "deleted", "order", "other"]);
+    until_open(&[&b, &c], &["chain", "deleted", "order", "other"]);
     c.kill();
     work(&a, "order", command::complete()).await;
     work(&a, "chain", command::continue_as_new(json!({}))).await;
     work(&a, "chain", command::continue_as_new(json!({}))).await;
     let client = Client::connect(a.address(0)).await.expect("connect");
     let delete = json!({"namespace": "default", "workflowExecution": {"workflowId": "deleted"}});
-    let _ = client.call_patiently("DeleteWorkflowExecution", delete).await.expect("it is deleted");
-    lists(&[&a, &b], &["chain", "other"]);
+    let _ = client.call_with_retries("DeleteWorkflowExecution", delete).await.expect("it is deleted");
+    until_open(&[&a, &b], &["chain", "other"]);
     [&mut a, &mut b].into_iter().for_each(restart_later);
     c.restart_after(LONG_AFTER);
-    lists(&[&a, &b, &c], &["chain", "other"]);
+    until_open(&[&a, &b, &c], &["chain", "other"]);
     let _ = cli::meridian(&["failover", "default", "--to", "c", "--address", c.address(0)]).ok();
     assert!(!is_given(&c, "order").await && !is_given(&c, "deleted").await);
     assert!(is_given(&c, "chain").await && is_given(&c, "other").await);
-    lists(&[&a, &b, &c], &["chain", "other"]);
+    until_open(&[&a, &b, &c], &["chain", "other"]);
 }
 
 /// `b` leaves the namespace, and joins again with an old copy of an order that was deleted meanwhile and one that was finished.
@@ -74,19 +74,19 @@ async fn a_cluster_that_joins_again_brings_nothing_back() {
     pair::join(&a, &b);
     create(&a, &[&a, &b], &["a", "b"]);
     begin(&a, &["deleted", "order", "other"]).await;
-    lists(&[&b], &["deleted", "order", "other"]);
+    until_open(&[&b], &["deleted", "order", "other"]);
     let update = ["operator", "namespace", "update", "--namespace=default", "--cluster=a"];
     let _ = cli::temporal(a.address(0), &update).ok();
     wait::until_eq(&json!(["a"]), || members(&b));
     work(&a, "order", command::complete()).await;
     let client = Client::connect(a.address(0)).await.expect("connect");
     let delete = json!({"namespace": "default", "workflowExecution": {"workflowId": "deleted"}});
-    let _ = client.call_patiently("DeleteWorkflowExecution", delete).await.expect("it is deleted");
+    let _ = client.call_with_retries("DeleteWorkflowExecution", delete).await.expect("it is deleted");
     [&mut a, &mut b].into_iter().for_each(restart_later);
-    lists(&[&a], &["other"]);
+    until_open(&[&a], &["other"]);
     let _ = cli::temporal(a.address(0), &[update.as_slice(), &["--cluster=b"]].concat()).ok();
     wait::until_eq(&json!(["a", "b"]), || members(&b));
-    lists(&[&a, &b], &["other"]);
+    until_open(&[&a, &b], &["other"]);
     assert!(!is_given(&a, "order").await && !is_given(&a, "deleted").await && is_given(&a, "other").await);
 }
 
@@ -101,7 +101,7 @@ async fn an_operator_finds_and_closes_what_came_back() {
     work(&a, "signal", command::marker("asked")).await;
     work(&a, "timer", command::timer("reminder", "2592000s")).await;
     [&mut a, &mut b].into_iter().for_each(restart_later);
-    lists(&[&a, &b], &["order", "signal", "timer"]);
+    until_open(&[&a, &b], &["order", "signal", "timer"]);
     let returned = |more: &[&str]| {
         let command = ["replication", "returned", "default", "-o", "json", "--address", b.address(0)];
         cli::meridian_with(&Environment(provision::later(LONG_AFTER).into()), &[command.as_slice(), more].concat())
@@ -117,14 +117,14 @@ async fn an_operator_finds_and_closes_what_came_back() {
     let unasked = returned(&["--close"]).refused();
     assert!(unasked.contains("say --yes to close runs of default"), "{unasked}");
     assert_eq!(found(&["--close", "--yes"]), json!([["order", "workflow task", true]]));
-    lists(&[&a, &b], &["signal", "timer"]);
+    until_open(&[&a, &b], &["signal", "timer"]);
     assert_eq!(found(&[]), json!([]));
     let unknown = cli::meridian(&["replication", "returned", "nowhere", "--address", b.address(0)]).refused();
     assert!(unknown.contains("Namespace nowhere is not found"), "{unknown}");
 }
 
 fn restart_later(server: &mut Server) {
-    assert!(server.stop().success(), "{}", server.process().last_words());
+    assert!(server.stop().success(), "{}", server.process().log_tail());
     server.restart_after(LONG_AFTER);
 }
 
@@ -152,7 +152,7 @@ fn members(server: &Server) -> Value {
 async fn begin(server: &Server, ids: &[&str]) {
     let client = Client::connect(server.address(0)).await.expect("connect");
     for id in ids {
-        let _ = client.call_patiently("StartWorkflowExecution", start(id, id)).await.expect("it is started");
+        let _ = client.call_with_retries("StartWorkflowExecution", start(id, id)).await.expect("it is started");
     }
 }
 
@@ -172,12 +172,12 @@ async fn is_given(server: &Server, id: &str) -> bool {
 async fn poll(client: &Client, id: &str) -> Option<Value> {
     let poll = json!({"namespace": "default", "taskQueue": {"name": id}, "identity": "worker"});
     let client = client.with_deadline(Duration::from_secs(5));
-    let answer = client.call("PollWorkflowTaskQueue", poll).await.ok()?;
-    answer["taskToken"].is_string().then_some(answer)
+    let response = client.call("PollWorkflowTaskQueue", poll).await.ok()?;
+    response["taskToken"].is_string().then_some(response)
 }
 
 /// Waits until exactly these workflows are open on these servers.
-fn lists(servers: &[&Server], expected: &[&str]) {
+fn until_open(servers: &[&Server], expected: &[&str]) {
     for server in servers {
         let list = ["workflow", "list", "--query", "ExecutionStatus = 'Running'", "-o", "json"];
         wait::until_eq(&expected.iter().map(|id| json!(id)).collect::<Vec<_>>(), || {

@@ -36,11 +36,11 @@ async fn a_schedule_acts_once_at_each_of_its_times_through_failovers() {
         })
         .await;
         let address = server.address(usize::from(to == "b")).to_owned();
-        let moved = tokio::task::spawn_blocking(move || {
+        let failover = tokio::task::spawn_blocking(move || {
             let words = ["failover", "default", "--to", to, "--address", &address];
             cli::meridian(&[&words[..], if force { &["--force", "--yes"] } else { &[] }].concat()).ok()
         });
-        let _ = moved.await.expect("it moves");
+        let _ = failover.await.expect("it moves");
     }
     let pause = merged(about.clone(), json!({"requestId": "enough", "patch": {"pause": "enough"}}));
     clients[0].call("PatchSchedule", pause).await.expect("it is paused");
@@ -68,7 +68,7 @@ fn second(run: &Value) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_job_goes_on_in_the_other_cluster() {
+async fn a_batch_job_continues_in_the_other_cluster() {
     const WORKFLOWS: usize = 60;
     let server = Server::meridian("batches", 2, &[]);
     let client = client(&server, 0).await;
@@ -77,16 +77,16 @@ async fn a_batch_job_goes_on_in_the_other_cluster() {
         client.call("StartWorkflowExecution", start).await.expect("it starts");
     }
     let job = json!({"namespace": "default", "jobId": "job"});
-    let wanted = json!({
+    let operation = json!({
         "reason": "all of them", "visibilityQuery": "TaskQueue = 'queue'", "signalOperation": {"signal": "go"},
         "maxOperationsPerSecond": 20,
     });
-    client.call("StartBatchOperation", merged(job.clone(), wanted)).await.expect("it begins");
+    client.call("StartBatchOperation", merged(job.clone(), operation)).await.expect("it begins");
     let address = server.address(1).to_owned();
-    let moved = tokio::task::spawn_blocking(move || {
+    let failover = tokio::task::spawn_blocking(move || {
         cli::meridian(&["failover", "default", "--to", "b", "--address", &address]).ok()
     });
-    let _ = moved.await.expect("it moves");
+    let _ = failover.await.expect("it moves");
     wait::until_async("the end of the job", async || {
         let described =
             client.call("DescribeBatchOperation", job.clone()).await.map_err(|refusal| refusal.to_string())?;

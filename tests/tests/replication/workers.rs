@@ -13,13 +13,13 @@ use tests::{
 fn in_the_examples_a_worker_follows_a_failover() {
     let [a, b] = pair::start_as_deployed("workers-follow");
     let sdk = work_at(&a, &b);
-    let moved = || cli::meridian(&["failover", "default", "--to", "b", "--address", a.address(0)]);
-    wait::until("the failover", || moved().success.then_some(()).ok_or("refused"));
+    let fail_over = || cli::meridian(&["failover", "default", "--to", "b", "--address", a.address(0)]);
+    wait::until("the failover", || fail_over().success.then_some(()).ok_or("refused"));
     assert_eq!(sdk.run(a.address(0), "orders", "after", "Greeting", json!(["Ada"])).result(), json!("Hello, Ada!"));
 }
 
 #[test]
-fn a_drill_moves_nothing_to_where_no_worker_would_be() {
+fn a_drill_does_not_fail_over_to_a_cluster_without_workers() {
     let [a, b] = pair::start("workers-stranded", Keep::InMemory);
     let _sdk = work_at(&a, &b);
     let ask = |words: &str| cli::meridian(&Vec::from_iter(words.split(' ').chain(["--address", a.address(0)])));

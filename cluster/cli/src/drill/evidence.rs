@@ -5,7 +5,7 @@ use std::fmt;
 use askama::Template;
 use serde::{Deserialize, Serialize};
 
-use crate::{table::Table, text::Text, time::seconds};
+use crate::{table::Table, text::Text, time::format_duration};
 
 /// The complete record of a drill.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -47,10 +47,10 @@ pub(crate) struct Trial {
     pub(crate) home: Text,
     pub(crate) wave: usize,
     pub(crate) checks: Vec<Check>,
-    pub(crate) there: Option<Crossing>,
-    pub(crate) back: Option<Crossing>,
+    pub(crate) there: Option<FailoverRecord>,
+    pub(crate) back: Option<FailoverRecord>,
     pub(crate) signals: Option<Signals>,
-    pub(crate) compared: Option<Compared>,
+    pub(crate) compared: Option<Comparison>,
     pub(crate) finding: Option<Text>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Check {
 
 /// The record of one failover.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Crossing {
+pub(crate) struct FailoverRecord {
     pub(crate) at: String,
     pub(crate) from: Text,
     pub(crate) to: Text,
@@ -93,7 +93,7 @@ pub(crate) struct Signals {
 
 /// The result of comparing the two clusters after the drill.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-pub(crate) struct Compared {
+pub(crate) struct Comparison {
     pub(crate) runs: i64,
     pub(crate) different: i64,
 }
@@ -125,17 +125,17 @@ impl State {
 }
 
 impl Trial {
-    fn paused(crossing: Option<&Crossing>) -> String {
-        match crossing.map(|crossing| crossing.writes_paused_seconds) {
+    fn paused(failover: Option<&FailoverRecord>) -> String {
+        match failover.map(|failover| failover.writes_paused_seconds) {
             None => "-".to_owned(),
             Some(None) => "forced".to_owned(),
             Some(Some(paused)) => time(paused),
         }
     }
 
-    fn first_task(crossing: Option<&Crossing>) -> String {
+    fn first_task(failover: Option<&FailoverRecord>) -> String {
         let slowest =
-            crossing.into_iter().flat_map(|crossing| &crossing.workers).map(|worker| worker.first_task_seconds);
+            failover.into_iter().flat_map(|failover| &failover.workers).map(|worker| worker.first_task_seconds);
         slowest.reduce(f64::max).map_or_else(|| "-".to_owned(), time)
     }
 
@@ -149,7 +149,7 @@ impl Trial {
 }
 
 fn time(took: f64) -> String {
-    seconds(std::time::Duration::try_from_secs_f64(took).unwrap_or_default())
+    format_duration(std::time::Duration::try_from_secs_f64(took).unwrap_or_default())
 }
 
 impl fmt::Display for Evidence {
@@ -217,7 +217,7 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn evidence() -> Evidence {
-        let crossing = |from: &str, to: &str| Crossing {
+        let failover = |from: &str, to: &str| FailoverRecord {
             at: "2026-12-21T10:15:00Z".into(),
             from: from.into(),
             to: to.into(),
@@ -231,10 +231,10 @@ pub(crate) mod tests {
             home: "a".into(),
             wave: 1,
             checks: vec![Check { check: "workers of q".into(), passed: true, found: "2".into() }],
-            there: Some(crossing("a", "b")),
-            back: Some(crossing("b", "a")),
+            there: Some(failover("a", "b")),
+            back: Some(failover("b", "a")),
             signals: Some(Signals { acknowledged: 90, lost: 0, doubled: 0 }),
-            compared: Some(Compared { runs: 7, different: 0 }),
+            compared: Some(Comparison { runs: 7, different: 0 }),
             finding: None,
         };
         Evidence {
@@ -253,21 +253,21 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_people_read() {
+    fn text_output() {
         let text = evidence().to_string();
         assert!(text.starts_with("Drill 1 passed: 1 namespace to b and back.\n"), "{text}");
         assert!(text.contains("30 ms   200 ms      30 ms        200 ms           90       0     0        0"), "{text}");
     }
 
     #[test]
-    fn names_stay_text_on_the_page() {
+    fn names_are_escaped_in_html() {
         let page = evidence().page();
         assert!(!page.contains("<script>") && page.contains("alert(1)"), "{page}");
         assert!(page.contains("allowed by lead"), "{page}");
     }
 
     #[test]
-    fn what_is_kept_can_be_read_again() {
+    fn evidence_round_trips_through_json() {
         let text = serde_json::to_string(&evidence()).unwrap();
         let again: Evidence = serde_json::from_str(&text).unwrap();
         assert_eq!(serde_json::to_string(&again).unwrap(), text);

@@ -4,9 +4,9 @@
 //! over and back (`trial`, `failovers`). Meanwhile it signals a probe workflow in each namespace, and counts the
 //! signals afterwards (`probe`).
 
-mod crossing;
 mod evidence;
-mod ledger;
+mod failovers;
+mod probe;
 mod run;
 mod sites;
 mod trial;
@@ -22,7 +22,7 @@ use replicator_types::time::Timestamp;
 use serde::Serialize;
 
 use self::{evidence::Evidence, run::Run};
-use super::{Answer, Failed, Output, answer::write_note, connection::Address, table::Table, text::Text, time};
+use super::{CommandResult, Failed, Output, connection::Address, output::write_note, table::Table, text::Text, time};
 
 /// Commands for disaster recovery drills.
 #[derive(Debug, clap::Subcommand)]
@@ -30,7 +30,7 @@ pub enum Drill {
     /// Fail namespaces over to another cluster and back, and record evidence. Exits with 1 if a drill fails.
     Run(Box<Run>),
     /// Abort a running drill and fail back any namespaces that it has moved.
-    Abort(One),
+    Abort(DrillSelector),
     /// List recent drills.
     List(List),
     /// Show the evidence that a drill recorded.
@@ -39,7 +39,7 @@ pub enum Drill {
 
 /// Selects one drill.
 #[derive(Debug, clap::Args)]
-pub struct One {
+pub struct DrillSelector {
     /// Drill ID, as shown by `meridian drill list`.
     id: String,
     #[command(flatten)]
@@ -57,7 +57,7 @@ pub struct List {
 #[derive(Debug, clap::Args)]
 pub struct Show {
     #[command(flatten)]
-    one: One,
+    one: DrillSelector,
     /// Write the evidence as a self-contained HTML page, for auditors.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -79,11 +79,11 @@ impl Drill {
     }
 }
 
-impl One {
-    async fn kept(&self) -> Result<(Kept, Evidence), Failed> {
+impl DrillSelector {
+    async fn fetch(&self) -> Result<(Kept, Evidence), Failed> {
         let mut client = DrillServiceClient::new(self.address.connect().await?);
-        let answer = client.get_drill(GetDrillRequest { id: self.id.clone() }).await;
-        let kept = answer.map_err(|status| self.address.failed("show the drill", &status))?.into_inner().drill;
+        let response = client.get_drill(GetDrillRequest { id: self.id.clone() }).await;
+        let kept = response.map_err(|status| self.address.failed("show the drill", &status))?.into_inner().drill;
         let kept = kept.unwrap_or_default();
         let evidence = serde_json::from_slice(&kept.evidence)
             .map_err(|error| Failed(format!("drill {} was recorded by a different release: {error}", self.id)))?;
@@ -92,17 +92,17 @@ impl One {
 
     async fn abort(&self) -> Result<(), Failed> {
         let mut client = DrillServiceClient::new(self.address.connect().await?);
-        let answer = client.abort_drill(AbortDrillRequest { id: self.id.clone() }).await;
-        answer.map_err(|status| self.address.failed("abort the drill", &status))?;
-        let until = tokio::time::Instant::now() + LONGEST_ABORT;
+        let response = client.abort_drill(AbortDrillRequest { id: self.id.clone() }).await;
+        response.map_err(|status| self.address.failed("abort the drill", &status))?;
+        let until = tokio::time::Instant::now() + ABORT_TIMEOUT;
         loop {
-            let (kept, evidence) = self.kept().await?;
+            let (kept, evidence) = self.fetch().await?;
             if kept.state() != KeptState::Running {
                 write_note(&format!("meridian: drill {} has ended", self.id));
                 return Ok(());
             }
-            let told = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
-            if system::wall_clock().since(told) > run::SILENCE {
+            let last_report = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
+            if system::wall_clock().since(last_report) > run::LIVENESS_TIMEOUT {
                 write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
                 return run::clean_up(&self.address, evidence).await;
             }
@@ -117,8 +117,8 @@ impl One {
 impl List {
     async fn show(&self, output: Output) -> Result<(), Failed> {
         let mut client = DrillServiceClient::new(self.address.connect().await?);
-        let answer = client.list_drills(ListDrillsRequest {}).await;
-        let drills = answer.map_err(|status| self.address.failed("list drills", &status))?.into_inner().drills;
+        let response = client.list_drills(ListDrillsRequest {}).await;
+        let drills = response.map_err(|status| self.address.failed("list drills", &status))?.into_inner().drills;
         let line = |drill: Kept| Line {
             state: match drill.state() {
                 KeptState::Passed => "passed",
@@ -126,7 +126,7 @@ impl List {
                 KeptState::Aborted => "aborted",
                 KeptState::Running | KeptState::Unspecified => "running",
             },
-            began: time::moment(drill.began.as_ref().map(Timestamp::from).unwrap_or_default()),
+            began: time::format_timestamp(drill.began.as_ref().map(Timestamp::from).unwrap_or_default()),
             namespaces: drill.namespaces.into_iter().map(Text::from).collect(),
             finding: (!drill.finding.is_empty()).then(|| drill.finding.into()),
             id: drill.id.into(),
@@ -137,7 +137,7 @@ impl List {
 
 impl Show {
     async fn show(&self, output: Output) -> Result<(), Failed> {
-        let (_, evidence) = self.one.kept().await?;
+        let (_, evidence) = self.one.fetch().await?;
         match &self.html {
             None => evidence.write(output),
             Some(file) => {
@@ -187,4 +187,4 @@ impl fmt::Display for Drills {
 }
 
 /// How long to wait for the process that runs a drill to abort it.
-const LONGEST_ABORT: Duration = Duration::from_secs(120);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(120);

@@ -16,16 +16,16 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::{
-    crossing::bring_home,
     evidence::{Evidence, State, Trial},
+    failovers::fail_back,
     sites::Sites,
     window::Window,
 };
 use crate::{
-    Answer, Failed, Output,
-    answer::write_note,
+    CommandResult, Failed, Output,
     connection::Address,
-    time::{self, moment, seconds},
+    output::write_note,
+    time::{self, format_duration, format_timestamp},
 };
 
 /// Scope and schedule of a drill.
@@ -73,7 +73,7 @@ pub struct Run {
 }
 
 /// A drill in progress.
-pub(super) struct Course<'a> {
+pub(super) struct ActiveDrill<'a> {
     pub(super) id: String,
     pub(super) plan: &'a Run,
     pub(super) sites: &'a Sites,
@@ -93,7 +93,7 @@ impl Run {
             if let Some(wait) =
                 self.window.as_ref().map(|window| window.opens_in(wall_clock())).filter(|wait| !wait.is_zero())
             {
-                write_note(&format!("meridian: the next drill starts in {}", seconds(wait)));
+                write_note(&format!("meridian: the next drill starts in {}", format_duration(wait)));
                 tokio::select! {
                     () = sleep(wait) => continue,
                     () = signals.stop_requested() => break,
@@ -130,7 +130,7 @@ impl Run {
     }
 
     async fn once(&self, signals: &mut Signals) -> Result<Evidence, Failed> {
-        let sites = Sites::reach(&self.address).await?;
+        let sites = Sites::connect(&self.address).await?;
         let began = wall_clock();
         let id = new_id(began);
         let per_wave = self.namespaces.len().div_ceil(usize::from(self.waves)).max(1);
@@ -139,22 +139,27 @@ impl Run {
             let known = sites.describe(namespace).await;
             let known = known.map_err(|status| self.address.failed("start the drill", &status))?;
             let replication = known.replication_config.unwrap_or_default();
-            let home = replication.active_cluster_name;
-            if !replication.clusters.iter().any(|cluster| cluster.cluster_name == self.to) || home == self.to {
+            let original = replication.active_cluster_name;
+            if !replication.clusters.iter().any(|cluster| cluster.cluster_name == self.to) || original == self.to {
                 let text = format!(
-                    "namespace {namespace} is active in {home}; a drill needs {} to be a standby cluster",
+                    "namespace {namespace} is active in {original}; a drill needs {} to be a standby cluster",
                     self.to
                 );
                 return Err(Failed(text));
             }
             let wave = place / per_wave + 1;
-            trials.push(Trial { namespace: namespace.as_str().into(), home: home.into(), wave, ..Trial::default() });
+            trials.push(Trial {
+                namespace: namespace.as_str().into(),
+                home: original.into(),
+                wave,
+                ..Trial::default()
+            });
         }
         let by = env::var("USER").or_else(|_| env::var("LOGNAME")).unwrap_or_else(|_| "unknown".to_owned());
         let evidence = Evidence {
             id: id.clone(),
             state: State::Running,
-            began: moment(began),
+            began: format_timestamp(began),
             ended: None,
             approved_by: self.approved_by.clone().unwrap_or_else(|| by.clone()).into(),
             by: by.into(),
@@ -164,39 +169,40 @@ impl Run {
             finding: None,
             namespaces: trials,
         };
-        let course = Course { id, plan: self, sites: &sites, evidence: Mutex::new(evidence) };
-        course.tell(began).await.map_err(|status| self.address.failed("start the drill", &status))?;
-        write_note(&format!("meridian: drill {} started; abort it with `meridian drill abort {0}`", course.id));
+        let active_drill = ActiveDrill { id, plan: self, sites: &sites, evidence: Mutex::new(evidence) };
+        active_drill.report_progress(began).await.map_err(|status| self.address.failed("start the drill", &status))?;
+        write_note(&format!("meridian: drill {} started; abort it with `meridian drill abort {0}`", active_drill.id));
         let ended = tokio::select! {
-            finding = course.carry_out_waves() => finding.map(|finding| (State::Failed, finding)),
-            () = course.until_aborted(began) => Some((State::Aborted, "an operator aborted it".to_owned())),
+            finding = active_drill.run_waves() => finding.map(|finding| (State::Failed, finding)),
+            () = active_drill.until_aborted(began) => Some((State::Aborted, "an operator aborted it".to_owned())),
             () = signals.stop_requested() => Some((State::Aborted, INTERRUPTED.to_owned())),
         };
         let (state, finding) = ended.map_or((State::Passed, None), |(state, finding)| (state, Some(finding)));
-        Ok(course.end(began, state, finding).await)
+        Ok(active_drill.end(began, state, finding).await)
     }
 }
 
-impl Course<'_> {
+impl ActiveDrill<'_> {
     /// Read or modify the evidence.
-    pub(super) fn noted<T>(&self, look: impl FnOnce(&mut Evidence) -> T) -> T {
-        look(&mut self.evidence.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(super) fn with_evidence<T>(&self, access: impl FnOnce(&mut Evidence) -> T) -> T {
+        access(&mut self.evidence.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn note_trial(&self, index: usize, note: impl FnOnce(&mut Trial)) {
-        self.noted(|evidence| note(&mut evidence.namespaces[index]));
+    pub(super) fn update_trial(&self, index: usize, note: impl FnOnce(&mut Trial)) {
+        self.with_evidence(|evidence| note(&mut evidence.namespaces[index]));
     }
 
     /// Run the waves in order until one fails. Returns the finding of the failed wave.
-    async fn carry_out_waves(&self) -> Option<String> {
-        let waves = self.noted(|evidence| evidence.namespaces.iter().map(|trial| trial.wave).max().unwrap_or(0));
+    async fn run_waves(&self) -> Option<String> {
+        let waves =
+            self.with_evidence(|evidence| evidence.namespaces.iter().map(|trial| trial.wave).max().unwrap_or(0));
         for wave in 1..=waves {
-            let of_wave = self.noted(|evidence| {
+            let of_wave = self.with_evidence(|evidence| {
                 let all = evidence.namespaces.iter().enumerate().filter(|(_, trial)| trial.wave == wave);
                 all.map(|(index, _)| index).collect::<Vec<_>>()
             });
-            join_all(of_wave.iter().map(|index| self.try_one(*index))).await;
-            let found = self.noted(|evidence| {
+            join_all(of_wave.iter().map(|index| self.run_trial(*index))).await;
+            let found = self.with_evidence(|evidence| {
                 let mut all =
                     evidence.namespaces.iter().filter_map(|trial| Some((&trial.namespace, trial.finding.as_ref()?)));
                 all.next().map(|(namespace, finding)| format!("namespace {}: {}", namespace.as_str(), finding.as_str()))
@@ -211,9 +217,9 @@ impl Course<'_> {
     /// Report the drill's progress periodically until an abort is requested.
     async fn until_aborted(&self, began: Timestamp) {
         loop {
-            sleep(TELL_EVERY).await;
+            sleep(REPORT_INTERVAL).await;
             // A report may fail during a failover.
-            if matches!(self.tell(began).await, Ok(true)) {
+            if matches!(self.report_progress(began).await, Ok(true)) {
                 return;
             }
         }
@@ -221,40 +227,40 @@ impl Course<'_> {
 
     /// Fail back any namespace that is not in its original cluster, and record the result.
     async fn end(&self, began: Timestamp, state: State, finding: Option<String>) -> Evidence {
-        let homes = self.noted(|evidence| {
+        let originals = self.with_evidence(|evidence| {
             let all = evidence.namespaces.iter();
             all.map(|trial| (trial.namespace.as_str().to_owned(), trial.home.as_str().to_owned())).collect::<Vec<_>>()
         });
-        let returns = homes.iter().map(|(namespace, home)| bring_home(self.sites, namespace, home));
+        let returns = originals.iter().map(|(namespace, original)| fail_back(self.sites, namespace, original));
         let returns = join_all(returns).await;
         let (mut state, mut finding) = (state, finding);
         for (index, returned) in returns.into_iter().enumerate() {
             match returned {
                 Ok(None) => {}
-                Ok(Some(crossing)) => self.note_trial(index, |trial| trial.back = Some(crossing)),
+                Ok(Some(failover)) => self.update_trial(index, |trial| trial.back = Some(failover)),
                 Err(why) => {
-                    let text = format!("namespace {}: {why}", homes[index].0);
+                    let text = format!("namespace {}: {why}", originals[index].0);
                     (state, finding) = (State::Failed, Some(text.clone()));
-                    self.note_trial(index, |trial| trial.finding = Some(text.into()));
+                    self.update_trial(index, |trial| trial.finding = Some(text.into()));
                 }
             }
         }
-        self.noted(|evidence| {
+        self.with_evidence(|evidence| {
             (evidence.state, evidence.finding) = (state, finding.map(Into::into));
-            evidence.ended = Some(moment(wall_clock()));
+            evidence.ended = Some(format_timestamp(wall_clock()));
         });
-        if let Err(status) = self.tell(began).await {
+        if let Err(status) = self.report_progress(began).await {
             write_note(&format!(
                 "meridian: cannot store the evidence in any cluster, so it is only printed here: {}",
                 status.message()
             ));
         }
-        self.noted(|evidence| evidence.clone())
+        self.with_evidence(|evidence| evidence.clone())
     }
 
     /// Store the drill's progress in a cluster. Returns whether an abort has been requested.
-    async fn tell(&self, began: Timestamp) -> Result<bool, Status> {
-        let drill = self.noted(|evidence| Kept {
+    async fn report_progress(&self, began: Timestamp) -> Result<bool, Status> {
+        let drill = self.with_evidence(|evidence| Kept {
             id: evidence.id.clone(),
             state: match evidence.state {
                 State::Running => KeptState::Running,
@@ -270,7 +276,7 @@ impl Course<'_> {
             is_to_abort: false,
             evidence: serde_json::to_vec(evidence).expect("evidence is serializable").into(),
         });
-        let told = self.sites.anywhere(TELL_PATIENCE, async |channel| {
+        let told = self.sites.call_any(REPORT_TIMEOUT, async |channel| {
             let request = TellDrillRequest { drill: Some(drill.clone()) };
             Ok(DrillServiceClient::new(channel).tell_drill(request).await?.into_inner().is_to_abort)
         });
@@ -280,7 +286,7 @@ impl Course<'_> {
 
 /// Abort a drill whose process is gone.
 pub(super) async fn clean_up(address: &Address, evidence: Evidence) -> Result<(), Failed> {
-    let sites = Sites::reach(address).await?;
+    let sites = Sites::connect(address).await?;
     let plan = Run {
         namespaces: Vec::new(),
         to: evidence.to.as_str().to_owned(),
@@ -298,9 +304,10 @@ pub(super) async fn clean_up(address: &Address, evidence: Evidence) -> Result<()
     };
     let began =
         evidence.began.parse::<prost_types::Timestamp>().map(|began| Timestamp::from(&began)).unwrap_or_default();
-    let course = Course { id: evidence.id.clone(), plan: &plan, sites: &sites, evidence: Mutex::new(evidence) };
+    let active_drill =
+        ActiveDrill { id: evidence.id.clone(), plan: &plan, sites: &sites, evidence: Mutex::new(evidence) };
     let finding = "whoever carried it out was gone, and an operator aborted it".to_owned();
-    let ended = course.end(began, State::Aborted, Some(finding)).await;
+    let ended = active_drill.end(began, State::Aborted, Some(finding)).await;
     match ended.state {
         State::Aborted => Ok(()),
         _ => Err(Failed(ended.finding.map(|finding| finding.to_string()).unwrap_or_default())),
@@ -309,7 +316,7 @@ pub(super) async fn clean_up(address: &Address, evidence: Evidence) -> Result<()
 
 /// A unique drill ID that sorts by time.
 fn new_id(began: Timestamp) -> String {
-    let digits: String = moment(began).chars().filter(char::is_ascii_digit).collect();
+    let digits: String = format_timestamp(began).chars().filter(char::is_ascii_digit).collect();
     let (day, time) = digits.split_at(8.min(digits.len()));
     format!("{day}-{time}-{:03}", began.0.div_euclid(1_000_000).rem_euclid(1_000))
 }
@@ -317,10 +324,10 @@ fn new_id(began: Timestamp) -> String {
 const INTERRUPTED: &str = "it was interrupted";
 
 /// Interval between progress reports.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a progress report is retried.
-const TELL_PATIENCE: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The process that runs a drill is considered gone if it does not report for this long.
-pub(super) const SILENCE: Duration = Duration::from_secs(10);
+pub(super) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);

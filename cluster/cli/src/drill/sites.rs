@@ -25,12 +25,12 @@ pub(super) struct Sites(Vec<(String, Connection)>);
 
 impl Sites {
     /// Connect to a cluster and to its peers. Unreachable peers are skipped.
-    pub(super) async fn reach(address: &Address) -> Result<Self, Failed> {
+    pub(super) async fn connect(address: &Address) -> Result<Self, Failed> {
         let channel = address.connect().await?;
         let failed = |status| address.failed("list the clusters", &status);
         let info = WorkflowServiceClient::new(channel.clone()).get_cluster_info(GetClusterInfoRequest {}).await;
         let own = info.map_err(failed)?.into_inner().cluster_name;
-        let request = ListClustersRequest { page_size: MOST, ..ListClustersRequest::default() };
+        let request = ListClustersRequest { page_size: PAGE_SIZE, ..ListClustersRequest::default() };
         let clusters = OperatorServiceClient::new(channel.clone()).list_clusters(request).await.map_err(failed)?;
         let mut sites = vec![(own.clone(), channel)];
         for cluster in clusters.into_inner().clusters {
@@ -38,7 +38,7 @@ impl Sites {
                 continue;
             }
             let there = Address { address: cluster.address, ..address.clone() };
-            if let Ok(Ok(channel)) = timeout(PATIENCE, there.connect()).await {
+            if let Ok(Ok(channel)) = timeout(CLUSTER_TIMEOUT, there.connect()).await {
                 sites.push((cluster.cluster_name, channel));
             }
         }
@@ -56,17 +56,21 @@ impl Sites {
     }
 
     /// Try the clusters in turn until one responds.
-    pub(super) async fn anywhere<T, F>(&self, patience: Duration, ask: impl Fn(Connection) -> F) -> Result<T, Status>
+    pub(super) async fn call_any<T, F>(
+        &self,
+        retry_timeout: Duration,
+        call: impl Fn(Connection) -> F,
+    ) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
     {
-        let until = Instant::now() + patience;
+        let until = Instant::now() + retry_timeout;
         loop {
             let mut last = Status::unavailable("no cluster answers");
             for (_, channel) in &self.0 {
-                match timeout(LONGEST_CALL, ask(channel.clone())).await {
-                    Ok(Ok(answer)) => return Ok(answer),
-                    Ok(Err(status)) if is_final(status.code()) => return Err(status),
+                match timeout(CALL_TIMEOUT, call(channel.clone())).await {
+                    Ok(Ok(response)) => return Ok(response),
+                    Ok(Err(status)) if is_non_retryable(status.code()) => return Err(status),
                     Ok(Err(status)) => last = status,
                     Err(_) => last = Status::deadline_exceeded("a cluster does not answer"),
                 }
@@ -74,13 +78,13 @@ impl Sites {
             if until <= Instant::now() {
                 return Err(last);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
     /// Describe a namespace, using any cluster.
     pub(super) async fn describe(&self, namespace: &str) -> Result<DescribeNamespaceResponse, Status> {
-        self.anywhere(PATIENCE, async |channel| {
+        self.call_any(CLUSTER_TIMEOUT, async |channel| {
             let request = DescribeNamespaceRequest { namespace: namespace.to_owned(), ..Default::default() };
             Ok(Client::new(channel).describe_namespace(request).await?.into_inner())
         })
@@ -94,17 +98,17 @@ impl Sites {
 }
 
 /// Whether an error is non-retryable, on this cluster and on any other.
-fn is_final(code: Code) -> bool {
+fn is_non_retryable(code: Code) -> bool {
     matches!(code, Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented)
 }
 
-const MOST: i32 = 100;
+const PAGE_SIZE: i32 = 100;
 
 /// Timeout for connecting to a peer and for describing a namespace.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a single call, which blocks during a failover.
-const LONGEST_CALL: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay between two rounds of attempts.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);

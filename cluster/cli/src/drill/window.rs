@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes() {
+    fn invalid_windows_are_rejected() {
         for text in ["", "night", "02:00", "2:00-4:00", "24:00-25:00", "Someday/02:00-04:00", "/02:00-04:00"] {
             assert!(Window::parse(text).is_err(), "{text}");
         }

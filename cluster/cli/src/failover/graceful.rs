@@ -10,15 +10,20 @@ use replicator_types::time::proto_duration;
 use system::Signals;
 use tonic::{Code, Streaming};
 
-use super::{Failover, Moved};
-use crate::{Failed, answer::write_note, connection::Connection, time::seconds};
+use super::{Failover, FailoverResult};
+use crate::{Failed, connection::Connection, output::write_note, time::format_duration};
 
 /// A client for the cluster given on the command line.
 type Client = FailoverServiceClient<Connection>;
 
 impl Failover {
     /// Start the handover and wait for its outcome.
-    pub(super) async fn hand_over(&self, channel: Connection, from: String, to: &str) -> Result<Moved, Failed> {
+    pub(super) async fn hand_over(
+        &self,
+        channel: Connection,
+        from: String,
+        to: &str,
+    ) -> Result<FailoverResult, Failed> {
         let doing = format!("fail over namespace {} to {to}", self.namespace);
         let mut client = Client::new(channel);
         let request = HandOverRequest {
@@ -39,7 +44,7 @@ impl Failover {
         })?;
         let ended = self.follow(client, stream.into_inner(), to).await?;
         let paused = replicator_types::time::duration(ended.writes_paused.as_ref());
-        let moved = Moved {
+        let moved = FailoverResult {
             namespace: self.namespace.as_str().into(),
             from: from.into(),
             to: to.into(),
@@ -51,12 +56,12 @@ impl Failover {
         };
         match ended.result() {
             HandoverResult::Moved => Ok(moved),
-            _ => Err(Failed(self.not_moved(&ended, paused))),
+            _ => Err(Failed(self.failure_message(&ended, paused))),
         }
     }
 
     /// Abort a handover in progress, so that the namespace stays in its active cluster.
-    pub(super) async fn call_off(&self, channel: Connection) -> Result<(), Failed> {
+    pub(super) async fn abort_failover(&self, channel: Connection) -> Result<(), Failed> {
         let doing = format!("abort the failover of namespace {}", self.namespace);
         match abort(&mut Client::new(channel), &self.namespace).await {
             Ok(true) => Ok(()),
@@ -77,8 +82,8 @@ impl Failover {
             let name = &self.namespace;
             Failed(format!("the outcome of the failover of {name} is unknown ({why}); check `meridian status`"))
         };
-        let mut patience = FIRST_NOTE;
-        let mut said = String::new();
+        let mut delay = FIRST_PROGRESS_DELAY;
+        let mut last_note = String::new();
         let mut stage = None;
         let mut signals = Signals::listen();
         loop {
@@ -97,22 +102,23 @@ impl Failover {
                         Err(status) => write_note(&format!("meridian: cannot abort: {}", status.message())),
                     }
                 }
-                () = tokio::time::sleep(patience) => {
-                    patience = NEXT_NOTE;
+                () = tokio::time::sleep(delay) => {
+                    delay = PROGRESS_INTERVAL;
                     let note = stage.as_ref().map(|stage| progress(stage, to)).unwrap_or_default();
-                    if note != said {
+                    if note != last_note {
                         write_note(&format!("meridian: {note}"));
-                        said = note;
+                        last_note = note;
                     }
                 }
             }
         }
     }
 
-    fn not_moved(&self, ended: &HandoverEnded, paused: Duration) -> String {
+    fn failure_message(&self, ended: &HandoverEnded, paused: Duration) -> String {
         let HandoverEnded { active_cluster: active, new_version: version, reason, .. } = ended;
         let name = &self.namespace;
-        let paused = if paused.is_zero() { String::new() } else { format!("; writes paused for {}", seconds(paused)) };
+        let paused =
+            if paused.is_zero() { String::new() } else { format!("; writes paused for {}", format_duration(paused)) };
         match ended.result() {
             HandoverResult::Kept => format!("namespace {name} stays in {active}: {reason}{paused}"),
             _ => format!("namespace {name} is active in {active} at failover version {version}: {reason}{paused}"),
@@ -146,15 +152,15 @@ pub fn progress(stage: &Stage, to: &str) -> String {
 }
 
 /// Delay before the first progress message. A faster handover prints none.
-const FIRST_NOTE: Duration = Duration::from_secs(1);
-const NEXT_NOTE: Duration = Duration::from_secs(3);
+const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_is_waited_for() {
+    fn progress_messages() {
         let waiting = |shards: &[u32]| Waiting { shards: shards.into(), reason: String::new() };
         let check = |stage, expected| assert_eq!(progress(&stage, "b"), expected);
         check(Stage::CatchingUp(waiting(&[3])), "waiting for b to come near in shard 3; everything is served");

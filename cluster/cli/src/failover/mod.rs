@@ -18,13 +18,13 @@ use proto::{
 use serde::Serialize;
 
 pub use self::graceful::progress;
-use self::plan::Exposure;
+use self::plan::Unreplicated;
 use super::{
-    Answer, Failed, Output,
-    answer::{ask, write_note},
+    CommandResult, Failed, Output,
     connection::{Address, Connection},
+    output::{confirm, write_note},
     text::Text,
-    time::{self, seconds},
+    time::{self, format_duration},
 };
 
 /// Fail a namespace over to another cluster without data loss: writes pause briefly until the target has caught up. The
@@ -69,7 +69,7 @@ pub struct Failover {
 
 /// The result of a failover.
 #[derive(Debug, PartialEq, Serialize)]
-pub(crate) struct Moved {
+pub(crate) struct FailoverResult {
     namespace: Text,
     from: Text,
     to: Text,
@@ -81,7 +81,7 @@ pub(crate) struct Moved {
     writes_paused_seconds: Option<f64>,
     /// The data that the target lacked at a forced failover, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    lost: Option<Exposure>,
+    lost: Option<Unreplicated>,
 }
 
 impl Failover {
@@ -93,7 +93,7 @@ impl Failover {
     pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
         let channel = self.address.connect().await?;
         let Some(to) = self.to.as_deref() else {
-            self.call_off(channel).await?;
+            self.abort_failover(channel).await?;
             write_note(&format!(
                 "meridian: failover aborted; namespace {} stays in its active cluster",
                 self.namespace
@@ -106,31 +106,32 @@ impl Failover {
         let before = client.describe_namespace(request).await;
         let before = before.map_err(|status| self.address.failed(&doing, &status))?.into_inner();
         let from = self.check(to, &before)?.to_owned();
-        let moved = if from == to {
-            self.unmoved(from.into(), &before)
+        let outcome = if from == to {
+            self.unchanged(from.into(), &before)
         } else if self.plan {
-            let plan = self.ask_plan(channel, to).await.map_err(|status| self.address.failed(&doing, &status))?;
+            let plan = self.fetch_plan(channel, to).await.map_err(|status| self.address.failed(&doing, &status))?;
             plan.write(output)?;
-            return Ok(if plan.safe { ExitCode::SUCCESS } else { ExitCode::from(UNSAFE) });
+            return Ok(if plan.safe { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) });
         } else if self.force {
-            let lost = self.ask_person(channel.clone(), &from, to, output).await?;
+            let lost = self.confirm_data_loss(channel.clone(), &from, to, output).await?;
             let new_version = match self.without_quorum {
                 true => {
                     let request = TakeOverRequest { namespace: self.namespace.clone() };
-                    let answer = QuorumServiceClient::new(channel).take_over(request).await;
-                    answer.map(|answer| answer.into_inner().failover_version)
+                    let response = QuorumServiceClient::new(channel).take_over(request).await;
+                    response.map(|response| response.into_inner().failover_version)
                 }
-                false => {
-                    client.update_namespace(self.request(to)).await.map(|answer| answer.into_inner().failover_version)
-                }
+                false => client
+                    .update_namespace(self.request(to))
+                    .await
+                    .map(|response| response.into_inner().failover_version),
             };
             let new_version = new_version.map_err(|status| self.address.failed(&doing, &status))?;
             let to = to.into();
-            Moved { to, new_version, forced: true, lost, ..self.unmoved(from.into(), &before) }
+            FailoverResult { to, new_version, forced: true, lost, ..self.unchanged(from.into(), &before) }
         } else {
             self.hand_over(channel, from, to).await?
         };
-        moved.write(output)?;
+        outcome.write(output)?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -152,15 +153,15 @@ impl Failover {
     }
 
     /// Show the potential data loss and ask for confirmation. Returns the unreplicated data, if known.
-    async fn ask_person(
+    async fn confirm_data_loss(
         &self,
         channel: Connection,
         from: &str,
         to: &str,
         output: Output,
-    ) -> Result<Option<Exposure>, Failed> {
+    ) -> Result<Option<Unreplicated>, Failed> {
         let name = &self.namespace;
-        let plan = self.ask_plan(channel.clone(), to).await;
+        let plan = self.fetch_plan(channel.clone(), to).await;
         if plan.is_err()
             && let Some(why) = self.collision(channel, to).await
         {
@@ -179,7 +180,7 @@ impl Failover {
                     "cannot prompt with --output json: use --yes to fail over namespace {name}"
                 )));
             }
-            if !ask(&format!("Force a failover of namespace {name} to {to}?")) {
+            if !confirm(&format!("Force a failover of namespace {name} to {to}?")) {
                 return Err(Failed(format!("namespace {name} stays in {from} (use --yes to skip the prompt)")));
             }
         }
@@ -196,8 +197,8 @@ impl Failover {
         }
     }
 
-    fn unmoved(&self, from: Text, before: &DescribeNamespaceResponse) -> Moved {
-        Moved {
+    fn unchanged(&self, from: Text, before: &DescribeNamespaceResponse) -> FailoverResult {
+        FailoverResult {
             namespace: self.namespace.as_str().into(),
             to: from.clone(),
             from,
@@ -210,7 +211,7 @@ impl Failover {
     }
 }
 
-impl fmt::Display for Moved {
+impl fmt::Display for FailoverResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { namespace, from, to, old_version, new_version, forced, writes_paused_seconds, .. } = self;
         if from == to {
@@ -223,14 +224,14 @@ impl fmt::Display for Moved {
                  {new_version}{how}."
         )?;
         match writes_paused_seconds.and_then(|paused| Duration::try_from_secs_f64(paused).ok()) {
-            Some(paused) => write!(f, " Writes paused for {}.", seconds(paused)),
+            Some(paused) => write!(f, " Writes paused for {}.", format_duration(paused)),
             None => Ok(()),
         }
     }
 }
 
 /// Exit code of `--plan` when a failover is not safe now.
-const UNSAFE: u8 = 3;
+const EXIT_UNSAFE: u8 = 3;
 
 #[cfg(test)]
 mod tests {
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_moved_is_refused_before_anything_is_asked_for() {
+    fn impossible_failovers_are_rejected_before_any_request() {
         assert_eq!(command("b").check("b", &namespace(true)), Ok("a"));
         let refusal = command("c").check("c", &namespace(true)).unwrap_err().to_string();
         assert_eq!(refusal, "namespace orders is not in cluster c; it is in: a, b");
@@ -294,13 +295,14 @@ mod tests {
 
     #[test]
     fn text_and_json() {
-        let unmoved = command("a").unmoved("a".into(), &namespace(true));
+        let unchanged = command("a").unchanged("a".into(), &namespace(true));
         let text = "Namespace orders is active in a already, at failover version 1.\n";
-        assert_eq!(unmoved.render(Output::Text), text);
-        let moved = Moved { to: "b".into(), new_version: 2, writes_paused_seconds: Some(0.0434), ..unmoved };
+        assert_eq!(unchanged.render(Output::Text), text);
+        let outcome =
+            FailoverResult { to: "b".into(), new_version: 2, writes_paused_seconds: Some(0.0434), ..unchanged };
         let text = "Namespace orders moved from a to b: failover version 1 -> 2. Writes paused for 43 ms.\n";
-        assert_eq!(moved.render(Output::Text), text);
-        let forced = Moved { forced: true, writes_paused_seconds: None, ..moved };
+        assert_eq!(outcome.render(Output::Text), text);
+        let forced = FailoverResult { forced: true, writes_paused_seconds: None, ..outcome };
         let text = "Namespace orders moved from a to b: failover version 1 -> 2, forced.\n";
         assert_eq!(forced.render(Output::Text), text);
         let value: serde_json::Value = serde_json::from_str(&forced.render(Output::Json)).unwrap();

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tonic::Status;
 
 use super::Failover;
-use crate::{connection::Connection, table::Table, text::Text, time::seconds};
+use crate::{connection::Connection, table::Table, text::Text, time::format_duration};
 
 /// The plan for failing over one namespace.
 #[derive(Debug, Serialize)]
@@ -22,7 +22,7 @@ pub(super) struct Plan {
     /// Whether a graceful failover could start immediately, without data loss.
     pub(super) safe: bool,
     /// The data that a forced failover would lose if the active cluster never recovered.
-    pub(super) would_lose: Exposure,
+    pub(super) would_lose: Unreplicated,
     /// What blocks a graceful failover.
     blockers: Vec<Text>,
     /// Shards that are lagging or disconnected.
@@ -43,7 +43,7 @@ pub(super) struct Outage {
 
 /// Data that has not been replicated to the target.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub(super) struct Exposure {
+pub(super) struct Unreplicated {
     pub(super) events: i64,
     workflows: i64,
     bytes: i64,
@@ -60,12 +60,12 @@ struct Shard {
     acknowledged_task_id: i64,
     next_task_id: i64,
     #[serde(flatten)]
-    exposure: Exposure,
+    exposure: Unreplicated,
 }
 
 impl Failover {
     /// Request the failover plan from the server.
-    pub(super) async fn ask_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
+    pub(super) async fn fetch_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
         let request =
             PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned(), is_urgent: self.force };
         let plan = FailoverServiceClient::new(channel).plan_failover(request).await?;
@@ -88,7 +88,7 @@ impl Plan {
             connected: shard.connected,
             acknowledged_task_id: shard.acknowledged_task_id,
             next_task_id: shard.next_task_id,
-            exposure: Exposure::of(shard.exposure),
+            exposure: Unreplicated::of(shard.exposure),
         });
         Self {
             namespace: plan.namespace.into(),
@@ -96,7 +96,7 @@ impl Plan {
             to: plan.to_cluster.into(),
             failover_version: plan.failover_version,
             safe: plan.blockers.is_empty(),
-            would_lose: Exposure::of(plan.exposure),
+            would_lose: Unreplicated::of(plan.exposure),
             blockers: plan.blockers.into_iter().map(Text::from).collect(),
             outage: plan.outage.map(|outage| Outage {
                 last_heard_seconds: outage
@@ -114,11 +114,11 @@ impl Plan {
     pub(super) fn loss(&self) -> String {
         let Self { from, to, would_lose, .. } = self;
         let Some(outage) = &self.outage else { return format!("{to} would lack {would_lose}") };
-        let heard = match outage.last_heard_seconds {
+        let last_contact = match outage.last_heard_seconds {
             Some(ago) => {
                 format!(
                     "last had contact with {from} {} ago",
-                    seconds(Duration::try_from_secs_f64(ago).unwrap_or_default())
+                    format_duration(Duration::try_from_secs_f64(ago).unwrap_or_default())
                 )
             }
             None => format!("has had no contact with {from} since it started"),
@@ -128,13 +128,13 @@ impl Plan {
             None => String::new(),
         };
         format!(
-            "unknown, because {from} does not respond. {to} {heard}{newest}. It lacks what {from} wrote later, \
+            "unknown, because {from} does not respond. {to} {last_contact}{newest}. It lacks what {from} wrote later, \
                  and what {from} had not replicated by then"
         )
     }
 }
 
-impl Exposure {
+impl Unreplicated {
     fn of(exposure: Option<wire::Exposure>) -> Self {
         let exposure = exposure.unwrap_or_default();
         Self {
@@ -152,14 +152,14 @@ impl Exposure {
     }
 }
 
-impl fmt::Display for Exposure {
+impl fmt::Display for Unreplicated {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { events, workflows, bytes, seconds: age, at_least } = self;
         if !self.is_any() {
             return f.write_str("nothing");
         }
         let more = if *at_least { "at least " } else { "" };
-        let age = seconds(Duration::try_from_secs_f64(*age).unwrap_or_default());
+        let age = format_duration(Duration::try_from_secs_f64(*age).unwrap_or_default());
         write!(f, "{more}{events} events of {workflows} workflows, {bytes} bytes, the oldest {age} old")
     }
 }
@@ -195,7 +195,7 @@ impl fmt::Display for Plan {
                 format!("{}{more}", exposure.events),
                 format!("{}{more}", exposure.workflows),
                 format!("{}{more}", exposure.bytes),
-                seconds(Duration::try_from_secs_f64(exposure.seconds).unwrap_or_default()),
+                format_duration(Duration::try_from_secs_f64(exposure.seconds).unwrap_or_default()),
             ]);
         }
         write!(f, "\n{table}")
@@ -205,7 +205,7 @@ impl fmt::Display for Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Answer, Output};
+    use crate::{CommandResult, Output};
 
     fn exposure(events: i64) -> Option<wire::Exposure> {
         let age = Some(prost_types::Duration { seconds: 0, nanos: 250_000_000 * i32::from(events > 0) });
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_active_cluster_that_does_not_answer() {
+    fn unresponsive_active_cluster() {
         let check = |last_heard: Option<i64>, newest_write: Option<i64>, expected: &str| {
             let last_heard = last_heard.map(|seconds| prost_types::Duration { seconds, nanos: 0 });
             let newest_write = newest_write.map(|seconds| prost_types::Timestamp { seconds, nanos: 0 });

@@ -1,7 +1,7 @@
 //! Executes batch jobs. A shard of this host offers a job while the job is open and its namespace is active here. The
 //! job's progress is stored in its run, so after a crash or a failover another host resumes it.
 
-mod deeds;
+mod operations;
 pub(crate) mod request;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -31,7 +31,7 @@ use tokio::{select, sync::mpsc, time::sleep};
 use tonic::Code;
 
 use crate::{
-    batches::request::{matching, named, target_type},
+    batches::request::{explicit_targets, target_query, target_type},
     errors::Error,
     frontend::Frontend,
 };
@@ -40,17 +40,17 @@ use crate::{
 struct Job {
     request: StartBatchOperationRequest,
     progress: Progress,
-    began: Timestamp,
+    start_time: Timestamp,
 }
 
 /// The result of processing one page of a job.
 enum Step {
     /// Another page follows.
-    Done,
+    Continue,
     /// Nothing is left to do on this host.
-    Over,
+    Finished,
     /// The namespace is active in another cluster.
-    Away,
+    NotActive,
 }
 
 /// The result for one workflow.
@@ -61,17 +61,17 @@ enum Outcome {
 
 impl Frontend {
     /// Executes the jobs that this host's shards offer, until the channel is closed.
-    pub async fn carry_out_batches(self, mut offers: mpsc::UnboundedReceiver<WorkflowKey>) {
-        let (mut known, mut work) = (BTreeSet::new(), FuturesUnordered::new());
+    pub async fn run_batch_jobs(self, mut offers: mpsc::UnboundedReceiver<WorkflowKey>) {
+        let (mut running, mut work) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
             select! {
                 biased;
                 Some(job) = work.next(), if !work.is_empty() => {
-                    known.remove(&job);
+                    running.remove(&job);
                 }
                 offered = offers.recv() => match offered {
                     // Offers may repeat.
-                    Some(job) if known.insert(job.clone()) => work.push(self.carry_out(job)),
+                    Some(job) if running.insert(job.clone()) => work.push(self.run_batch_job(job)),
                     Some(_) => {}
                     None => return,
                 },
@@ -79,22 +79,26 @@ impl Frontend {
         }
     }
 
-    async fn carry_out(&self, key: WorkflowKey) -> WorkflowKey {
+    async fn run_batch_job(&self, key: WorkflowKey) -> WorkflowKey {
         // Shards and hosts learn of a failover at different times, and a job is offered only once.
-        let mut away = 0;
-        while !self.stops() {
-            match self.next_page(&key).await {
-                Ok(Step::Over) | Err(Error::Refused(Failure::Moved)) => break,
-                Ok(Step::Done) => away = 0,
-                Ok(Step::Away) | Err(Error::Refused(Failure::NotActive { .. })) if away == LONGEST_AWAY => break,
-                Ok(Step::Away) | Err(Error::Refused(Failure::NotActive { .. })) => {
-                    away += 1;
-                    sleep(PAUSE).await;
+        let mut not_active_retries = 0;
+        while !self.is_stopping() {
+            match self.process_page(&key).await {
+                Ok(Step::Finished) | Err(Error::Refused(Failure::ShardMoved)) => break,
+                Ok(Step::Continue) => not_active_retries = 0,
+                Ok(Step::NotActive) | Err(Error::Refused(Failure::NotActive { .. }))
+                    if not_active_retries == MAX_NOT_ACTIVE_RETRIES =>
+                {
+                    break;
+                }
+                Ok(Step::NotActive) | Err(Error::Refused(Failure::NotActive { .. })) => {
+                    not_active_retries += 1;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 Err(error) => {
                     let status = tonic::Status::from(error);
                     tracing::debug!(%status, job = %key.workflow, "retrying a batch job");
-                    sleep(PAUSE).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
             }
         }
@@ -102,25 +106,25 @@ impl Frontend {
     }
 
     /// Processes the next page of a job.
-    async fn next_page(&self, key: &WorkflowKey) -> Result<Step, Error> {
-        let Some(namespace) = self.namespaces.by_id(key.namespace) else { return Ok(Step::Over) };
-        let Some(job) = self.open_job(key).await? else { return Ok(Step::Over) };
-        if !namespace.is_active_in(&self.about.cluster) {
-            return Ok(Step::Away);
+    async fn process_page(&self, key: &WorkflowKey) -> Result<Step, Error> {
+        let Some(namespace) = self.namespaces.by_id(key.namespace) else { return Ok(Step::Finished) };
+        let Some(job) = self.open_job(key).await? else { return Ok(Step::Finished) };
+        if !namespace.is_active_in(&self.cluster_info.cluster) {
+            return Ok(Step::NotActive);
         }
-        let (targets, mut progress, is_over) =
-            self.targets(key, &job, &namespace.carried.search_attribute_aliases).await?;
+        let (targets, mut progress, is_done) =
+            self.targets(key, &job, &namespace.extra_config.search_attribute_aliases).await?;
         let per_second = per_second(&job.request);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between the two bounds")]
-        let together = (per_second / LOOKS_PER_SECOND).clamp(10.0, 100.0) as usize;
-        let pause = Duration::from_secs_f64(together as f64 / per_second);
-        for some in targets.chunks(together) {
-            if self.stops() || self.open_job(key).await?.is_none() {
-                return Ok(Step::Over);
+        let concurrency = (per_second / STOP_CHECKS_PER_SECOND).clamp(10.0, 100.0) as usize;
+        let pause = Duration::from_secs_f64(concurrency as f64 / per_second);
+        for chunk in targets.chunks(concurrency) {
+            if self.is_stopping() || self.open_job(key).await?.is_none() {
+                return Ok(Step::Finished);
             }
             let mut work = Vec::new();
-            for target in some {
-                work.push(self.treat(&namespace, &job.request, target).boxed());
+            for target in chunk {
+                work.push(self.process_target(&namespace, &job.request, target).boxed());
             }
             for outcome in join_all(work).await {
                 match outcome? {
@@ -130,19 +134,19 @@ impl Frontend {
             }
             sleep(pause).await;
         }
-        self.tell(key.clone(), None, Call::TellBatch { progress, is_over }).await?;
-        Ok(if is_over { Step::Over } else { Step::Done })
+        self.execute(key.clone(), None, Call::ReportBatchProgress { progress, is_done }).await?;
+        Ok(if is_done { Step::Finished } else { Step::Continue })
     }
 
     /// Returns the job if it is open.
     async fn open_job(&self, key: &WorkflowKey) -> Result<Option<Job>, Error> {
-        let Response::Described(described) = self.ask(key.clone(), None, Call::Describe).await? else {
+        let Response::Described(described) = self.call_shard(key.clone(), None, Call::Describe).await? else {
             return Ok(None);
         };
         let run = described.workflow_execution_info.unwrap_or_default();
         let state = run.memo.as_ref().and_then(|memo| BatchJobState::decode(&memo.fields));
-        let began = run.start_time.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
-        let job = state.map(|BatchJobState { request, progress }| Job { request, progress, began });
+        let start_time = run.start_time.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
+        let job = state.map(|BatchJobState { request, progress }| Job { request, progress, start_time });
         Ok(job.filter(|_| run.status() == Status::Running))
     }
 
@@ -153,25 +157,28 @@ impl Frontend {
         job: &Job,
         aliases: &std::collections::BTreeMap<String, String>,
     ) -> Result<(Vec<WorkflowExecution>, Progress, bool), Error> {
-        let (mut progress, named) = (job.progress.clone(), named(&job.request));
+        let (mut progress, named) = (job.progress.clone(), explicit_targets(&job.request));
         if !named.is_empty() {
             let done = usize::try_from(progress.named).unwrap_or(0).min(named.len());
-            let targets: Vec<_> = named[done..].iter().take(PAGE).cloned().collect();
+            let targets: Vec<_> = named[done..].iter().take(MIN_PAGE_SIZE).cloned().collect();
             progress.named += i64::try_from(targets.len()).unwrap_or(0);
-            let is_over = done + targets.len() == named.len();
-            return Ok((targets, progress, is_over));
+            let is_done = done + targets.len() == named.len();
+            return Ok((targets, progress, is_done));
         }
-        let mut query = matching(&job.request, Names::new(aliases))?;
+        let mut query = target_query(&job.request, Names::new(aliases))?;
         // Exclude runs that the job itself has started.
         let is_older =
-            Condition::Compare(Attribute::Column(Column::StartTime), Comparison::Less, Value::Number(job.began.0));
+            Condition::Compare(Attribute::Column(Column::StartTime), Comparison::Less, Value::Number(job.start_time.0));
         query.condition = Some(Condition::All(query.condition.into_iter().chain([is_older]).collect()));
         // A run keeps its position in this order when it closes, so it is listed exactly once.
         let by = |column| Order { attribute: Attribute::Column(column), descending: true };
         query.order_by = [Column::StartTime, Column::RunId].map(by).into();
         // No index has this order, so a fast job reads larger pages.
         let size = (2.0 * per_second(&job.request)) as usize;
-        let page = self.lists.list(key.namespace, &query, size.clamp(PAGE, MAX_PAGE_SIZE), &progress.next_page).await;
+        let page = self
+            .visibility
+            .list(key.namespace, &query, size.clamp(MIN_PAGE_SIZE, MAX_PAGE_SIZE), &progress.next_page)
+            .await;
         let page = page.map_err(|error| Failure::Unavailable(error.to_string()))?;
         // A standalone activity is addressed by its activity id.
         let prefix = if target_type(&job.request) == ExecutionType::Activity { activity::PREFIX } else { "" };
@@ -180,29 +187,29 @@ impl Frontend {
             run_id: record.run.run.to_string(),
         });
         progress.next_page = page.next;
-        let is_over = progress.next_page.is_empty();
-        Ok((targets.collect(), progress, is_over))
+        let is_done = progress.next_page.is_empty();
+        Ok((targets.collect(), progress, is_done))
     }
 
     /// Applies the job's operation to one workflow. A workflow that is not found counts as complete.
-    async fn treat(
+    async fn process_target(
         &self,
         namespace: &std::sync::Arc<replicator::namespace::Namespace>,
         request: &StartBatchOperationRequest,
         target: &WorkflowExecution,
     ) -> Result<Outcome, Error> {
-        let mut pause = PAUSE / 10;
-        for _ in 0..TRIES {
-            let outcome = self.do_one(namespace, request, target).await;
+        let mut backoff = RETRY_INTERVAL / 10;
+        for _ in 0..MAX_ATTEMPTS {
+            let outcome = self.apply_batch_operation(namespace, request, target).await;
             if let Err(Error::Refused(Failure::NotActive { .. })) = outcome {
                 return Err(outcome.expect_err("just matched as an error"));
             }
             match outcome.map_err(tonic::Status::from).map_err(|status| status.code()) {
                 Ok(()) | Err(Code::NotFound) => return Ok(Outcome::Complete),
-                Err(Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded) => sleep(pause).await,
+                Err(Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded) => sleep(backoff).await,
                 Err(_) => return Ok(Outcome::Failed),
             }
-            pause *= 2;
+            backoff *= 2;
         }
         Ok(Outcome::Failed)
     }
@@ -210,27 +217,27 @@ impl Frontend {
 
 fn per_second(request: &StartBatchOperationRequest) -> f64 {
     match f64::from(request.max_operations_per_second) {
-        asked if asked > 0.0 => asked.min(MOST_PER_SECOND),
-        _ => PER_SECOND,
+        requested if requested > 0.0 => requested.min(MAX_RPS),
+        _ => DEFAULT_RPS,
     }
 }
 
 /// Minimum page size: the number of workflows processed between two progress reports.
-const PAGE: usize = 200;
+const MIN_PAGE_SIZE: usize = 200;
 
 /// The default and the maximum rate of a job, in operations per second.
-const PER_SECOND: f64 = 500.0;
-const MOST_PER_SECOND: f64 = 10_000.0;
+const DEFAULT_RPS: f64 = 500.0;
+const MAX_RPS: f64 = 10_000.0;
 
 /// How often per second a fast job checks whether it was stopped.
-const LOOKS_PER_SECOND: f64 = 50.0;
+const STOP_CHECKS_PER_SECOND: f64 = 50.0;
 
 /// Maximum number of attempts per workflow.
-const TRIES: usize = 6;
+const MAX_ATTEMPTS: usize = 6;
 
 /// Maximum number of retries while the namespace is active in another cluster. If the namespace fails back later, the
 /// job is offered again.
-const LONGEST_AWAY: u32 = 60;
+const MAX_NOT_ACTIVE_RETRIES: u32 = 60;
 
 /// Delay before retrying a job that could not proceed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);

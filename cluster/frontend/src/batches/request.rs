@@ -12,7 +12,7 @@ use store::visibility::filter::{self, Query};
 use crate::errors::Error;
 
 /// Parses the visibility query that selects the job's targets.
-pub(crate) fn matching(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
+pub(crate) fn target_query(request: &StartBatchOperationRequest, names: Names<'_>) -> Result<Query, Error> {
     let query = &request.visibility_query;
     let parsed = match target_type(request) {
         ExecutionType::Activity => filter::parse_activities(query, names),
@@ -34,7 +34,7 @@ pub(crate) fn target_type(request: &StartBatchOperationRequest) -> ExecutionType
 }
 
 /// The executions that the request lists explicitly, if any.
-pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecution> {
+pub(crate) fn explicit_targets(request: &StartBatchOperationRequest) -> Vec<WorkflowExecution> {
     #[allow(deprecated, reason = "clients still send `executions`")]
     let older = request.executions.iter().cloned();
     let newer = request.target_executions.iter();
@@ -43,16 +43,16 @@ pub(crate) fn named(request: &StartBatchOperationRequest) -> Vec<WorkflowExecuti
 }
 
 /// The options of a reset, in whichever form the caller gave them.
-pub(crate) fn reset_options(wanted: &BatchOperationReset) -> ResetOptions {
+pub(crate) fn reset_options(reset: &BatchOperationReset) -> ResetOptions {
     #[allow(deprecated, reason = "clients still send it")]
     let older = || ResetOptions {
-        target: match wanted.reset_type() {
+        target: match reset.reset_type() {
             ResetType::Unspecified => None,
             ResetType::FirstWorkflowTask => Some(Target::FirstWorkflowTask(())),
             ResetType::LastWorkflowTask => Some(Target::LastWorkflowTask(())),
         },
-        reset_reapply_type: wanted.reset_reapply_type,
+        reset_reapply_type: reset.reset_reapply_type,
         ..ResetOptions::default()
     };
-    wanted.options.clone().unwrap_or_else(older)
+    reset.options.clone().unwrap_or_else(older)
 }

@@ -11,15 +11,15 @@ use proto::{
     },
 };
 use replicator::{
-    routing::build_ids::{LONGEST_CHAIN, assignments, chain, percentage, redirects, set_of},
+    routing::build_ids::{MAX_CHAIN_LENGTH, assignments, chain, percentage, redirects, set_index},
     time::Timestamp,
 };
 
-use super::changes::refusal;
+use super::changes::failed_precondition;
 use crate::{errors::Error, validation};
 
 pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -> Result<(), Error> {
-    let mut needs_full = assignments(ids).any(is_full);
+    let mut needs_full = assignments(ids).any(is_fully_ramped);
     match operation {
         Operation::InsertAssignmentRule(insert) => {
             let at = index(insert.rule_index, usize::MAX)?.min(ids.assignments.len());
@@ -35,7 +35,8 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
             needs_full &= !delete.force;
         }
         Operation::CommitBuildId(commit) => {
-            let stays = |rule: &BuildIdAssignmentRule| !is_full(rule) && rule.target_build_id != commit.target_build_id;
+            let stays =
+                |rule: &BuildIdAssignmentRule| !is_fully_ramped(rule) && rule.target_build_id != commit.target_build_id;
             ids.assignments.retain(|entry| entry.rule.as_ref().is_some_and(stays));
             let ramp = Some(Ramp::PercentageRamp(RampByPercentage { ramp_percentage: 100.0 }));
             let rule = BuildIdAssignmentRule { target_build_id: commit.target_build_id, ramp };
@@ -44,13 +45,13 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
         Operation::AddCompatibleRedirectRule(add) => redirect(ids, add.rule.unwrap_or_default(), now)?,
         Operation::ReplaceCompatibleRedirectRule(replace) => {
             let rule = replace.rule.unwrap_or_default();
-            end_redirect(ids, &rule.source_build_id)?;
+            remove_redirect(ids, &rule.source_build_id)?;
             redirect(ids, rule, now)?;
         }
-        Operation::DeleteCompatibleRedirectRule(delete) => end_redirect(ids, &delete.source_build_id)?,
+        Operation::DeleteCompatibleRedirectRule(delete) => remove_redirect(ids, &delete.source_build_id)?,
     }
-    if needs_full && !assignments(ids).any(is_full) {
-        return Err(refusal(
+    if needs_full && !assignments(ids).any(is_fully_ramped) {
+        return Err(failed_precondition(
             "no fully ramped assignment rule would remain: set force if new runs should go to unversioned \
                  workers",
         ));
@@ -60,28 +61,28 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
 
 /// Rejects inconsistent rules and version sets.
 pub(crate) fn check(ids: &BuildIds) -> Result<(), Error> {
-    if MOST_RULES < ids.assignments.len().max(ids.redirects.len()) {
-        return Err(refusal(format!("a task queue may have at most {MOST_RULES} rules of each kind")));
+    if MAX_RULES < ids.assignments.len().max(ids.redirects.len()) {
+        return Err(failed_precondition(format!("a task queue may have at most {MAX_RULES} rules of each kind")));
     }
     let targets = assignments(ids).map(|rule| rule.target_build_id.as_str());
     let mut named = redirects(ids).flat_map(<[&str; 2]>::from).chain(targets);
-    if let Some(build) = named.find(|build| set_of(ids, build).is_some()) {
-        return Err(refusal(format!("build {build:?} cannot be both in a rule and in a version set")));
+    if let Some(build) = named.find(|build| set_index(ids, build).is_some()) {
+        return Err(failed_precondition(format!("build {build:?} cannot be both in a rule and in a version set")));
     }
     for (source, _) in redirects(ids) {
-        if assignments(ids).any(|rule| rule.target_build_id == source && !is_full(rule)) {
-            return Err(refusal(format!("build {source:?} cannot both have a ramp and be redirected")));
+        if assignments(ids).any(|rule| rule.target_build_id == source && !is_fully_ramped(rule)) {
+            return Err(failed_precondition(format!("build {source:?} cannot both have a ramp and be redirected")));
         }
-        if LONGEST_CHAIN < chain(ids, source).count() {
-            return Err(refusal(format!(
-                "redirects from {source:?} would form a cycle, or a chain longer than {LONGEST_CHAIN}"
+        if MAX_CHAIN_LENGTH < chain(ids, source).count() {
+            return Err(failed_precondition(format!(
+                "redirects from {source:?} would form a cycle, or a chain longer than {MAX_CHAIN_LENGTH}"
             )));
         }
     }
     Ok(())
 }
 
-fn is_full(rule: &BuildIdAssignmentRule) -> bool {
+fn is_fully_ramped(rule: &BuildIdAssignmentRule) -> bool {
     100.0 <= percentage(rule)
 }
 
@@ -103,17 +104,17 @@ fn redirect(ids: &mut BuildIds, rule: CompatibleBuildIdRedirectRule, now: Timest
     validation::build_id(&rule.source_build_id)?;
     validation::build_id(&rule.target_build_id)?;
     if let Some(target) = chain(ids, &rule.source_build_id).next() {
-        return Err(Error::exists(format!("source_build_id is already redirected to {target:?}")));
+        return Err(Error::already_exists(format!("source_build_id is already redirected to {target:?}")));
     }
     ids.redirects
         .insert(0, TimestampedCompatibleBuildIdRedirectRule { rule: Some(rule), create_time: Some(now.into()) });
     Ok(())
 }
 
-fn end_redirect(ids: &mut BuildIds, build: &str) -> Result<(), Error> {
+fn remove_redirect(ids: &mut BuildIds, build: &str) -> Result<(), Error> {
     let at = redirects(ids).position(|(source, _)| source == build);
     ids.redirects.remove(at.ok_or_else(|| Error::not_found("no redirect rule has this source_build_id"))?);
     Ok(())
 }
 
-const MOST_RULES: usize = 100;
+const MAX_RULES: usize = 100;

@@ -7,9 +7,9 @@ use proto::{
         workflowservice::v1::update_worker_build_id_compatibility_request::Operation,
     },
 };
-use replicator::routing::build_ids::set_of;
+use replicator::routing::build_ids::set_index;
 
-use super::changes::refusal;
+use super::changes::failed_precondition;
 use crate::{errors::Error, validation};
 
 /// Applies an operation. Operations are idempotent.
@@ -23,7 +23,7 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation) -> Result<(), Err
         }
         Operation::AddNewCompatibleBuildId(add) => {
             let set = find(ids, &add.existing_compatible_build_id)?;
-            if set_of(ids, &add.new_build_id) != Some(set) {
+            if set_index(ids, &add.new_build_id) != Some(set) {
                 check_new(ids, &add.new_build_id)?;
                 ids.sets[set].build_ids.push(add.new_build_id);
             }
@@ -54,18 +54,20 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation) -> Result<(), Err
 
 fn find(ids: &BuildIds, build: &str) -> Result<usize, Error> {
     validation::build_id(build)?;
-    set_of(ids, build).ok_or_else(|| Error::not_found(format!("build {build:?} is not in any version set")))
+    set_index(ids, build).ok_or_else(|| Error::not_found(format!("build {build:?} is not in any version set")))
 }
 
 fn check_new(ids: &BuildIds, build: &str) -> Result<(), Error> {
     validation::build_id(build)?;
-    if set_of(ids, build).is_some() {
+    if set_index(ids, build).is_some() {
         return Err(Error::invalid(format!("build {build:?} is already in a version set")));
     }
-    if MOST_BUILDS <= ids.sets.iter().map(|set| set.build_ids.len()).sum() {
-        return Err(refusal(format!("the version sets of a task queue may have at most {MOST_BUILDS} builds")));
+    if MAX_BUILDS <= ids.sets.iter().map(|set| set.build_ids.len()).sum() {
+        return Err(failed_precondition(format!(
+            "the version sets of a task queue may have at most {MAX_BUILDS} builds"
+        )));
     }
     Ok(())
 }
 
-const MOST_BUILDS: usize = 1000;
+const MAX_BUILDS: usize = 1000;

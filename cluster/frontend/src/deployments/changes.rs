@@ -12,7 +12,7 @@ use replicator::{
 };
 use tonic::Status;
 
-use super::views::{active, text, token};
+use super::views::{active, conflict_token, version_string};
 use crate::errors::Error;
 
 /// Who changes a deployment, and when.
@@ -31,7 +31,7 @@ pub(crate) enum Role {
     Ramping(f32),
 }
 
-pub(crate) fn refusal(text: impl Into<String>) -> Error {
+pub(crate) fn failed_precondition(text: impl Into<String>) -> Error {
     Failure::FailedPrecondition(text.into()).into()
 }
 
@@ -59,46 +59,52 @@ pub(crate) fn build<'r>(record: &'r mut Record, version: &Version) -> Result<&'r
 }
 
 /// Rejects an addition if `count` has reached the limit.
-fn check_room(count: usize, what: &str) -> Result<(), Error> {
+fn check_capacity(count: usize, what: &str) -> Result<(), Error> {
     let cause = ResourceExhaustedCause::WorkerDeploymentLimits.into();
-    let full = || Failure::ResourceExhausted { message: format!("there may be at most {MOST} {what}"), cause }.into();
-    if count < MOST { Ok(()) } else { Err(full()) }
+    let full =
+        || Failure::ResourceExhausted { message: format!("there may be at most {MAX_ENTRIES} {what}"), cause }.into();
+    if count < MAX_ENTRIES { Ok(()) } else { Err(full()) }
 }
 
 /// Creates a deployment and one of its builds, unless they exist.
-pub(crate) fn admit(record: &mut Record, name: &str, build: Option<&str>, now: Timestamp) -> Result<(), Error> {
+pub(crate) fn ensure_exists(record: &mut Record, name: &str, build: Option<&str>, now: Timestamp) -> Result<(), Error> {
     if deployment(record, name).is_err() {
-        check_room(record.deployments.values().filter(|found| found.exists()).count(), "deployments in a namespace")?;
+        check_capacity(
+            record.deployments.values().filter(|found| found.exists()).count(),
+            "deployments in a namespace",
+        )?;
     }
     let builds = &mut record.deployments.entry(name.into()).or_default().create(now).builds;
     if let Some(id) = build.filter(|id| !builds.get(*id).is_some_and(Entry::exists)) {
-        check_room(builds.values().filter(|found| found.exists()).count(), "versions of a deployment")?;
+        check_capacity(builds.values().filter(|found| found.exists()).count(), "versions of a deployment")?;
         builds.entry(id.into()).or_default().create(now);
     }
     Ok(())
 }
 
 /// Registers a task queue that a version polls for the first time.
-pub(crate) fn enrol(
+pub(crate) fn register_poller(
     record: &mut Record,
     version: &Version,
     kind: TaskQueueType,
     queue: &str,
     now: Timestamp,
 ) -> Result<(), Error> {
-    admit(record, version.deployment(), Some(version.build()), now)?;
+    ensure_exists(record, version.deployment(), Some(version.build()), now)?;
     let queues = &build(record, version)?.queues;
     if !queues.contains_key(queue) {
-        check_room(queues.len(), "task queues in a version")?;
+        check_capacity(queues.len(), "task queues in a version")?;
     }
-    version.enrol(record, kind, queue, now);
+    version.register_poller(record, kind, queue, now);
     Ok(())
 }
 
 /// Removes a version that is neither current nor ramping.
 pub(crate) fn remove(deployment: &mut Deployment, version: &Version) -> Result<(), Error> {
     if active(deployment).contains(&Some(version.clone())) {
-        return Err(refusal(format!("version '{version}' cannot be deleted since it is current or ramping")));
+        return Err(failed_precondition(format!(
+            "version '{version}' cannot be deleted since it is current or ramping"
+        )));
     }
     deployment.builds.get_mut(version.build()).into_iter().for_each(Entry::delete);
     Ok(())
@@ -106,10 +112,10 @@ pub(crate) fn remove(deployment: &mut Deployment, version: &Version) -> Result<(
 
 impl Author {
     pub(crate) fn check_token(&self, deployment: &Deployment) -> Result<(), Error> {
-        if self.token.is_empty() || self.token == token(deployment) {
+        if self.token.is_empty() || self.token == conflict_token(deployment) {
             Ok(())
         } else {
-            Err(refusal("conflict token mismatch"))
+            Err(failed_precondition("conflict token mismatch"))
         }
     }
 
@@ -118,30 +124,32 @@ impl Author {
         if manager.is_empty() || manager == identity {
             return Ok(());
         }
-        Err(refusal(format!("ManagerIdentity '{manager}' is set and does not match user identity '{identity}'")))
+        Err(failed_precondition(format!(
+            "ManagerIdentity '{manager}' is set and does not match user identity '{identity}'"
+        )))
     }
 
-    pub(crate) fn sign(&self, deployment: &mut Deployment) {
+    pub(crate) fn record_change(&self, deployment: &mut Deployment) {
         (deployment.stamp, deployment.modifier) = (deployment.next_stamp(self.now), self.identity.clone());
         let Deployment { careers, builds, .. } = deployment;
         careers.retain(|id, _| builds.get(id).is_some_and(Entry::exists));
     }
 
-    pub(crate) fn sign_build(&self, build: &mut Build) {
+    pub(crate) fn record_build_change(&self, build: &mut Build) {
         (build.stamp, build.modifier) = (build.next_stamp(self.now), self.identity.clone());
     }
 
     /// Creates a deployment and returns its conflict token.
     pub(crate) fn create(&self, record: &mut Record, name: &str, request_id: &str) -> Result<Bytes, Error> {
         match deployment(record, name) {
-            Ok(known) if known.request_id == request_id && !request_id.is_empty() => return Ok(token(known)),
+            Ok(known) if known.request_id == request_id && !request_id.is_empty() => return Ok(conflict_token(known)),
             Ok(_) => return Err(Status::already_exists(format!("Worker Deployment {name:?} already exists")).into()),
-            Err(_) => admit(record, name, None, self.now)?,
+            Err(_) => ensure_exists(record, name, None, self.now)?,
         }
         let created = deployment(record, name)?;
         created.request_id = request_id.into();
-        self.sign(created);
-        Ok(token(created))
+        self.record_change(created);
+        Ok(conflict_token(created))
     }
 
     pub(crate) fn create_version(&self, record: &mut Record, version: &Version, request_id: &str) -> Result<(), Error> {
@@ -149,11 +157,11 @@ impl Author {
         match build(record, version) {
             Ok(known) if known.request_id == request_id => return Ok(()),
             Ok(_) => return Err(Status::already_exists(format!("version '{version}' already exists")).into()),
-            Err(_) => admit(record, version.deployment(), Some(version.build()), self.now)?,
+            Err(_) => ensure_exists(record, version.deployment(), Some(version.build()), self.now)?,
         }
         let created = build(record, version)?;
         created.request_id = request_id.into();
-        self.sign_build(created);
+        self.record_build_change(created);
         Ok(())
     }
 
@@ -172,7 +180,10 @@ impl Author {
             Role::Current if is_current => return Ok(()),
             Role::Ramping(percentage) if is_ramping && percentage == config.ramping_version_percentage => return Ok(()),
             Role::Ramping(percentage) if is_current && (version.is_some() || 0.0 < percentage) => {
-                return Err(refusal(format!("requested ramping version {} is already current", text(version))));
+                return Err(failed_precondition(format!(
+                    "requested ramping version {} is already current",
+                    version_string(version)
+                )));
             }
             Role::Ramping(percentage) => Some((version, percentage)),
             Role::Current => {
@@ -202,10 +213,10 @@ impl Author {
             (career.first_active, career.last_deactivated, career.changed) = (career.first_active.or(now), None, now);
             career.last_current = now.filter(|_| role == Role::Current).or(career.last_current);
         }
-        self.sign(deployment);
+        self.record_change(deployment);
         Ok(())
     }
 }
 
 /// Maximum number of deployments per namespace, versions per deployment, and task queues per version.
-pub(crate) const MOST: usize = 100;
+pub(crate) const MAX_ENTRIES: usize = 100;

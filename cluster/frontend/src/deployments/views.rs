@@ -24,12 +24,12 @@ use replicator::{
 use super::UNVERSIONED;
 
 /// The conflict token. It changes whenever an operator changes the deployment, and is the same in every cluster.
-pub(crate) fn token(deployment: &Deployment) -> Bytes {
+pub(crate) fn conflict_token(deployment: &Deployment) -> Bytes {
     deployment.stamp().encode_to_vec().into()
 }
 
 /// Formats a version for the deprecated string fields of the API.
-pub(crate) fn text(version: Option<&Version>) -> String {
+pub(crate) fn version_string(version: Option<&Version>) -> String {
     version.map_or_else(|| UNVERSIONED.into(), Version::dotted)
 }
 
@@ -50,8 +50,8 @@ pub(crate) fn versions(name: &str, deployment: &Deployment) -> Vec<Version> {
 pub(crate) fn config(deployment: &Deployment) -> RoutingConfig {
     let ([current, ramping], config) = (active(deployment), deployment.routing.clone().unwrap_or_default());
     let ramps = ramping.is_some() || 0.0 < config.ramping_version_percentage;
-    let ramping_version = if ramps { text(ramping.as_ref()) } else { String::new() };
-    RoutingConfig { current_version: text(current.as_ref()), ramping_version, ..config }
+    let ramping_version = if ramps { version_string(ramping.as_ref()) } else { String::new() };
+    RoutingConfig { current_version: version_string(current.as_ref()), ramping_version, ..config }
 }
 
 pub(crate) fn summary(deployment: &Deployment, version: &Version, drainage: Option<VersionDrainageInfo>) -> Summary {
@@ -108,12 +108,12 @@ pub(crate) fn info(deployment: &Deployment, build: &Build, summary: Summary) -> 
 }
 
 /// The versions to which new tasks of a task queue are routed.
-pub(crate) fn of_queue(split: Option<&Split>) -> TaskQueueVersioningInfo {
+pub(crate) fn versioning_info(split: Option<&Split>) -> TaskQueueVersioningInfo {
     let Split { current, ramp, since } = split.cloned().unwrap_or_default();
     TaskQueueVersioningInfo {
-        current_version: text(current.as_ref()),
+        current_version: version_string(current.as_ref()),
         current_deployment_version: current.as_ref().map(Version::to_wire),
-        ramping_version: ramp.as_ref().map(|(version, _)| text(version.as_ref())).unwrap_or_default(),
+        ramping_version: ramp.as_ref().map(|(version, _)| version_string(version.as_ref())).unwrap_or_default(),
         ramping_deployment_version: ramp.as_ref().and_then(|(version, _)| version.as_ref()).map(Version::to_wire),
         ramping_version_percentage: ramp.map_or(0.0, |(_, percentage)| percentage),
         update_time: Some(since.into()),

@@ -1,6 +1,6 @@
 //! Reads archived runs.
 
-use archive::Wanted;
+use archive::EventSelection;
 use proto::temporal::api::{
     enums::v1::HistoryEventFilterType as Filter,
     workflowservice::v1::{
@@ -11,10 +11,10 @@ use proto::temporal::api::{
 use replicator::{ids::RunKey, io::Failure};
 
 use super::{Call, history, visibility};
-use crate::{answer::HistoryPage, errors::Error, frontend::Frontend, validation};
+use crate::{errors::Error, frontend::Frontend, response::HistoryPage, validation};
 
 /// Prefix of the page tokens of archived histories.
-const MARK: &str = "archived ";
+const TOKEN_PREFIX: &str = "archived ";
 
 /// Reads a history from the store, falling back to the archive.
 pub(crate) async fn history(
@@ -22,31 +22,31 @@ pub(crate) async fn history(
     call: Call<'_>,
     request: GetWorkflowExecutionHistoryRequest,
 ) -> Result<HistoryPage, Error> {
-    let place = |token: &[u8]| {
-        let (version, byte) = str::from_utf8(token).ok()?.strip_prefix(MARK)?.split_once(' ')?;
+    let parse_position = |token: &[u8]| {
+        let (version, byte) = str::from_utf8(token).ok()?.strip_prefix(TOKEN_PREFIX)?.split_once(' ')?;
         version.parse().ok().zip(byte.parse().ok())
     };
-    let from = place(&request.next_page_token);
+    let from = parse_position(&request.next_page_token);
     let missing = match from {
         Some(_) => Failure::NotFound("the archive has no such history".into()),
         None => match history::forward(frontend, call, &request).await {
             // Only for the first page: a reader that already has pages from the store would get them again.
             Err(Error::Refused(missing @ Failure::NotFound(_))) if request.next_page_token.is_empty() => missing,
-            answer => return answer,
+            result => return result,
         },
     };
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
     let (Some(archives), Some(run), false) = (&frontend.archives, run, request.skip_archival) else {
         return Err(missing.into());
     };
-    let wanted = match request.history_event_filter_type() {
-        Filter::CloseEvent => Wanted::Last,
-        _ => Wanted::Page(validation::page_size(request.maximum_page_size), from),
+    let selection = match request.history_event_filter_type() {
+        Filter::CloseEvent => EventSelection::Last,
+        _ => EventSelection::Page(validation::page_size(request.maximum_page_size), from),
     };
-    let found = Box::pin(archives.history(call.namespace, &RunKey { workflow, run }, wanted)).await;
+    let found = Box::pin(archives.history(call.namespace, &RunKey { workflow, run }, selection)).await;
     let found = found.map_err(|cause| Failure::Unavailable(cause.0))?.ok_or(missing)?;
     let next_page_token =
-        found.next.map(|(version, byte)| format!("{MARK}{version} {byte}")).unwrap_or_default().into();
+        found.next.map(|(version, byte)| format!("{TOKEN_PREFIX}{version} {byte}")).unwrap_or_default().into();
     let mut page = HistoryPage { next_page_token, archived: true, ..HistoryPage::default() };
     page.history.extend(&found.events);
     Ok(page)
@@ -62,8 +62,10 @@ pub(crate) async fn list(
         .as_ref()
         .ok_or_else(|| Error::invalid("Cluster is not configured for visibility archival."))?;
     let (query, size) = (visibility::parse(&request.query, call)?, usize::try_from(request.page_size).unwrap_or(0));
-    let page =
-        archives.list(call.namespace, &query, size, &request.next_page_token).await.map_err(visibility::refused)?;
+    let page = archives
+        .list(call.namespace, &query, size, &request.next_page_token)
+        .await
+        .map_err(visibility::visibility_error)?;
     let executions = page.records.into_iter().map(|record| visibility::info(record, visibility::names(call))).collect();
     Ok(ListArchivedWorkflowExecutionsResponse { executions, next_page_token: page.next })
 }

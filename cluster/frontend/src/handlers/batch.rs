@@ -28,10 +28,10 @@ use store::visibility::{Page, filter};
 
 use super::{
     Call,
-    visibility::{names, refused},
+    visibility::{names, visibility_error},
 };
 use crate::{
-    batches::request::{matching, named, reset_options, target_type},
+    batches::request::{explicit_targets, reset_options, target_query, target_type},
     errors::Error,
     frontend::{Frontend, unexpected},
 };
@@ -40,9 +40,9 @@ fn job(call: Call<'_>, id: &str) -> Result<WorkflowKey, Error> {
     if id.is_empty() {
         return Err(Error::invalid("JobId is not set on request."));
     }
-    let (length, most) = (batch::workflow_id(id).len(), call.sizes.id);
-    if most < length {
-        return Err(Error::invalid(format!("JobId exceeds maximum allowed length ({length}/{most})")));
+    let (length, max) = (batch::workflow_id(id).len(), call.sizes.id);
+    if max < length {
+        return Err(Error::invalid(format!("JobId exceeds maximum allowed length ({length}/{max})")));
     }
     Ok(WorkflowKey { namespace: call.id(), workflow: batch::workflow_id(id).as_str().into() })
 }
@@ -53,9 +53,9 @@ pub(crate) async fn start(
     request: StartBatchOperationRequest,
 ) -> Result<StartBatchOperationResponse, Error> {
     let job = job(call, &request.job_id)?;
-    let targets = named(&request);
-    let is_wanted = request.operation.is_some() && !request.reason.is_empty();
-    if !is_wanted || targets.is_empty() && request.visibility_query.is_empty() {
+    let targets = explicit_targets(&request);
+    let has_required_fields = request.operation.is_some() && !request.reason.is_empty();
+    if !has_required_fields || targets.is_empty() && request.visibility_query.is_empty() {
         return Err(Error::invalid(
             "must provide required parameters: BatchType,Reason,Namespace, AND one of (Query OR Executions OR \
              TargetExecutions)",
@@ -67,23 +67,30 @@ pub(crate) async fn start(
     check(request.operation.as_ref())?;
     let required = target_type(&request);
     let is_other = |target: &Execution| ![ExecutionType::Unspecified, required].contains(&target.r#type());
-    if let Some(place) = request.target_executions.iter().position(is_other) {
+    if let Some(index) = request.target_executions.iter().position(is_other) {
         let required = required.as_str_name();
-        return Err(Error::invalid(format!("target_executions[{place}].type must be {required} for this operation")));
+        return Err(Error::invalid(format!("target_executions[{index}].type must be {required} for this operation")));
     }
     let total = if targets.is_empty() {
-        frontend.lists.count(call.id(), &matching(&request, names(call))?).await.map_err(refused)?.total
+        frontend
+            .visibility
+            .count(call.id(), &target_query(&request, names(call))?)
+            .await
+            .map_err(visibility_error)?
+            .total
     } else {
         i64::try_from(targets.len()).unwrap_or(i64::MAX)
     };
-    if frontend.lists.count(call.id(), &filter::batches(true)).await.map_err(refused)?.total >= MOST_OPEN {
+    if frontend.visibility.count(call.id(), &filter::batches(true)).await.map_err(visibility_error)?.total
+        >= MAX_OPEN_JOBS
+    {
         let cause = ResourceExhaustedCause::ConcurrentLimit.into();
         return Err(
             Failure::ResourceExhausted { message: "Max concurrent batch operations is reached".into(), cause }.into()
         );
     }
     let progress = Progress { total, ..Progress::default() };
-    frontend.tell(job, None, io::Call::StartBatch(Box::new(request), progress)).await?;
+    frontend.execute(job, None, io::Call::StartBatch(Box::new(request), progress)).await?;
     Ok(StartBatchOperationResponse::default())
 }
 
@@ -119,12 +126,12 @@ pub(crate) async fn stop(
     if request.reason.is_empty() {
         return Err(Error::invalid("Reason is not set on request."));
     }
-    let order = TerminateWorkflowExecutionRequest {
+    let terminate = TerminateWorkflowExecutionRequest {
         reason: request.reason,
         identity: request.identity,
         ..TerminateWorkflowExecutionRequest::default()
     };
-    frontend.tell(job, None, io::Call::Terminate(Box::new(order))).await?;
+    frontend.execute(job, None, io::Call::Terminate(Box::new(terminate))).await?;
     Ok(StopBatchOperationResponse::default())
 }
 
@@ -133,19 +140,19 @@ pub(crate) async fn describe(
     call: Call<'_>,
     request: DescribeBatchOperationRequest,
 ) -> Result<DescribeBatchOperationResponse, Error> {
-    let run = match frontend.ask(job(call, &request.job_id)?, None, io::Call::Describe).await? {
+    let run = match frontend.call_shard(job(call, &request.job_id)?, None, io::Call::Describe).await? {
         Response::Described(described) => described.workflow_execution_info.unwrap_or_default(),
         other => return Err(unexpected(&other)),
     };
     let memo = run.memo.clone().unwrap_or_default();
-    let BatchJobState { request: wanted, progress } = BatchJobState::decode_or_default(&memo.fields);
-    let executions = named(&wanted).into_iter().map(|target| Execution {
-        r#type: target_type(&wanted).into(),
+    let BatchJobState { request: start_request, progress } = BatchJobState::decode_or_default(&memo.fields);
+    let executions = explicit_targets(&start_request).into_iter().map(|target| Execution {
+        r#type: target_type(&start_request).into(),
         business_id: target.workflow_id,
         run_id: target.run_id,
     });
     Ok(DescribeBatchOperationResponse {
-        operation_type: kind(&wanted).into(),
+        operation_type: kind(&start_request).into(),
         job_id: request.job_id,
         state: state(run.status()).into(),
         start_time: run.start_time,
@@ -153,10 +160,10 @@ pub(crate) async fn describe(
         total_operation_count: progress.total,
         complete_operation_count: progress.complete,
         failure_operation_count: progress.failed,
-        identity: identity(&wanted).to_owned(),
+        identity: identity(&start_request).to_owned(),
         executions: executions.collect(),
-        reason: wanted.reason,
-        query: wanted.visibility_query,
+        reason: start_request.reason,
+        query: start_request.visibility_query,
     })
 }
 
@@ -166,8 +173,8 @@ pub(crate) async fn list(
     request: ListBatchOperationsRequest,
 ) -> Result<ListBatchOperationsResponse, Error> {
     let size = usize::try_from(request.page_size).unwrap_or(0);
-    let found = frontend.lists.list(call.id(), &filter::batches(false), size, &request.next_page_token).await;
-    let Page { records, next } = found.map_err(refused)?;
+    let found = frontend.visibility.list(call.id(), &filter::batches(false), size, &request.next_page_token).await;
+    let Page { records, next } = found.map_err(visibility_error)?;
     let operations = records.into_iter().map(|record| BatchOperationInfo {
         job_id: record.run.workflow.workflow.as_str().trim_start_matches(batch::PREFIX).to_owned(),
         state: state(Status::try_from(record.status).unwrap_or_default()).into(),
@@ -225,4 +232,4 @@ fn identity(request: &StartBatchOperationRequest) -> &str {
 }
 
 /// Maximum number of concurrently open jobs per namespace.
-const MOST_OPEN: i64 = 1;
+const MAX_OPEN_JOBS: i64 = 1;

@@ -8,15 +8,15 @@ use proto::{
         workflowservice::v1::{self as api, update_worker_versioning_rules_request::Operation},
     },
 };
-use replicator::routing::{Version, build_ids, later};
+use replicator::routing::{Version, build_ids, next_change_time};
 
 use super::{
     Call,
-    build_id_state::{RULES, SETS, lately, of_queue},
+    build_id_state::{RULES, SETS, grace_period_start, queue_build_ids},
     deployment, task_queue,
 };
 use crate::{
-    deployments::{build_rules, build_sets, changes::refusal},
+    deployments::{build_rules, build_sets, changes::failed_precondition},
     errors::Error,
     frontend::Frontend,
 };
@@ -27,9 +27,9 @@ pub(crate) async fn rules(
     request: api::GetWorkerVersioningRulesRequest,
 ) -> Result<api::GetWorkerVersioningRulesResponse, Error> {
     RULES.require(frontend, call)?;
-    let ids = of_queue(frontend, call, &request.task_queue)?;
+    let ids = queue_build_ids(frontend, call, &request.task_queue)?;
     Ok(api::GetWorkerVersioningRulesResponse {
-        conflict_token: token(&ids),
+        conflict_token: conflict_token(&ids),
         assignment_rules: ids.assignments,
         compatible_redirect_rules: ids.redirects,
     })
@@ -46,22 +46,24 @@ pub(crate) async fn update_rules(
         && !commit.force
     {
         let build = Version::new("", &commit.target_build_id);
-        let of = |kind| task_queue::of_version(frontend, call, kind, &request.task_queue, &build);
-        if of(TaskQueueType::Workflow).await?.pollers.is_empty()
-            && of(TaskQueueType::Activity).await?.pollers.is_empty()
+        let describe = |kind| task_queue::describe_version(frontend, call, kind, &request.task_queue, &build);
+        if describe(TaskQueueType::Workflow).await?.pollers.is_empty()
+            && describe(TaskQueueType::Activity).await?.pollers.is_empty()
         {
-            return Err(refusal("no worker of target_build_id has polled recently: set force to commit it anyway"));
+            return Err(failed_precondition(
+                "no worker of target_build_id has polled recently: set force to commit it anyway",
+            ));
         }
     }
     let update = move |ids: &mut BuildIds| {
-        if request.conflict_token != token(ids) {
-            return Err(refusal("conflict_token does not match the current rules: read them again"));
+        if request.conflict_token != conflict_token(ids) {
+            return Err(failed_precondition("conflict_token does not match the current rules: read them again"));
         }
         build_rules::change(ids, operation.clone(), now)
     };
     let ids = change(frontend, call, request.task_queue, update).await?;
     Ok(api::UpdateWorkerVersioningRulesResponse {
-        conflict_token: token(&ids),
+        conflict_token: conflict_token(&ids),
         assignment_rules: ids.assignments,
         compatible_redirect_rules: ids.redirects,
     })
@@ -73,9 +75,9 @@ pub(crate) async fn sets(
     request: api::GetWorkerBuildIdCompatibilityRequest,
 ) -> Result<api::GetWorkerBuildIdCompatibilityResponse, Error> {
     SETS.require(frontend, call)?;
-    let mut sets = of_queue(frontend, call, &request.task_queue)?.sets;
-    if let Ok(most @ 1..) = usize::try_from(request.max_sets) {
-        sets.drain(..sets.len().saturating_sub(most));
+    let mut sets = queue_build_ids(frontend, call, &request.task_queue)?.sets;
+    if let Ok(max @ 1..) = usize::try_from(request.max_sets) {
+        sets.drain(..sets.len().saturating_sub(max));
     }
     Ok(api::GetWorkerBuildIdCompatibilityResponse { major_version_sets: sets })
 }
@@ -92,7 +94,7 @@ pub(crate) async fn update_sets(
 }
 
 /// Rejects a poll from a build that a newer build of its set has replaced.
-pub(super) fn admit(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) -> Result<(), Error> {
+pub(super) fn check_not_replaced(frontend: &Frontend, call: Call<'_>, queue: &str, build: &str) -> Result<(), Error> {
     match frontend
         .namespaces
         .routing(call.id())
@@ -110,22 +112,22 @@ async fn change(
     queue: String,
     update: impl Fn(&mut BuildIds) -> Result<(), Error> + Send + 'static,
 ) -> Result<BuildIds, Error> {
-    of_queue(frontend, call, &queue)?;
-    let (now, lately) = (frontend.now(), lately(frontend, call));
+    queue_build_ids(frontend, call, &queue)?;
+    let (now, grace_start) = (frontend.now(), grace_period_start(frontend, call));
     let decide = move |record: &mut Record| {
         let ids = record.queues.entry(queue.clone()).or_default().build_ids.get_or_insert_default();
         let active: Vec<_> = build_ids::active(ids).into_iter().map(|build| (build.to_owned(), now.0)).collect();
         update(ids)?;
         build_rules::check(ids)?;
-        ids.retired.retain(|_, until| lately.0 < *until);
+        ids.retired.retain(|_, until| grace_start.0 < *until);
         ids.retired.extend(active);
-        ids.changed = later(ids.changed, now);
+        ids.changed = next_change_time(ids.changed, now);
         Ok(ids.clone())
     };
     deployment::change(frontend, call, decide).await
 }
 
-fn token(ids: &BuildIds) -> Bytes {
+fn conflict_token(ids: &BuildIds) -> Bytes {
     Bytes::copy_from_slice(&ids.changed.to_be_bytes())
 }
 

@@ -15,6 +15,6 @@ pub(crate) async fn request_cancel(
 ) -> Result<RequestCancelWorkflowExecutionResponse, Error> {
     let first_run = &request.first_execution_run_id;
     let (workflow, run) = validation::chain(call.id(), request.workflow_execution.as_ref(), first_run)?;
-    frontend.tell(workflow, run, io::Call::RequestCancel(Box::new(request))).await?;
+    frontend.execute(workflow, run, io::Call::RequestCancel(Box::new(request))).await?;
     Ok(RequestCancelWorkflowExecutionResponse::default())
 }

@@ -12,6 +12,6 @@ pub(crate) async fn delete(
     request: DeleteWorkflowExecutionRequest,
 ) -> Result<DeleteWorkflowExecutionResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.workflow_execution.as_ref())?;
-    frontend.tell(workflow, run, io::Call::Delete).await?;
+    frontend.execute(workflow, run, io::Call::Delete).await?;
     Ok(DeleteWorkflowExecutionResponse::default())
 }

@@ -17,13 +17,13 @@ use replicator::routing::{Entry, Version, queues_of};
 
 use super::{
     Call,
-    describe_deployment::{drainage, named},
+    describe_deployment::{drainage, requested_version},
     task_queue,
 };
 use crate::{
     deployments::{
         UNVERSIONED,
-        changes::{self, Author, Role, refusal},
+        changes::{self, Author, Role, failed_precondition},
         views,
     },
     errors::Error,
@@ -37,14 +37,14 @@ pub(super) async fn change<T: Send + 'static>(
     call: Call<'_>,
     decide: impl Fn(&mut Record) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let (say, said) = mpsc::channel();
+    let (sender, results) = mpsc::channel();
     let decide = move |record: &mut Record| {
         // The caller may have been cancelled.
-        let _ = say.send(decide(record)?);
+        let _ = sender.send(decide(record)?);
         Ok(())
     };
-    frontend.namespaces.reroute(call.id(), Box::new(decide)).await?;
-    said.try_iter().last().ok_or_else(|| Error::Internal("the change was never evaluated".into()))
+    frontend.namespaces.update_routing(call.id(), Box::new(decide)).await?;
+    results.try_iter().last().ok_or_else(|| Error::Internal("the change was never evaluated".into()))
 }
 
 fn author(frontend: &Frontend, call: Call<'_>, identity: String, token: Bytes) -> Result<Author, Error> {
@@ -53,7 +53,7 @@ fn author(frontend: &Frontend, call: Call<'_>, identity: String, token: Bytes) -
 }
 
 /// Registers a worker's poll. The first poll creates the deployment and the version.
-pub(super) async fn enrol(
+pub(super) async fn register_poller(
     frontend: &Frontend,
     call: Call<'_>,
     version: &Version,
@@ -63,19 +63,19 @@ pub(super) async fn enrol(
     if frontend.namespaces.routing(call.id()).polls(version, kind, queue) {
         return Ok(());
     }
-    make_room(frontend, call, version).await?;
+    evict_unused_version(frontend, call, version).await?;
     let (version, queue, now) = (version.clone(), queue.to_owned(), frontend.now());
-    change(frontend, call, move |record| changes::enrol(record, &version, kind, &queue, now)).await
+    change(frontend, call, move |record| changes::register_poller(record, &version, kind, &queue, now)).await
 }
 
 /// If a deployment is at its version limit, deletes the oldest unused version.
-async fn make_room(frontend: &Frontend, call: Call<'_>, new: &Version) -> Result<(), Error> {
+async fn evict_unused_version(frontend: &Frontend, call: Call<'_>, new: &Version) -> Result<(), Error> {
     let routing = frontend.namespaces.routing(call.id());
     let Some(deployment) = routing.deployment(new.deployment()).filter(|_| routing.build(new).is_none()) else {
         return Ok(());
     };
     let all = views::versions(new.deployment(), deployment);
-    if all.len() < changes::MOST {
+    if all.len() < changes::MAX_ENTRIES {
         return Ok(());
     }
     for old in all.into_iter().rev() {
@@ -99,7 +99,7 @@ async fn check_unused(
     let Some((deployment, build)) = routing.deployment(version.deployment()).zip(routing.build(version)) else {
         return Ok(());
     };
-    let refuse = |why| Err(refusal(format!("version '{version}' cannot be deleted since it {why}")));
+    let refuse = |reason| Err(failed_precondition(format!("version '{version}' cannot be deleted since it {reason}")));
     if views::active(deployment).contains(&Some(version.clone())) {
         return refuse("is current or ramping");
     }
@@ -108,7 +108,7 @@ async fn check_unused(
         return refuse("is draining");
     }
     for (kind, queue) in Vec::from_iter(queues_of(build)) {
-        if !task_queue::of_version(frontend, call, kind, queue, version).await?.pollers.is_empty() {
+        if !task_queue::describe_version(frontend, call, kind, queue, version).await?.pollers.is_empty() {
             return refuse("has active pollers");
         }
     }
@@ -132,14 +132,14 @@ pub(crate) async fn create_version(
     call: Call<'_>,
     request: api::CreateWorkerDeploymentVersionRequest,
 ) -> Result<api::CreateWorkerDeploymentVersionResponse, Error> {
-    let version = named(request.deployment_version.as_ref(), "")?;
+    let version = requested_version(request.deployment_version.as_ref(), "")?;
     validation::request_id(&request.request_id, call.sizes)?;
     if request.compute_config.is_some_and(|config| !config.scaling_groups.is_empty()) {
         return Err(Error::invalid(NO_COMPUTE));
     }
     let author = author(frontend, call, request.identity, Bytes::new())?;
     let id = if request.request_id.is_empty() { frontend.fresh_id() } else { request.request_id };
-    make_room(frontend, call, &version).await?;
+    evict_unused_version(frontend, call, &version).await?;
     change(frontend, call, move |record| author.create_version(record, &version, &id)).await?;
     Ok(api::CreateWorkerDeploymentVersionResponse {})
 }
@@ -153,7 +153,7 @@ pub(crate) async fn delete(
     let delete = move |record: &mut Record| {
         if let Ok(deployment) = changes::deployment(record, &request.deployment_name) {
             if deployment.builds.values().any(Entry::exists) {
-                return Err(refusal("deployment has versions, can't be deleted"));
+                return Err(failed_precondition("deployment has versions, can't be deleted"));
             }
             deployment.delete();
         }
@@ -167,7 +167,7 @@ pub(crate) async fn delete_version(
     call: Call<'_>,
     request: api::DeleteWorkerDeploymentVersionRequest,
 ) -> Result<api::DeleteWorkerDeploymentVersionResponse, Error> {
-    let version = named(request.deployment_version.as_ref(), &request.version)?;
+    let version = requested_version(request.deployment_version.as_ref(), &request.version)?;
     let author = author(frontend, call, request.identity, Bytes::new())?;
     check_unused(frontend, call, &version, request.skip_drainage).await?;
     let delete = move |record: &mut Record| {
@@ -175,7 +175,7 @@ pub(crate) async fn delete_version(
             let deployment = changes::deployment(record, version.deployment())?;
             author.check_manager(deployment)?;
             changes::remove(deployment, &version)?;
-            author.sign(deployment);
+            author.record_change(deployment);
         }
         Ok(api::DeleteWorkerDeploymentVersionResponse {})
     };
@@ -187,7 +187,7 @@ pub(crate) async fn update_metadata(
     call: Call<'_>,
     request: api::UpdateWorkerDeploymentVersionMetadataRequest,
 ) -> Result<api::UpdateWorkerDeploymentVersionMetadataResponse, Error> {
-    let version = named(request.deployment_version.as_ref(), &request.version)?;
+    let version = requested_version(request.deployment_version.as_ref(), &request.version)?;
     if request.upsert_entries.is_empty() && request.remove_entries.is_empty() {
         return Err(Error::invalid("upsert_entries or remove_entries is required"));
     }
@@ -197,7 +197,7 @@ pub(crate) async fn update_metadata(
         let entries = &mut build.metadata.get_or_insert_default().entries;
         entries.extend(request.upsert_entries.clone());
         request.remove_entries.iter().for_each(|key| drop(entries.remove(key)));
-        author.sign_build(build);
+        author.record_build_change(build);
         Ok(api::UpdateWorkerDeploymentVersionMetadataResponse { metadata: build.metadata.clone() })
     };
     change(frontend, call, update).await
@@ -222,10 +222,10 @@ pub(crate) async fn set_manager(
         let previous_manager_identity = std::mem::replace(&mut deployment.manager, manager.clone());
         if previous_manager_identity != manager {
             author.check_token(deployment)?;
-            author.sign(deployment);
+            author.record_change(deployment);
         }
         Ok(api::SetWorkerDeploymentManagerResponse {
-            conflict_token: views::token(deployment),
+            conflict_token: views::conflict_token(deployment),
             previous_manager_identity,
         })
     };
@@ -238,14 +238,14 @@ pub(crate) async fn set_current(
     request: api::SetWorkerDeploymentCurrentVersionRequest,
 ) -> Result<api::SetWorkerDeploymentCurrentVersionResponse, Error> {
     let promotion = Promotion {
-        version: chosen(&request.deployment_name, &request.build_id, &request.version)?,
+        version: target_version(&request.deployment_name, &request.build_id, &request.version)?,
         name: request.deployment_name,
         role: Role::Current,
         author: author(frontend, call, request.identity, request.conflict_token)?,
-        may_lack_queues: request.ignore_missing_task_queues,
-        may_be_new: request.allow_no_pollers,
+        ignore_missing_queues: request.ignore_missing_task_queues,
+        allow_no_pollers: request.allow_no_pollers,
     };
-    let (before, conflict_token) = promotion.carry_out(frontend, call).await?;
+    let (before, conflict_token) = promotion.apply(frontend, call).await?;
     Ok(api::SetWorkerDeploymentCurrentVersionResponse {
         conflict_token,
         previous_version: before.current_version,
@@ -262,14 +262,14 @@ pub(crate) async fn set_ramping(
         return Err(Error::invalid("percentage must be between 0 and 100"));
     }
     let promotion = Promotion {
-        version: chosen(&request.deployment_name, &request.build_id, &request.version)?,
+        version: target_version(&request.deployment_name, &request.build_id, &request.version)?,
         name: request.deployment_name,
         role: Role::Ramping(request.percentage),
         author: author(frontend, call, request.identity, request.conflict_token)?,
-        may_lack_queues: request.ignore_missing_task_queues,
-        may_be_new: request.allow_no_pollers,
+        ignore_missing_queues: request.ignore_missing_task_queues,
+        allow_no_pollers: request.allow_no_pollers,
     };
-    let (before, conflict_token) = promotion.carry_out(frontend, call).await?;
+    let (before, conflict_token) = promotion.apply(frontend, call).await?;
     Ok(api::SetWorkerDeploymentRampingVersionResponse {
         conflict_token,
         previous_version: before.ramping_version,
@@ -279,11 +279,11 @@ pub(crate) async fn set_ramping(
 }
 
 /// The version of a deployment that a build id or a deprecated version string names; `None` for unversioned workers.
-fn chosen(name: &str, build: &str, text: &str) -> Result<Option<Version>, Error> {
+fn target_version(name: &str, build: &str, text: &str) -> Result<Option<Version>, Error> {
     validation::deployment_name(name)?;
     match (build, text) {
         ("", "" | UNVERSIONED) => Ok(None),
-        ("", text) => match named(None, text)? {
+        ("", text) => match requested_version(None, text)? {
             version if version.deployment() == name => Ok(Some(version)),
             _ => Err(Error::invalid("version does not belong to deployment_name")),
         },
@@ -297,27 +297,27 @@ struct Promotion {
     version: Option<Version>,
     role: Role,
     author: Author,
-    may_lack_queues: bool,
-    may_be_new: bool,
+    ignore_missing_queues: bool,
+    allow_no_pollers: bool,
 }
 
 impl Promotion {
     /// Returns the previous routing configuration and the new conflict token.
-    async fn carry_out(self, frontend: &Frontend, call: Call<'_>) -> Result<(RoutingConfig, Bytes), Error> {
+    async fn apply(self, frontend: &Frontend, call: Call<'_>) -> Result<(RoutingConfig, Bytes), Error> {
         self.check_queues(frontend, call).await?;
-        if let Some(new) = self.version.as_ref().filter(|_| self.may_be_new) {
-            make_room(frontend, call, new).await?;
+        if let Some(new) = self.version.as_ref().filter(|_| self.allow_no_pollers) {
+            evict_unused_version(frontend, call, new).await?;
         }
         let promote = move |record: &mut Record| {
-            if self.may_be_new {
-                changes::admit(record, &self.name, self.version.as_ref().map(Version::build), self.author.now)?;
+            if self.allow_no_pollers {
+                changes::ensure_exists(record, &self.name, self.version.as_ref().map(Version::build), self.author.now)?;
             } else if let Some(version) = &self.version {
                 changes::build(record, version)?;
             }
             let deployment = changes::deployment(record, &self.name)?;
             let before = views::config(deployment);
             self.author.promote(deployment, self.version.as_ref(), self.role)?;
-            Ok((before, views::token(deployment)))
+            Ok((before, views::conflict_token(deployment)))
         };
         change(frontend, call, promote).await
     }
@@ -325,7 +325,7 @@ impl Promotion {
     /// Rejects a version that does not poll a task queue on which the current version has tasks.
     async fn check_queues(&self, frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
         let routing = frontend.namespaces.routing(call.id());
-        let new = self.version.as_ref().filter(|new| !self.may_lack_queues && routing.build(new).is_some());
+        let new = self.version.as_ref().filter(|new| !self.ignore_missing_queues && routing.build(new).is_some());
         let (Some(new), Some([Some(current), ramping])) = (new, routing.deployment(&self.name).map(views::active))
         else {
             return Ok(());
@@ -336,10 +336,12 @@ impl Promotion {
         for (kind, queue) in routing.build(&current).map(|build| Vec::from_iter(queues_of(build))).unwrap_or_default() {
             let is_ours = routing.split(kind, queue).is_some_and(|split| split.current.as_ref() == Some(&current));
             if is_ours && !routing.polls(new, kind, queue) {
-                let stats =
-                    task_queue::of_version(frontend, call, kind, queue, &current).await?.stats.unwrap_or_default();
+                let stats = task_queue::describe_version(frontend, call, kind, queue, &current)
+                    .await?
+                    .stats
+                    .unwrap_or_default();
                 if 0 < stats.approximate_backlog_count || 0.0 < stats.tasks_add_rate {
-                    return Err(refusal(format!(
+                    return Err(failed_precondition(format!(
                         "version '{new}' is missing active task queues of the current version: {queue:?}"
                     )));
                 }

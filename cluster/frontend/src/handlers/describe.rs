@@ -16,7 +16,7 @@ pub(crate) async fn describe(
     request: DescribeWorkflowExecutionRequest,
 ) -> Result<DescribeWorkflowExecutionResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    match frontend.ask(workflow, run, io::Call::Describe).await? {
+    match frontend.call_shard(workflow, run, io::Call::Describe).await? {
         Response::Described(described) => Ok(*described),
         other => Err(unexpected(&other)),
     }

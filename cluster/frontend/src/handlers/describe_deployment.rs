@@ -26,7 +26,7 @@ use replicator::{
 };
 use store::visibility::filter::{Attribute, Comparison, Condition, Field, Query, Value};
 
-use super::{Call, task_queue, visibility::refused};
+use super::{Call, task_queue, visibility::visibility_error};
 use crate::{
     deployments::{
         changes::{no_deployment, no_version},
@@ -59,7 +59,7 @@ pub(crate) async fn describe(
         routing_config_update_state: RoutingConfigUpdateState::Completed.into(),
     };
     Ok(api::DescribeWorkerDeploymentResponse {
-        conflict_token: views::token(deployment),
+        conflict_token: views::conflict_token(deployment),
         worker_deployment_info: Some(info),
     })
 }
@@ -69,7 +69,7 @@ pub(crate) async fn describe_version(
     call: Call<'_>,
     request: api::DescribeWorkerDeploymentVersionRequest,
 ) -> Result<api::DescribeWorkerDeploymentVersionResponse, Error> {
-    let version = named(request.deployment_version.as_ref(), &request.version)?;
+    let version = requested_version(request.deployment_version.as_ref(), &request.version)?;
     let routing = frontend.namespaces.routing(call.id());
     let found = routing.deployment(version.deployment()).zip(routing.build(&version));
     let (deployment, build) = found.ok_or_else(|| no_version(&version))?;
@@ -77,7 +77,7 @@ pub(crate) async fn describe_version(
     for (kind, name) in Vec::from_iter(queues_of(build)) {
         let api::DescribeTaskQueueResponse { stats, stats_by_priority_key, .. } = match request.report_task_queue_stats
         {
-            true => task_queue::of_version(frontend, call, kind, name, &version).await?,
+            true => task_queue::describe_version(frontend, call, kind, name, &version).await?,
             false => Default::default(),
         };
         version_task_queues.push(VersionTaskQueue {
@@ -125,7 +125,7 @@ pub(crate) async fn list(
 }
 
 /// The version that a request names, in the structured field or in the deprecated string field.
-pub(super) fn named(version: Option<&WorkerDeploymentVersion>, text: &str) -> Result<Version, Error> {
+pub(super) fn requested_version(version: Option<&WorkerDeploymentVersion>, text: &str) -> Result<Version, Error> {
     let (name, build) = match version {
         Some(version) => (version.deployment_name.as_str(), version.build_id.as_str()),
         None => text.split_once(['.', ':']).ok_or_else(|| Error::invalid("deployment_version is required"))?,
@@ -164,16 +164,16 @@ pub(super) async fn drainage(
     ];
     let query = Query { condition: Some(Condition::All(pinned)), ..Query::default() };
     // Open runs sort first, then the most recently closed run.
-    let last = frontend.lists.list(call.id(), &query, 1, &[]).await.map_err(refused)?.records.pop();
+    let last = frontend.visibility.list(call.id(), &query, 1, &[]).await.map_err(visibility_error)?.records.pop();
     let deactivated =
         deployment.careers.get(version.build()).and_then(|career| career.last_deactivated).map(Timestamp::from);
     let grace = (frontend.limits)(Setting::DrainageGrace, &call.namespace.name)
-        .map_or(GRACE, |millis| Duration::from_millis(millis.into()));
-    let (now, quiet) = (frontend.now(), deactivated.map(|time| time + grace));
+        .map_or(DEFAULT_GRACE_PERIOD, |millis| Duration::from_millis(millis.into()));
+    let (now, grace_end) = (frontend.now(), deactivated.map(|time| time + grace));
     let (status, since) = match last.as_ref().map(|run| run.close_time) {
         Some(None) => (VersionDrainageStatus::Draining, deactivated.or(last.map(|run| run.start_time))),
-        _ if Some(now) < quiet => (VersionDrainageStatus::Draining, deactivated),
-        closed => (VersionDrainageStatus::Drained, quiet.max(closed.flatten())),
+        _ if Some(now) < grace_end => (VersionDrainageStatus::Draining, deactivated),
+        closed => (VersionDrainageStatus::Drained, grace_end.max(closed.flatten())),
     };
     Ok(since.map(|since| VersionDrainageInfo {
         status: status.into(),
@@ -183,4 +183,4 @@ pub(super) async fn drainage(
 }
 
 /// A run is pinned only when its first workflow task completes, which may take two minutes.
-const GRACE: Duration = Duration::from_secs(180);
+const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(180);

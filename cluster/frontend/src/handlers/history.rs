@@ -26,9 +26,9 @@ use tokio::{select, time::sleep};
 
 use super::Call;
 use crate::{
-    answer::{HistoryPage, RawHistory},
     errors::Error,
     frontend::Frontend,
+    response::{HistoryPage, RawHistory},
     tokens::{Direction, HistoryToken, Malformed},
     validation,
 };
@@ -39,7 +39,7 @@ pub(super) async fn forward(
     request: &GetWorkflowExecutionHistoryRequest,
 ) -> Result<HistoryPage, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    let token = token(Direction::Forward, &request.next_page_token, run)?;
+    let token = decode_token(Direction::Forward, &request.next_page_token, run)?;
     let run = token.as_ref().map(|token| token.run).or(run);
     let reader = Reader { frontend, call, workflow, waits: request.wait_new_event };
     if request.history_event_filter_type() == Filter::CloseEvent {
@@ -55,7 +55,7 @@ pub(crate) async fn reverse(
     request: GetWorkflowExecutionHistoryReverseRequest,
 ) -> Result<GetWorkflowExecutionHistoryReverseResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    let token = token(Direction::Reverse, &request.next_page_token, run)?;
+    let token = decode_token(Direction::Reverse, &request.next_page_token, run)?;
     let view = frontend.view(workflow, token.as_ref().map(|token| token.run).or(run)).await?;
     let (view, end) = match &token {
         Some(token) => (on_branch(view, token)?, token.first),
@@ -71,7 +71,7 @@ pub(crate) async fn reverse(
         events.extend(decode(batch)?.events.into_iter().rev());
     }
     let next_page_token = page.next.map_or_else(Bytes::new, |next| {
-        let token = HistoryToken { first: next, end: end.max(next), ..at(&view) };
+        let token = HistoryToken { first: next, end: end.max(next), ..base_token(&view) };
         token.encode(Direction::Reverse)
     });
     Ok(GetWorkflowExecutionHistoryReverseResponse { history: Some(History { events }), next_page_token })
@@ -130,9 +130,9 @@ impl Reader<'_> {
             }
             // Everything has been read. A long-polling reader starts a new range from there.
             Some(token) => {
-                let is_news = |view: &RunView| !view.is_open || token.end < view.next_event_id;
-                if self.waits && !is_news(&view) {
-                    view = self.wait(view, is_news).await?;
+                let has_progressed = |view: &RunView| !view.is_open || token.end < view.next_event_id;
+                if self.waits && !has_progressed(&view) {
+                    view = self.wait(view, has_progressed).await?;
                 }
                 check_on_branch(&view.histories, token)?;
                 (token.first.min(view.next_event_id), view.next_event_id)
@@ -140,14 +140,15 @@ impl Reader<'_> {
         };
         let (mut history, next) = page(self.frontend, &view, first, end, size).await?;
         // A follow-up poll without new events: the caller has already seen the transient events.
-        let is_in_vain = token.is_some() && first == end;
-        if next.is_none() && end == view.next_event_id && !is_in_vain && !self.call.caller.shows_history_to_people() {
+        let is_empty_poll = token.is_some() && first == end;
+        if next.is_none() && end == view.next_event_id && !is_empty_poll && !self.call.caller.shows_history_to_people()
+        {
             history.extend(&view.transient);
         }
         let next_page_token = match next {
             Some(token) => token.encode(Direction::Forward),
             None if self.waits && view.is_open => {
-                HistoryToken { first: end, end, ..at(&view) }.encode(Direction::Forward)
+                HistoryToken { first: end, end, ..base_token(&view) }.encode(Direction::Forward)
             }
             None => Bytes::new(),
         };
@@ -162,7 +163,7 @@ impl Reader<'_> {
         }
         if view.is_open {
             let end = view.next_event_id;
-            let token = HistoryToken { first: EventId::FIRST, end, ..at(&view) };
+            let token = HistoryToken { first: EventId::FIRST, end, ..base_token(&view) };
             let next_page_token = if self.waits { token.encode(Direction::Forward) } else { Bytes::new() };
             return Ok(HistoryPage { next_page_token, ..Default::default() });
         }
@@ -178,18 +179,18 @@ impl Reader<'_> {
     }
 
     /// Waits until the run satisfies the predicate or the long poll times out. Returns the run's state at that point.
-    async fn wait(&self, seen: RunView, is_wanted: impl Fn(&RunView) -> bool) -> Result<RunView, Error> {
+    async fn wait(&self, seen: RunView, is_ready: impl Fn(&RunView) -> bool) -> Result<RunView, Error> {
         let frontend = self.frontend;
         let _waiting = frontend.long_polls.enter(self.call.namespace, self.call.caller.rpc.name)?;
-        let until = until(frontend.now(), self.call.caller.deadline);
+        let until = long_poll_deadline(frontend.now(), self.call.caller.deadline);
         // Subscribe before reading, so that no change is missed in between.
         let mut watch = frontend.shards.watch(&seen.run);
         let timeout = sleep(until.since(frontend.now()));
         let mut timeout = std::pin::pin!(timeout);
         loop {
             let view = frontend.view(self.workflow.clone(), Some(seen.run.run)).await?;
-            let is_moved = view.histories.current().branch.id != seen.histories.current().branch.id;
-            if is_wanted(&view) || is_moved {
+            let branch_changed = view.histories.current().branch.id != seen.histories.current().branch.id;
+            if is_ready(&view) || branch_changed {
                 return Ok(view);
             }
             select! {
@@ -205,11 +206,11 @@ impl Reader<'_> {
 }
 
 /// When a long poll returns without new events: before the caller's deadline.
-pub(super) fn until(now: Timestamp, deadline: Option<Timestamp>) -> Timestamp {
-    let longest = now + LONGEST_WAIT;
+pub(super) fn long_poll_deadline(now: Timestamp, deadline: Option<Timestamp>) -> Timestamp {
+    let latest = now + LONG_POLL_TIMEOUT;
     match deadline {
-        None => longest,
-        Some(deadline) => longest.min(deadline - MARGIN.min(deadline.since(now) / 2)),
+        None => latest,
+        Some(deadline) => latest.min(deadline - DEADLINE_MARGIN.min(deadline.since(now) / 2)),
     }
 }
 
@@ -225,12 +226,12 @@ async fn page(
         return Ok(Default::default());
     }
     let events = frontend.shards.events(view, first, end, size).await?;
-    let next = events.next.filter(|next| *next < end).map(|next| HistoryToken { first: next, end, ..at(view) });
+    let next = events.next.filter(|next| *next < end).map(|next| HistoryToken { first: next, end, ..base_token(view) });
     Ok((RawHistory(events.batches), next))
 }
 
 /// A token for this run and branch. The caller fills in the position.
-fn at(view: &RunView) -> HistoryToken {
+fn base_token(view: &RunView) -> HistoryToken {
     let current = view.histories.current();
     HistoryToken {
         run: view.run.run,
@@ -243,7 +244,7 @@ fn at(view: &RunView) -> HistoryToken {
 }
 
 /// Decodes a request's page token, which must belong to the run that the request names.
-fn token(direction: Direction, bytes: &[u8], run: Option<RunId>) -> Result<Option<HistoryToken>, Error> {
+fn decode_token(direction: Direction, bytes: &[u8], run: Option<RunId>) -> Result<Option<HistoryToken>, Error> {
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -259,9 +260,13 @@ fn token(direction: Direction, bytes: &[u8], run: Option<RunId>) -> Result<Optio
 fn on_branch(view: RunView, token: &HistoryToken) -> Result<RunView, Error> {
     let all = view.histories.all();
     let last = token.versions.last();
-    let is_it = |index: &usize| all[*index].branch.token() == token.branch && all[*index].versions.contains(last);
+    let is_token_branch =
+        |index: &usize| all[*index].branch.token() == token.branch && all[*index].versions.contains(last);
     let current = view.histories.current_index();
-    let index = Some(current).filter(is_it).or_else(|| (0..all.len()).find(is_it)).ok_or_else(invalid_token)?;
+    let index = Some(current)
+        .filter(is_token_branch)
+        .or_else(|| (0..all.len()).find(is_token_branch))
+        .ok_or_else(invalid_token)?;
     if index == current {
         return Ok(view);
     }
@@ -273,8 +278,8 @@ fn on_branch(view: RunView, token: &HistoryToken) -> Result<RunView, Error> {
 /// Rejects a long poll on a losing branch, which gets no new events.
 fn check_on_branch(histories: &VersionHistories, token: &HistoryToken) -> Result<(), Error> {
     let current = histories.current();
-    let is_it = current.branch.token() == token.branch && current.versions.contains(token.versions.last());
-    if is_it { Ok(()) } else { Err(invalid_token()) }
+    let is_token_branch = current.branch.token() == token.branch && current.versions.contains(token.versions.last());
+    if is_token_branch { Ok(()) } else { Err(invalid_token()) }
 }
 
 fn invalid_token() -> Error {
@@ -286,10 +291,10 @@ fn decode(batch: &Bytes) -> Result<History, Error> {
 }
 
 /// Maximum duration of a long poll.
-const LONGEST_WAIT: Duration = Duration::from_secs(20);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A long poll returns this long before the caller's deadline.
-const MARGIN: Duration = Duration::from_secs(1);
+const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 #[path = "history_tests.rs"]

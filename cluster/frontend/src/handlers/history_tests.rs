@@ -26,7 +26,7 @@ async fn pages_align_with_batches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reading_ends_where_it_began_to_end() {
+async fn paging_stops_at_the_last_event_that_existed_at_its_start() {
     let world = world("1-3 4-4");
     let first = page(&world, request().size(1)).await.unwrap();
     assert_eq!(ids(&first.history), "1 2 3");
@@ -55,7 +55,7 @@ async fn the_tail_of_a_transient_task_is_for_workers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_all_events_gets_what_is_there_and_then_what_comes() {
+async fn a_long_poll_returns_existing_events_and_then_new_ones() {
     let world = world("1-3");
     let first = page(&world, request().waiting()).await.unwrap();
     assert_eq!(ids(&first.history), "1 2 3");
@@ -80,7 +80,7 @@ async fn who_waits_for_all_events_gets_what_is_there_and_then_what_comes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_is_answered_while_he_listens() {
+async fn a_long_poll_returns_before_the_deadline() {
     let world = world("1-3");
     let first = page(&world, request().waiting()).await.unwrap();
     for (timeout, expected) in [(30, 20_000), (10, 9_000), (1, 500)] {
@@ -119,7 +119,7 @@ async fn the_closing_event_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reading_stays_on_its_branch_and_a_wait_does_not_outlive_it() {
+async fn paging_stays_on_its_branch_and_a_long_poll_on_a_losing_branch_fails() {
     let world = world("1-3 4-4");
     let first = page(&world, request().size(1)).await.unwrap();
     let waiting = page(&world, request().waiting()).await.unwrap();
@@ -135,7 +135,7 @@ async fn a_reading_stays_on_its_branch_and_a_wait_does_not_outlive_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tokens_of_others() {
+async fn mismatched_tokens_are_rejected() {
     let world = world("1-3 4-4");
     let first = page(&world, request().size(1)).await.unwrap();
     let check = async |run: &str, token: Bytes, expected: (Code, &str)| {
@@ -174,7 +174,7 @@ async fn reverse_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_so_many_may_wait() {
+async fn concurrent_long_polls_are_limited() {
     let world = world("1-3");
     let first = page(&world, request().waiting()).await.unwrap();
     let waits = (0..1201).map(|_| page(&world, request().waiting().token(&first)));
@@ -188,7 +188,7 @@ const METHOD: &str = "GetWorkflowExecutionHistory";
 const REVERSE: &str = "GetWorkflowExecutionHistoryReverse";
 
 fn world(batches: &str) -> World {
-    let world = World::alone(|request, _| panic!("not about history: {request:?}"));
+    let world = World::standalone(|request, _| panic!("not about history: {request:?}"));
     world.shards.put(run(batches));
     world
 }
@@ -198,23 +198,23 @@ fn run(batches: &str) -> FakeRun {
 }
 
 /// Reads all pages and compares their event ids.
-async fn check(world: &World, mut request: Asked, expected: &[&str]) {
+async fn check(world: &World, mut request: RequestBuilder, expected: &[&str]) {
     for (index, expected_ids) in expected.iter().enumerate() {
-        let page = page(world, Asked(request.0.clone())).await.unwrap();
+        let page = page(world, RequestBuilder(request.0.clone())).await.unwrap();
         assert_eq!(ids(&page.history), *expected_ids);
         assert_eq!(page.next_page_token.is_empty(), index + 1 == expected.len());
         request.0.next_page_token = page.next_page_token;
     }
 }
 
-async fn page(world: &World, request: Asked) -> Result<Page, Status> {
+async fn page(world: &World, request: RequestBuilder) -> Result<Page, Status> {
     world.call(METHOD, &request.0, &[], None).await
 }
 
-struct Asked(Request);
+struct RequestBuilder(Request);
 
-fn request() -> Asked {
-    Asked(Request { namespace: "orders".into(), execution: Some(execution()), ..Default::default() })
+fn request() -> RequestBuilder {
+    RequestBuilder(Request { namespace: "orders".into(), execution: Some(execution()), ..Default::default() })
 }
 
 fn reverse_request() -> ReverseRequest {
@@ -225,7 +225,7 @@ fn execution() -> WorkflowExecution {
     WorkflowExecution { workflow_id: "w".into(), run_id: String::new() }
 }
 
-impl Asked {
+impl RequestBuilder {
     fn size(mut self, size: i32) -> Self {
         self.0.maximum_page_size = size;
         self

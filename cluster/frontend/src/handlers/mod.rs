@@ -33,7 +33,7 @@ pub(crate) mod start;
 pub(crate) mod system;
 pub(crate) mod task_queue;
 pub(crate) mod task_queue_config;
-pub(crate) mod task_queue_parts;
+pub(crate) mod task_queue_partitions;
 pub(crate) mod terminate;
 pub(crate) mod update;
 pub(crate) mod update_options;
@@ -47,7 +47,7 @@ use bytes::Bytes;
 use prost::Message;
 use replicator::{ids::NamespaceId, namespace::Namespace};
 
-use crate::{caller::Caller, claim::undecodable, errors::Error, frontend::Frontend, validation::Sizes};
+use crate::{caller::Caller, claim::undecodable, errors::Error, frontend::Frontend, validation::SizeLimits};
 
 /// A call on a namespace.
 #[derive(Clone, Copy)]
@@ -55,7 +55,7 @@ pub(crate) struct Call<'a> {
     pub(crate) caller: &'a Caller,
     namespace: &'a Arc<Namespace>,
     /// Size limits for parts of the request.
-    sizes: Sizes,
+    sizes: SizeLimits,
 }
 
 impl Call<'_> {
@@ -65,15 +65,15 @@ impl Call<'_> {
 }
 
 /// The future that a handler returns.
-type Answering<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + 'a>>;
+type HandlerFuture<'a> = Pin<Box<dyn Future<Output = Result<Bytes, Error>> + Send + 'a>>;
 
 /// Decodes the request of a method and handles it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Handler {
     /// For a method that needs no namespace, or looks it up itself.
-    Cluster(for<'a> fn(&'a Frontend, &'a Caller) -> Answering<'a>),
+    Cluster(for<'a> fn(&'a Frontend, &'a Caller) -> HandlerFuture<'a>),
     /// For a method on an existing namespace.
-    Namespace(for<'a> fn(&'a Frontend, Call<'a>) -> Answering<'a>),
+    Namespace(for<'a> fn(&'a Frontend, Call<'a>) -> HandlerFuture<'a>),
 }
 
 /// Runs the handler of the called method.
@@ -86,7 +86,7 @@ pub(crate) async fn run(
     match (handler, namespace) {
         (Some(Handler::Cluster(handler)), None) => handler(frontend, caller).await,
         (Some(Handler::Namespace(handler)), Some(namespace)) => {
-            let sizes = Sizes::of(&frontend.limits, &namespace.name);
+            let sizes = SizeLimits::for_namespace(&frontend.limits, &namespace.name);
             handler(frontend, Call { caller, namespace, sizes }).await
         }
         _ => Err(Error::Internal(format!("{} has no handler", caller.rpc.name))),

@@ -17,33 +17,33 @@ pub(crate) async fn execute(
     call: Call<'_>,
     request: ExecuteMultiOperationRequest,
 ) -> Result<ExecuteMultiOperationResponse, Error> {
-    let (mut start, mut wanted) = validation::update_with_start(request, &call.namespace.name, call.sizes)?;
-    validation::callbacks(&mut start.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    let (mut start, mut update_request) = validation::update_with_start(request, &call.namespace.name, call.sizes)?;
+    validation::callbacks(&mut start.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     if start.request_id.is_empty() {
         start.request_id = frontend.fresh_id();
     }
-    update::prepare(frontend, call, &mut wanted)?;
-    let named = update::Named::of(&wanted);
+    update::prepare(frontend, call, &mut update_request)?;
+    let ids = update::UpdateIds::from_request(&update_request);
     let workflow = WorkflowKey { namespace: call.id(), workflow: start.workflow_id.as_str().into() };
-    let at_once = UpdateWorkflowExecutionRequest { wait_policy: None, ..wanted.clone() };
+    let non_blocking = UpdateWorkflowExecutionRequest { wait_policy: None, ..update_request.clone() };
     let calls = [
-        io::Call::UpdateWithStart(Box::new(start.clone()), Box::new(wanted)),
-        io::Call::UpdateWithStart(Box::new(start), Box::new(at_once)),
+        io::Call::UpdateWithStart(Box::new(start.clone()), Box::new(update_request)),
+        io::Call::UpdateWithStart(Box::new(start), Box::new(non_blocking)),
     ];
-    let mut updated = update::ask(frontend, call, &workflow, None, calls).await?;
+    let mut updated = update::call_with_timeout(frontend, call, &workflow, None, calls).await?;
     let started =
         updated.start.take().ok_or_else(|| Error::Internal("update-with-start returned no start response".into()))?;
-    let updated = update::answer(frontend, call, &workflow, named, updated).await;
+    let updated = update::to_response(frontend, call, &workflow, ids, updated).await;
     let mut updated = updated.map_err(|error| match error {
-        Error::Refused(failure) => Error::Refused(Failure::OfUpdate(Box::new(failure))),
+        Error::Refused(failure) => Error::Refused(Failure::UpdateRejected(Box::new(failure))),
         other => other,
     })?;
     if started.link.is_none() {
         // The update already existed, so nothing is linked.
         updated.link = None;
     }
-    let answers = [Operation::StartWorkflow(*started), Operation::UpdateWorkflow(updated)];
+    let responses = [Operation::StartWorkflow(*started), Operation::UpdateWorkflow(updated)];
     Ok(ExecuteMultiOperationResponse {
-        responses: answers.into_iter().map(|answer| Answered { response: Some(answer) }).collect(),
+        responses: responses.into_iter().map(|response| Answered { response: Some(response) }).collect(),
     })
 }

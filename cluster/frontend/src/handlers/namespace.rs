@@ -6,7 +6,7 @@ use proto::temporal::api::{
     workflowservice::v1 as api,
 };
 
-use crate::{caller::Caller, errors::Error, frontend::Frontend, validation::Sizes};
+use crate::{caller::Caller, errors::Error, frontend::Frontend, validation::SizeLimits};
 
 pub(crate) async fn register(
     frontend: &Frontend,
@@ -19,18 +19,18 @@ pub(crate) async fn describe(
     frontend: &Frontend,
     request: api::DescribeNamespaceRequest,
 ) -> Result<api::DescribeNamespaceResponse, Error> {
-    let mut answer = frontend.namespaces.describe(&request)?;
-    announce(frontend, answer.namespace_info.as_mut());
-    Ok(answer)
+    let mut response = frontend.namespaces.describe(&request)?;
+    add_limits(frontend, response.namespace_info.as_mut());
+    Ok(response)
 }
 
 pub(crate) async fn list(
     frontend: &Frontend,
     request: api::ListNamespacesRequest,
 ) -> Result<api::ListNamespacesResponse, Error> {
-    let mut answer = frontend.namespaces.list(&request)?;
-    answer.namespaces.iter_mut().for_each(|namespace| announce(frontend, namespace.namespace_info.as_mut()));
-    Ok(answer)
+    let mut response = frontend.namespaces.list(&request)?;
+    response.namespaces.iter_mut().for_each(|namespace| add_limits(frontend, namespace.namespace_info.as_mut()));
+    Ok(response)
 }
 
 pub(crate) async fn update(
@@ -39,9 +39,9 @@ pub(crate) async fn update(
     request: api::UpdateNamespaceRequest,
 ) -> Result<api::UpdateNamespaceResponse, Error> {
     let by = frontend.subject(&caller.headers, &caller.origin).map(|subject| subject.0);
-    let mut answer = frontend.namespaces.update(request, by).await?;
-    announce(frontend, answer.namespace_info.as_mut());
-    Ok(answer)
+    let mut response = frontend.namespaces.update(request, by).await?;
+    add_limits(frontend, response.namespace_info.as_mut());
+    Ok(response)
 }
 
 pub(crate) async fn deprecate(
@@ -52,12 +52,12 @@ pub(crate) async fn deprecate(
 }
 
 /// Adds the current limits.
-fn announce(frontend: &Frontend, info: Option<&mut NamespaceInfo>) {
+fn add_limits(frontend: &Frontend, info: Option<&mut NamespaceInfo>) {
     let Some(info) = info else { return };
-    let sizes = Sizes::of(&frontend.limits, &info.name);
+    let sizes = SizeLimits::for_namespace(&frontend.limits, &info.name);
     let bytes = |size| i64::try_from(size).unwrap_or(i64::MAX);
     if let Some(capabilities) = &mut info.capabilities {
-        capabilities.worker_poll_complete_on_shutdown = super::worker::ends_polls(frontend, &info.name);
+        capabilities.worker_poll_complete_on_shutdown = super::worker::cancels_polls_on_shutdown(frontend, &info.name);
     }
     info.limits = Some(namespace_info::Limits {
         blob_size_limit_error: bytes(sizes.blob),

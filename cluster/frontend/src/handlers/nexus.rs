@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use matching::{Match, Poller, QueryError, QueryId, Question, QueueKey, QueueKind};
+use matching::{Match, Poller, QueryError, QueryId, QueueKey, QueueKind, WorkerQuery};
 use prost::Message;
 use proto::{
     meridian::nexus::v1::{
@@ -24,18 +24,18 @@ use replicator::{
 
 use super::{
     Call,
-    poll::{self, Work},
-    poll_workflow_task::Raw,
+    poll::{self, PollOutcome},
+    poll_workflow_task::RawResponse,
 };
 use crate::{errors::Error, frontend::Frontend, tokens::QueryToken, validation};
 
 pub(crate) async fn dispatch(
     frontend: &Frontend,
     call: Call<'_>,
-    wanted: DispatchRequest,
+    dispatch_request: DispatchRequest,
 ) -> Result<DispatchResponse, Error> {
-    validation::task_queue(wanted.task_queue.as_ref(), call.sizes)?;
-    let mut request = wanted.request.unwrap_or_default();
+    validation::task_queue(dispatch_request.task_queue.as_ref(), call.sizes)?;
+    let mut request = dispatch_request.request.unwrap_or_default();
     match &mut request.variant {
         None => return Err(Error::invalid("request is not set")),
         Some(request::Variant::StartOperation(start)) => {
@@ -46,15 +46,15 @@ pub(crate) async fn dispatch(
         }
         Some(request::Variant::CancelOperation(_)) => {}
     }
-    if !call.namespace.is_active_in(&frontend.about.cluster) {
-        let (current, active) = (frontend.about.cluster.to_string(), call.namespace.active.to_string());
+    if !call.namespace.is_active_in(&frontend.cluster_info.cluster) {
+        let (current, active) = (frontend.cluster_info.cluster.to_string(), call.namespace.active.to_string());
         return Err(Failure::NotActive { namespace: call.namespace.name.clone(), current, active }.into());
     }
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
     let now = frontend.now();
     request.scheduled_time = Some(now.into());
-    let patience = call.caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(now));
-    let name = wanted.task_queue.unwrap_or_default().name;
+    let timeout = call.caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(now));
+    let name = dispatch_request.task_queue.unwrap_or_default().name;
     // A fresh id gives each request its own percentile in a ramp.
     let version = frontend.namespaces.routing(call.id()).version_for(
         QueueKind::Nexus.into(),
@@ -64,11 +64,11 @@ pub(crate) async fn dispatch(
     );
     let queue = QueueKey::new(call.id(), QueueKind::Nexus, name.as_str()).for_version(version);
     // Reserve some time for returning the response.
-    let answer = match frontend.matching.dispatch(queue, request, now + patience * 19 / 20).await {
+    let answer = match frontend.matching.dispatch(queue, request, now + timeout * 19 / 20).await {
         Ok(answer) => answer,
         Err(QueryError::NoPoller) => Answer::Silence(format!("upstream timeout: no worker polls task queue {name}")),
         Err(QueryError::Timeout) => Answer::Silence("upstream timeout".into()),
-        Err(QueryError::Moved) => return Err(Failure::Moved.into()),
+        Err(QueryError::Moved) => return Err(Failure::ShardMoved.into()),
     };
     Ok(DispatchResponse { answer: Some(answer) })
 }
@@ -77,8 +77,8 @@ pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::PollNexusTaskQueueRequest,
-) -> Result<Raw, Error> {
-    let until = poll::until(frontend, call)?;
+) -> Result<RawResponse, Error> {
+    let until = poll::deadline(frontend, call)?;
     let api::PollNexusTaskQueueRequest {
         task_queue,
         identity,
@@ -90,22 +90,22 @@ pub(crate) async fn poll(
     let task_queue = task_queue.unwrap_or_default().name;
     let poller = Poller { identity, deployment, version, max_tasks_per_second: None, normal: None, share: None };
     let queue = QueueKey::new(call.id(), QueueKind::Nexus, task_queue.as_str());
-    let astray = || Err(Error::Internal("a Nexus queue returned a task of another kind".into()));
+    let unexpected_task = || Err(Error::Internal("a Nexus queue returned a task of another kind".into()));
     let task = match poll::wait(frontend, call, queue, poller, &request.worker_instance_key, until).await? {
-        Work::Nowhere => return Ok(Raw::default()),
-        Work::There(answer) => return Ok(Raw(answer)),
-        Work::Here(Match::Query(task)) => task,
-        Work::Here(Match::Task(_)) => return astray(),
+        PollOutcome::Empty => return Ok(RawResponse::default()),
+        PollOutcome::Forwarded(encoded) => return Ok(RawResponse(encoded)),
+        PollOutcome::Local(Match::Query(task)) => task,
+        PollOutcome::Local(Match::Task(_)) => return unexpected_task(),
     };
-    let Question::Nexus(request, deadline) = task.question() else { return astray() };
+    let WorkerQuery::Nexus(request, deadline) = task.request() else { return unexpected_task() };
     let mut request = request.as_ref().clone();
     request.header.insert("request-timeout".into(), format!("{}ms", deadline.since(frontend.now()).as_millis()));
     // The caller waits in this cluster, even if the namespace fails over before the worker responds.
-    let query = format!("{}@{}", task.id().0, frontend.about.cluster);
+    let query = format!("{}@{}", task.id().0, frontend.cluster_info.cluster);
     let task_token = QueryToken { namespace: call.id(), task_queue, query }.encode();
     task.taken();
     let response = api::PollNexusTaskQueueResponse { task_token, request: Some(request), ..Default::default() };
-    Ok(Raw(response.encode_to_vec().into()))
+    Ok(RawResponse(response.encode_to_vec().into()))
 }
 
 pub(crate) async fn completed(
@@ -125,7 +125,7 @@ pub(crate) async fn completed(
         }
         validation::operation_token(&begun.operation_token)?;
     }
-    answer(frontend, call, &request.task_token, Answer::Response(response)).await.map(|()| Default::default())
+    respond(frontend, call, &request.task_token, Answer::Response(response)).await.map(|()| Default::default())
 }
 
 pub(crate) async fn failed(
@@ -133,18 +133,18 @@ pub(crate) async fn failed(
     call: Call<'_>,
     request: api::RespondNexusTaskFailedRequest,
 ) -> Result<api::RespondNexusTaskFailedResponse, Error> {
-    let said = match (request.failure, request.error) {
+    let outcome = match (request.failure, request.error) {
         (Some(failure), _) if matches!(failure.failure_info, Some(FailureInfo::NexusHandlerFailureInfo(_))) => {
             Answer::Failure(failure)
         }
         (None, Some(error)) => Answer::Error(error),
         _ => return Err(Error::invalid("request must contain error or failure with NexusHandlerFailureInfo")),
     };
-    answer(frontend, call, &request.task_token, said).await.map(|()| Default::default())
+    respond(frontend, call, &request.task_token, outcome).await.map(|()| Default::default())
 }
 
 /// Delivers a worker's response to the waiting caller.
-async fn answer(frontend: &Frontend, call: Call<'_>, token: &[u8], answer: Answer) -> Result<(), Error> {
+async fn respond(frontend: &Frontend, call: Call<'_>, token: &[u8], answer: Answer) -> Result<(), Error> {
     let malformed = || Error::invalid("Error deserializing task token.");
     let token = QueryToken::decode(token).map_err(|_| malformed())?;
     let (id, cluster) = token.query.split_once('@').ok_or_else(malformed)?;
@@ -152,10 +152,10 @@ async fn answer(frontend: &Frontend, call: Call<'_>, token: &[u8], answer: Answe
     if token.namespace != call.id() {
         return Err(Error::invalid("Operation requested with a token from a different namespace."));
     }
-    let is_here = cluster == frontend.about.cluster.as_str();
-    if !is_here && !call.caller.was_forwarded() {
+    let is_local = cluster == frontend.cluster_info.cluster.as_str();
+    if !is_local && !call.caller.was_forwarded() {
         frontend.forward(call.caller, &cluster.into(), call.id()).await?;
-    } else if !is_here || !frontend.matching.answer_dispatch(call.id(), id, answer) {
+    } else if !is_local || !frontend.matching.respond_to_nexus(call.id(), id, answer) {
         return Err(Error::not_found("Nexus task not found or already expired"));
     }
     Ok(())
@@ -166,11 +166,14 @@ pub(crate) async fn complete_operation(
     call: Call<'_>,
     request: CompleteRequest,
 ) -> Result<CompleteResponse, Error> {
-    let (named, completion) = (request.operation.unwrap_or_default(), request.completion.unwrap_or_default());
-    let run = RunId::parse(&named.run_id).ok().filter(|_| (1..=call.sizes.id).contains(&named.workflow_id.len()));
+    let (reference, completion) = (request.operation.unwrap_or_default(), request.completion.unwrap_or_default());
+    let run =
+        RunId::parse(&reference.run_id).ok().filter(|_| (1..=call.sizes.id).contains(&reference.workflow_id.len()));
     let run = run.ok_or_else(|| Error::invalid("invalid callback token"))?;
     validation::operation_token(&completion.operation_token)?;
-    let workflow = WorkflowKey { namespace: call.id(), workflow: named.workflow_id.as_str().into() };
-    frontend.tell(workflow, Some(run), io::Call::CompleteOperation(Box::new(named), Box::new(completion))).await?;
+    let workflow = WorkflowKey { namespace: call.id(), workflow: reference.workflow_id.as_str().into() };
+    frontend
+        .execute(workflow, Some(run), io::Call::CompleteOperation(Box::new(reference), Box::new(completion)))
+        .await?;
     Ok(CompleteResponse {})
 }

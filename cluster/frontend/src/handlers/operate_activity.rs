@@ -31,7 +31,7 @@ pub(crate) async fn pause(
     request: PauseActivityRequest,
 ) -> Result<PauseActivityResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    frontend.tell(workflow, run, io::Call::PauseActivity(Box::new(request))).await?;
+    frontend.execute(workflow, run, io::Call::PauseActivity(Box::new(request))).await?;
     Ok(PauseActivityResponse::default())
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn unpause(
     request: UnpauseActivityRequest,
 ) -> Result<UnpauseActivityResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    frontend.tell(workflow, run, io::Call::UnpauseActivity(Box::new(request))).await?;
+    frontend.execute(workflow, run, io::Call::UnpauseActivity(Box::new(request))).await?;
     Ok(UnpauseActivityResponse::default())
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn reset(
     request: ResetActivityRequest,
 ) -> Result<ResetActivityResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    frontend.tell(workflow, run, io::Call::ResetActivity(Box::new(request))).await?;
+    frontend.execute(workflow, run, io::Call::ResetActivity(Box::new(request))).await?;
     Ok(ResetActivityResponse::default())
 }
 
@@ -61,13 +61,13 @@ pub(crate) async fn update_options(
     request: UpdateActivityOptionsRequest,
 ) -> Result<UpdateActivityOptionsResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    match frontend.ask(workflow, run, io::Call::UpdateActivityOptions(Box::new(request))).await? {
+    match frontend.call_shard(workflow, run, io::Call::UpdateActivityOptions(Box::new(request))).await? {
         Response::ActivityOptions(options) => Ok(UpdateActivityOptionsResponse { activity_options: Some(*options) }),
         other => Err(unexpected(&other)),
     }
 }
 
-pub(crate) async fn pause_one(
+pub(crate) async fn pause_execution(
     frontend: &Frontend,
     call: Call<'_>,
     request: PauseActivityExecutionRequest,
@@ -84,7 +84,7 @@ pub(crate) async fn pause_one(
     Ok(PauseActivityExecutionResponse::default())
 }
 
-pub(crate) async fn unpause_one(
+pub(crate) async fn unpause_execution(
     frontend: &Frontend,
     call: Call<'_>,
     request: UnpauseActivityExecutionRequest,
@@ -100,7 +100,7 @@ pub(crate) async fn unpause_one(
     Ok(UnpauseActivityExecutionResponse::default())
 }
 
-pub(crate) async fn reset_one(
+pub(crate) async fn reset_execution(
     frontend: &Frontend,
     call: Call<'_>,
     request: ResetActivityExecutionRequest,
@@ -119,7 +119,7 @@ pub(crate) async fn reset_one(
     Ok(ResetActivityExecutionResponse::default())
 }
 
-pub(crate) async fn update_options_of_one(
+pub(crate) async fn update_execution_options(
     frontend: &Frontend,
     call: Call<'_>,
     request: UpdateActivityExecutionOptionsRequest,

@@ -20,7 +20,7 @@ pub(crate) async fn pause(
     let named = WorkflowExecution { workflow_id: request.workflow_id.clone(), run_id: request.run_id.clone() };
     let texts = [&request.reason, &request.identity, &request.request_id];
     let (workflow, run) = validation::pause(call.id(), &named, texts, call.sizes)?;
-    frontend.tell(workflow, run, io::Call::Pause(Box::new(request))).await?;
+    frontend.execute(workflow, run, io::Call::Pause(Box::new(request))).await?;
     Ok(PauseWorkflowExecutionResponse::default())
 }
 
@@ -32,6 +32,6 @@ pub(crate) async fn unpause(
     let named = WorkflowExecution { workflow_id: request.workflow_id.clone(), run_id: request.run_id.clone() };
     let texts = [&request.reason, &request.identity, &request.request_id];
     let (workflow, run) = validation::pause(call.id(), &named, texts, call.sizes)?;
-    frontend.tell(workflow, run, io::Call::Unpause(Box::new(request))).await?;
+    frontend.execute(workflow, run, io::Call::Unpause(Box::new(request))).await?;
     Ok(UnpauseWorkflowExecutionResponse::default())
 }

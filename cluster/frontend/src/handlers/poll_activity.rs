@@ -15,15 +15,15 @@ use replicator::{
 
 use super::{
     Call,
-    poll::{self, Work},
-    poll_workflow_task::Raw,
+    poll::{self, PollOutcome},
+    poll_workflow_task::RawResponse,
 };
 use crate::{
-    answer::Answer,
     claim::undecodable,
     errors::Error,
     frontend::{Frontend, unexpected},
-    tokens::{TaskOf, TaskToken},
+    response::EncodeResponse,
+    tokens::{TaskRef, TaskToken},
     validation,
 };
 
@@ -31,8 +31,8 @@ pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: PollActivityTaskQueueRequest,
-) -> Result<Raw, Error> {
-    let until = poll::until(frontend, call)?;
+) -> Result<RawResponse, Error> {
+    let until = poll::deadline(frontend, call)?;
     #[allow(deprecated, reason = "workers still send it")]
     let version = request.worker_version_capabilities.as_ref();
     let deployment = request.deployment_options.as_ref();
@@ -44,23 +44,23 @@ pub(crate) async fn poll(
         deployment: deployment.cloned(),
         version: version.cloned(),
         normal: None,
-        share: frontend.hosts.as_ref().map(|hosts| hosts.share(call.id(), name)),
+        share: frontend.hosts.as_ref().map(|hosts| hosts.rate_share(call.id(), name)),
     };
     loop {
         let key = QueueKey::new(call.id(), QueueKind::Activity, name);
         match poll::wait(frontend, call, key, poller.clone(), &request.worker_instance_key, until).await? {
-            Work::Nowhere => return Ok(Raw::default()),
-            Work::There(answer) => return Ok(Raw(answer)),
-            Work::Here(Match::Query(_)) => {
+            PollOutcome::Empty => return Ok(RawResponse::default()),
+            PollOutcome::Forwarded(response) => return Ok(RawResponse(response)),
+            PollOutcome::Local(Match::Query(_)) => {
                 return Err(Error::Internal("an activity queue returned a query".into()));
             }
-            Work::Here(Match::Task(task)) => {
-                let started = match poll::is_there(frontend, &task) {
-                    Some(hosts) => start_there(frontend, hosts, task, call).await?,
-                    None => start(frontend, task, &request).await?.map(Answer::into_bytes),
+            PollOutcome::Local(Match::Task(task)) => {
+                let started = match poll::hosts_if_remote(frontend, &task) {
+                    Some(hosts) => start_remotely(frontend, hosts, task, call).await?,
+                    None => start(frontend, task, &request).await?.map(EncodeResponse::into_bytes),
                 };
                 if let Some(activity) = started {
-                    return Ok(Raw(activity));
+                    return Ok(RawResponse(activity));
                 }
             }
         }
@@ -74,48 +74,48 @@ async fn start(
     poll: &PollActivityTaskQueueRequest,
 ) -> Result<Option<PollActivityTaskQueueResponse>, Error> {
     let (scheduled, attempt) = (task.scheduled(), task.attempt());
-    match begin(frontend, task.run(), scheduled, attempt, frontend.start_id(&task), poll.clone()).await? {
+    match start_on_shard(frontend, task.run(), scheduled, attempt, frontend.start_id(&task), poll.clone()).await? {
         Ok(mut activity) => {
-            activity.poller_scaling_decision = poll::scaling(task.handed(), frontend.now());
+            activity.poller_scaling_decision = poll::scaling_decision(task.dispatched(), frontend.now());
             task.taken();
             Ok(Some(activity))
         }
         Err(failure) => {
-            poll::give_up(task, failure);
+            poll::handle_start_failure(task, failure);
             Ok(None)
         }
     }
 }
 
 /// Like `start`, for an activity whose shard is on another host.
-async fn start_there(
+async fn start_remotely(
     frontend: &Frontend,
     hosts: &Hosts,
     task: MatchedTask,
     call: Call<'_>,
 ) -> Result<Option<Bytes>, Error> {
-    let started = poll::start_there(frontend, hosts, task, Kind::Activity, call.caller.request.clone()).await?;
-    Ok(started.map(|(handed, activity)| {
-        let poller_scaling_decision = poll::scaling(&handed, frontend.now());
+    let started = poll::start_remotely(frontend, hosts, task, Kind::Activity, call.caller.request.clone()).await?;
+    Ok(started.map(|(dispatched, activity)| {
+        let poller_scaling_decision = poll::scaling_decision(&dispatched, frontend.now());
         let rest = PollActivityTaskQueueResponse { poller_scaling_decision, ..Default::default() };
         poll::merged(&activity, &rest)
     }))
 }
 
 /// Starts an activity on behalf of another host, where a worker is polling.
-pub(crate) async fn start_for(
+pub(crate) async fn start_for_host(
     frontend: &Frontend,
     run: &RunKey,
     request: &StartTaskRequest,
 ) -> Result<Result<Bytes, Failure>, Error> {
     let poll = PollActivityTaskQueueRequest::decode(request.poll.clone()).map_err(undecodable)?;
     let scheduled = EventId(request.scheduled_event_id);
-    let begun = begin(frontend, run, scheduled, request.attempt, request.request_id.clone(), poll).await?;
-    Ok(begun.map(Answer::into_bytes))
+    let result = start_on_shard(frontend, run, scheduled, request.attempt, request.request_id.clone(), poll).await?;
+    Ok(result.map(EncodeResponse::into_bytes))
 }
 
 /// Asks the shard to start an activity.
-async fn begin(
+async fn start_on_shard(
     frontend: &Frontend,
     run: &RunKey,
     scheduled: EventId,
@@ -138,7 +138,7 @@ pub(super) fn activity_task(run: &RunKey, started: StartedActivity) -> PollActiv
     let token = TaskToken {
         workflow: run.workflow.clone(),
         run: run.run,
-        task: TaskOf::Activity {
+        task: TaskRef::Activity {
             scheduled: started.scheduled,
             attempt: started.attempt,
             version: started.version,

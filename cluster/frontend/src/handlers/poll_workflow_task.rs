@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hosts::Hosts;
-use matching::{HandedTask, Match, MatchedTask, Poller, QueryTask, Question, QueueKey, QueueKind};
+use matching::{DispatchedTask, Match, MatchedTask, Poller, QueryTask, QueueKey, QueueKind, WorkerQuery};
 use prost::Message;
 use proto::{
     meridian::internal::v1::{Kind, StartTaskRequest},
@@ -24,14 +24,14 @@ use tokio::time::sleep;
 
 use super::{
     Call, history,
-    poll::{self, Work},
+    poll::{self, PollOutcome},
 };
 use crate::{
-    answer::{Answer, RawHistory, WorkflowTask},
     claim::undecodable,
     errors::Error,
     frontend::{Frontend, unexpected},
-    tokens::{QueryToken, TaskOf, TaskToken},
+    response::{EncodeResponse, RawHistory, WorkflowTask},
+    tokens::{QueryToken, TaskRef, TaskToken},
     validation,
 };
 
@@ -39,8 +39,8 @@ pub(crate) async fn poll(
     frontend: &Frontend,
     call: Call<'_>,
     request: PollWorkflowTaskQueueRequest,
-) -> Result<Raw, Error> {
-    let until = poll::until(frontend, call)?;
+) -> Result<RawResponse, Error> {
+    let until = poll::deadline(frontend, call)?;
     #[allow(deprecated, reason = "workers still send it")]
     let version = request.worker_version_capabilities.as_ref();
     let deployment = request.deployment_options.as_ref();
@@ -58,16 +58,16 @@ pub(crate) async fn poll(
     loop {
         let key = QueueKey::new(call.id(), kind, queue.name.as_str());
         match poll::wait(frontend, call, key, poller.clone(), &request.worker_instance_key, until).await? {
-            Work::Nowhere => return Ok(Raw::default()),
-            Work::There(answer) => return Ok(Raw(answer)),
-            Work::Here(Match::Query(query)) => return ask(frontend, query).await,
-            Work::Here(Match::Task(task)) => {
-                let started = match poll::is_there(frontend, &task) {
-                    Some(hosts) => start_there(frontend, hosts, task, call).await?,
+            PollOutcome::Empty => return Ok(RawResponse::default()),
+            PollOutcome::Forwarded(response) => return Ok(RawResponse(response)),
+            PollOutcome::Local(Match::Query(query)) => return deliver_query(frontend, query).await,
+            PollOutcome::Local(Match::Task(task)) => {
+                let started = match poll::hosts_if_remote(frontend, &task) {
+                    Some(hosts) => start_remotely(frontend, hosts, task, call).await?,
                     None => start(frontend, task, &request).await?.map(WorkflowTask::into_bytes),
                 };
                 if let Some(task) = started {
-                    return Ok(Raw(task));
+                    return Ok(RawResponse(task));
                 }
             }
         }
@@ -76,9 +76,9 @@ pub(crate) async fn poll(
 
 /// A response that is already encoded.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Raw(pub Bytes);
+pub(crate) struct RawResponse(pub Bytes);
 
-impl Answer for Raw {
+impl EncodeResponse for RawResponse {
     fn into_bytes(self) -> Bytes {
         self.0
     }
@@ -90,49 +90,50 @@ async fn start(
     task: MatchedTask,
     poll: &PollWorkflowTaskQueueRequest,
 ) -> Result<Option<WorkflowTask>, Error> {
-    let begun = begin(frontend, task.run(), task.scheduled(), frontend.start_id(&task), poll.clone()).await?;
-    let started = match begun {
+    let outcome =
+        start_on_shard(frontend, task.run(), task.scheduled(), frontend.start_id(&task), poll.clone()).await?;
+    let started = match outcome {
         Ok(started) => started,
         Err(failure) => {
-            poll::give_up(task, failure);
+            poll::handle_start_failure(task, failure);
             return Ok(None);
         }
     };
     let is_partial = is_partial(&started, task.queue().kind);
-    let answer = workflow_task(frontend, started, is_partial).await;
-    let handed = task.handed().clone();
+    let result = workflow_task(frontend, started, is_partial).await;
+    let dispatched = task.dispatched().clone();
     // Only here: no await point follows, so the poll cannot be cancelled before it has the response.
     task.taken();
-    let mut answer = answer?;
-    say_of_queue(frontend, &handed, &mut answer.response);
-    Ok(Some(answer))
+    let mut result = result?;
+    add_queue_hints(frontend, &dispatched, &mut result.response);
+    Ok(Some(result))
 }
 
 /// Like `start`, for a task whose shard is on another host.
-async fn start_there(
+async fn start_remotely(
     frontend: &Frontend,
     hosts: &Hosts,
     task: MatchedTask,
     call: Call<'_>,
 ) -> Result<Option<Bytes>, Error> {
     let kind = if task.queue().kind == QueueKind::Sticky { Kind::Sticky } else { Kind::Workflow };
-    let started = poll::start_there(frontend, hosts, task, kind, call.caller.request.clone()).await?;
-    Ok(started.map(|(handed, task)| {
+    let started = poll::start_remotely(frontend, hosts, task, kind, call.caller.request.clone()).await?;
+    Ok(started.map(|(dispatched, task)| {
         let mut rest = PollWorkflowTaskQueueResponse::default();
-        say_of_queue(frontend, &handed, &mut rest);
+        add_queue_hints(frontend, &dispatched, &mut rest);
         poll::merged(&task, &rest)
     }))
 }
 
 /// Starts a task on behalf of another host, where a worker is polling.
-pub(crate) async fn start_for(
+pub(crate) async fn start_for_host(
     frontend: &Frontend,
     run: &RunKey,
     request: &StartTaskRequest,
 ) -> Result<Result<Bytes, Failure>, Error> {
     let poll = PollWorkflowTaskQueueRequest::decode(request.poll.clone()).map_err(undecodable)?;
     let scheduled = EventId(request.scheduled_event_id);
-    let started = match begin(frontend, run, scheduled, request.request_id.clone(), poll).await? {
+    let started = match start_on_shard(frontend, run, scheduled, request.request_id.clone(), poll).await? {
         Ok(started) => started,
         Err(failure) => return Ok(Err(failure)),
     };
@@ -142,7 +143,7 @@ pub(crate) async fn start_for(
 }
 
 /// Asks the shard to start a task.
-async fn begin(
+async fn start_on_shard(
     frontend: &Frontend,
     run: &RunKey,
     scheduled: EventId,
@@ -165,9 +166,9 @@ fn is_partial(started: &StartedWorkflowTask, from: QueueKind) -> bool {
 }
 
 /// Fills in the fields that come from the queue rather than the shard.
-fn say_of_queue(frontend: &Frontend, handed: &HandedTask, response: &mut PollWorkflowTaskQueueResponse) {
-    response.backlog_count_hint = i64::try_from(handed.backlog).unwrap_or(i64::MAX);
-    response.poller_scaling_decision = poll::scaling(handed, frontend.now());
+fn add_queue_hints(frontend: &Frontend, dispatched: &DispatchedTask, response: &mut PollWorkflowTaskQueueResponse) {
+    response.backlog_count_hint = i64::try_from(dispatched.backlog).unwrap_or(i64::MAX);
+    response.poller_scaling_decision = poll::scaling_decision(dispatched, frontend.now());
 }
 
 /// Builds the worker's response for a started task. The history ends with the task's started event.
@@ -183,7 +184,7 @@ pub(super) async fn workflow_task(
     }
     let run = &started.view.run;
     let token =
-        TaskToken { workflow: run.workflow.clone(), run: run.run, task: TaskOf::Workflow(started.claim.clone()) };
+        TaskToken { workflow: run.workflow.clone(), run: run.run, task: TaskRef::Workflow(started.claim.clone()) };
     let response = PollWorkflowTaskQueueResponse {
         task_token: token.encode(),
         previous_started_event_id: started.previous_started.0,
@@ -194,28 +195,28 @@ pub(super) async fn workflow_task(
         started_time: Some(started.claim.started_time.into()),
         queries: started.queries,
         messages: started.messages,
-        ..of_run(&started.view, started.workflow_type, started.task_queue)
+        ..base_response(&started.view, started.workflow_type, started.task_queue)
     };
     Ok(WorkflowTask { response, history: Some(history) })
 }
 
 /// Builds the worker's response for a query.
-async fn ask(frontend: &Frontend, task: QueryTask) -> Result<Raw, Error> {
-    let normal = task.question().normal().to_owned();
+async fn deliver_query(frontend: &Frontend, task: QueryTask) -> Result<RawResponse, Error> {
+    let normal = task.request().normal().to_owned();
     let token = QueryToken { namespace: task.queue().namespace, task_queue: normal, query: task.id().0.to_string() };
     let token = PollWorkflowTaskQueueResponse { task_token: token.encode(), ..Default::default() };
-    let response = match task.question() {
-        Question::Run(query, direct) => question(frontend, query, direct, task.queue().kind).await?,
-        Question::Written { response, .. } => response.clone(),
-        Question::Nexus(..) => return Err(Error::Internal("a workflow queue returned a Nexus task".into())),
+    let response = match task.request() {
+        WorkerQuery::Run(query, direct) => encode_query_task(frontend, query, direct, task.queue().kind).await?,
+        WorkerQuery::Encoded { response, .. } => response.clone(),
+        WorkerQuery::Nexus(..) => return Err(Error::Internal("a workflow queue returned a Nexus task".into())),
     };
     task.taken();
     // The token comes first, because a forwarding cluster detects a task by it (see `poll::has_task`).
-    Ok(Raw([token.encode_to_vec().into(), response].concat().into()))
+    Ok(RawResponse([token.encode_to_vec().into(), response].concat().into()))
 }
 
 /// Encodes the worker's response for a query, without the token. A worker that has the run cached needs no history.
-pub(super) async fn question(
+pub(super) async fn encode_query_task(
     frontend: &Frontend,
     query: &WorkflowQuery,
     direct: &DirectQuery,
@@ -230,12 +231,12 @@ pub(super) async fn question(
         attempt: 1,
         next_page_token,
         query: Some(query.clone()),
-        ..of_run(&direct.view, direct.workflow_type.clone(), direct.task_queue.clone())
+        ..base_response(&direct.view, direct.workflow_type.clone(), direct.task_queue.clone())
     };
     Ok(WorkflowTask { response, history: Some(history) }.into_bytes())
 }
 
-fn of_run(view: &RunView, workflow_type: String, task_queue: String) -> PollWorkflowTaskQueueResponse {
+fn base_response(view: &RunView, workflow_type: String, task_queue: String) -> PollWorkflowTaskQueueResponse {
     PollWorkflowTaskQueueResponse {
         workflow_execution: Some(WorkflowExecution {
             workflow_id: view.run.workflow.workflow.to_string(),
@@ -256,17 +257,19 @@ fn of_run(view: &RunView, workflow_type: String, task_queue: String) -> PollWork
 /// The task is already started. If no worker gets it, the workflow waits until the task times out. So the read is
 /// retried if the store is briefly unavailable.
 async fn first_page(frontend: &Frontend, view: &RunView, first: EventId) -> Result<(RawHistory, Bytes), Error> {
-    let give_up_at = frontend.now() + PATIENCE;
+    let give_up_at = frontend.now() + READ_TIMEOUT;
     loop {
         match history::first_page(frontend, view, first).await {
-            Err(Error::Refused(Failure::Unavailable(_))) if frontend.now() < give_up_at => sleep(PAUSE).await,
+            Err(Error::Refused(Failure::Unavailable(_))) if frontend.now() < give_up_at => {
+                sleep(READ_RETRY_INTERVAL).await
+            }
             outcome => return outcome,
         }
     }
 }
 
 /// How long to wait before reading the history again.
-const PAUSE: Duration = Duration::from_millis(50);
+const READ_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long the history read is retried. By default, tasks time out after ten seconds.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);

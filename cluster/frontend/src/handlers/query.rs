@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hosts::{Host, Owner, Trouble};
-use matching::{QueryAnswer, QueryError, QueryId, Question, QueueKey, QueueKind};
+use hosts::{Host, HostCallError, Owner};
+use matching::{QueryError, QueryId, QueryTaskResponse, QueueKey, QueueKind, WorkerQuery};
 use prost::Message;
 use proto::{
     meridian::internal::v1::{
@@ -26,13 +26,13 @@ use replicator::{
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
-use super::{Call, poll_workflow_task::question};
+use super::{Call, poll_workflow_task::encode_query_task};
 use crate::{
     claim::undecodable,
     errors::Error,
     frontend::{Frontend, unexpected},
     tokens::{Malformed, QueryToken, TaskToken},
-    validation::{self, Sizes},
+    validation::{self, SizeLimits},
 };
 
 pub(crate) async fn query(
@@ -47,16 +47,16 @@ pub(crate) async fn query(
     }
     validation::blob(query.query_args.as_ref(), call.sizes)?;
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
-    let deadline = call.caller.deadline.unwrap_or_else(|| frontend.now() + LONGEST_QUERY);
-    match frontend.ask(workflow, run, io::Call::Query { question: Box::new(request), deadline }).await? {
+    let deadline = call.caller.deadline.unwrap_or_else(|| frontend.now() + DEFAULT_QUERY_TIMEOUT);
+    match frontend.call_shard(workflow, run, io::Call::Query { query: Box::new(request), deadline }).await? {
         Response::Queried(answer) => Ok(*answer),
-        Response::QueryDirectly(direct) => directly(frontend, call, query, *direct, deadline).await,
+        Response::QueryDirectly(direct) => query_directly(frontend, call, query, *direct, deadline).await,
         other => Err(unexpected(&other)),
     }
 }
 
 /// Sends the query to a worker: to the one that has the run cached if there is one, otherwise to any.
-async fn directly(
+async fn query_directly(
     frontend: &Frontend,
     call: Call<'_>,
     query: WorkflowQuery,
@@ -65,20 +65,20 @@ async fn directly(
 ) -> Result<QueryWorkflowResponse, Error> {
     let (routing, workflow) = (frontend.namespaces.routing(call.id()), direct.view.run.workflow.workflow.as_str());
     let version = routing.version_for(QueueKind::Workflow.into(), &direct.task_queue, workflow, &direct.affinity);
-    if let Some((sticky, patience)) = direct.sticky.clone() {
+    if let Some((sticky, timeout)) = direct.sticky.clone() {
         let queue = QueueKey::new(call.id(), QueueKind::Sticky, sticky).for_version(version.clone());
-        let until = deadline.min(frontend.now() + patience);
-        match put(frontend, queue, &query, &direct, until).await? {
-            Ok(answer) => return told(answer),
+        let until = deadline.min(frontend.now() + timeout);
+        match dispatch(frontend, queue, &query, &direct, until).await? {
+            Ok(answer) => return to_response(answer),
             Err(QueryError::Timeout) if until == deadline => return Err(Error::DeadlineExceeded),
             Err(QueryError::NoPoller | QueryError::Timeout | QueryError::Moved) => {
-                forget_sticky(frontend, &direct).await;
+                reset_sticky(frontend, &direct).await;
             }
         }
     }
     let queue = QueueKey::new(call.id(), QueueKind::Workflow, direct.task_queue.as_str()).for_version(version);
-    match put(frontend, queue, &query, &direct, deadline).await? {
-        Ok(answer) => told(answer),
+    match dispatch(frontend, queue, &query, &direct, deadline).await? {
+        Ok(answer) => to_response(answer),
         Err(QueryError::Timeout | QueryError::Moved) => Err(Error::DeadlineExceeded),
         Err(QueryError::NoPoller) => {
             let message = "no poller seen for task queue recently, worker may be down";
@@ -89,42 +89,42 @@ async fn directly(
 
 /// Sends the query to the workers of a queue, on whichever host owns the queue. A query may be sent twice, because it
 /// is read-only.
-async fn put(
+async fn dispatch(
     frontend: &Frontend,
     queue: QueueKey,
     query: &WorkflowQuery,
     direct: &DirectQuery,
     until: Timestamp,
-) -> Result<Result<QueryAnswer, QueryError>, Error> {
+) -> Result<Result<QueryTaskResponse, QueryError>, Error> {
     loop {
-        let owner = frontend.hosts.as_ref().map(|hosts| hosts.of_queue(queue.namespace, &direct.task_queue));
+        let owner = frontend.hosts.as_ref().map(|hosts| hosts.queue_owner(queue.namespace, &direct.task_queue));
         let answer = match owner {
-            None | Some(Owner::Here) => {
-                let question = Question::Run(query.clone(), Box::new(direct.clone()));
-                frontend.matching.query(queue.clone(), question, until).await
+            None | Some(Owner::Local) => {
+                let worker_query = WorkerQuery::Run(query.clone(), Box::new(direct.clone()));
+                frontend.matching.query(queue.clone(), worker_query, until).await
             }
-            Some(Owner::There(host)) => {
-                let response = question(frontend, query, direct, queue.kind).await?;
-                put_there(frontend, &host, &queue, direct, response, until).await?
+            Some(Owner::Remote(host)) => {
+                let response = encode_query_task(frontend, query, direct, queue.kind).await?;
+                dispatch_remotely(frontend, &host, &queue, direct, response, until).await?
             }
-            Some(Owner::Nobody) => Err(QueryError::Moved),
+            Some(Owner::Unassigned) => Err(QueryError::Moved),
         };
         match answer {
-            Err(QueryError::Moved) if frontend.now() + PAUSE < until => sleep(PAUSE).await,
+            Err(QueryError::Moved) if frontend.now() + RETRY_INTERVAL < until => sleep(RETRY_INTERVAL).await,
             answer => return Ok(answer),
         }
     }
 }
 
-async fn put_there(
+async fn dispatch_remotely(
     frontend: &Frontend,
     host: &Host,
     queue: &QueueKey,
     direct: &DirectQuery,
     response: Bytes,
     until: Timestamp,
-) -> Result<Result<QueryAnswer, QueryError>, Error> {
-    let patience = until.since(frontend.now());
+) -> Result<Result<QueryTaskResponse, QueryError>, Error> {
+    let timeout = until.since(frontend.now());
     let request = QueryRequest {
         namespace_id: queue.namespace.to_string(),
         kind: if queue.kind == QueueKind::Sticky { Kind::Sticky } else { Kind::Workflow }.into(),
@@ -132,25 +132,25 @@ async fn put_there(
         version: queue.version.as_ref().map(ToString::to_string).unwrap_or_default(),
         normal_queue: direct.task_queue.clone(),
         response,
-        patience: Some(proto_duration(patience)),
+        patience: Some(proto_duration(timeout)),
     };
     let call = async |mut client: HostServiceClient<Channel>, request| client.query(request).await;
-    match host.call(patience + MARGIN, request, call).await {
+    match host.call(timeout + REMOTE_CALL_MARGIN, request, call).await {
         Ok(QueryResponse { outcome: Some(Outcome::Answer(answer)) }) => {
             Ok(Ok(Box::new(RespondQueryTaskCompletedRequest::decode(answer).map_err(undecodable)?)))
         }
         Ok(QueryResponse { outcome: Some(Outcome::HasNoPoller(_)) }) => Ok(Err(QueryError::NoPoller)),
         Ok(QueryResponse { outcome: Some(Outcome::HasTimedOut(_)) | None }) => Ok(Err(QueryError::Timeout)),
-        Err(Trouble::Refused(status)) => Err(status.into()),
-        Err(Trouble::Moved | Trouble::NotReached | Trouble::Lost) => Ok(Err(QueryError::Moved)),
+        Err(HostCallError::Refused(status)) => Err(status.into()),
+        Err(HostCallError::Moved | HostCallError::NotReached | HostCallError::Lost) => Ok(Err(QueryError::Moved)),
     }
 }
 
 /// Resets the sticky queue of a run whose worker does not respond, so that other workers may answer the query.
-async fn forget_sticky(frontend: &Frontend, direct: &DirectQuery) {
+async fn reset_sticky(frontend: &Frontend, direct: &DirectQuery) {
     if direct.view.is_open {
         let run = &direct.view.run;
-        let outcome = frontend.tell(run.workflow.clone(), Some(run.run), io::Call::ResetSticky).await;
+        let outcome = frontend.execute(run.workflow.clone(), Some(run.run), io::Call::ResetSticky).await;
         if let Err(error) = outcome {
             tracing::debug!(?error, "failed to reset the sticky queue of an unresponsive worker");
         }
@@ -158,7 +158,7 @@ async fn forget_sticky(frontend: &Frontend, direct: &DirectQuery) {
 }
 
 /// Converts the worker's result to the caller's response.
-fn told(answer: QueryAnswer) -> Result<QueryWorkflowResponse, Error> {
+fn to_response(answer: QueryTaskResponse) -> Result<QueryWorkflowResponse, Error> {
     match answer.completed_type() {
         QueryResultType::Answered => {
             Ok(QueryWorkflowResponse { query_result: answer.query_result, ..Default::default() })
@@ -185,10 +185,10 @@ pub(crate) async fn completed(
         Err(Malformed) => return Err(Error::invalid("Error deserializing task token.")),
     };
     let id = token.query.parse().map_err(|_| Error::invalid("Error deserializing task token."))?;
-    if frontend.matching.answer_query(token.namespace, QueryId(id), fitting(request, call.sizes)) {
+    if frontend.matching.respond_to_query(token.namespace, QueryId(id), enforce_size_limit(request, call.sizes)) {
         return Ok(RespondQueryTaskCompletedResponse::default());
     }
-    match frontend.elsewhere(call.caller, call.namespace) {
+    match frontend.forwarding_target(call.caller, call.namespace) {
         Some(cluster) => {
             frontend.forward(call.caller, &cluster, call.id()).await?;
             Ok(RespondQueryTaskCompletedResponse::default())
@@ -198,25 +198,25 @@ pub(crate) async fn completed(
 }
 
 /// Replaces an oversized query result with an error for the caller.
-fn fitting(mut request: RespondQueryTaskCompletedRequest, sizes: Sizes) -> QueryAnswer {
+fn enforce_size_limit(mut request: RespondQueryTaskCompletedRequest, sizes: SizeLimits) -> QueryTaskResponse {
     let size = request.query_result.as_ref().map_or(0, Message::encoded_len);
-    let most = sizes.blob;
-    if most < size {
+    let limit = sizes.blob;
+    if limit < size {
         request.query_result = None;
         request.set_completed_type(QueryResultType::Failed);
-        request.error_message = format!("query result size ({size}) exceeds limit ({most})");
+        request.error_message = format!("query result size ({size}) exceeds limit ({limit})");
     }
     Box::new(request)
 }
 
 /// Delay before a query is sent to its queue's new host.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Extra time for a call to another host, beyond the worker's, to allow for the additional hop.
-const MARGIN: Duration = Duration::from_secs(1);
+const REMOTE_CALL_MARGIN: Duration = Duration::from_secs(1);
 
 /// Timeout of a query whose caller has no deadline.
-const LONGEST_QUERY: Duration = Duration::from_secs(60);
+const DEFAULT_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -226,9 +226,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_workers_say() {
+    fn query_results_become_responses() {
         let check = |request: RespondQueryTaskCompletedRequest, expected: Result<Option<usize>, (Code, &str)>| {
-            let outcome = told(fitting(request, Sizes::default()));
+            let outcome = to_response(enforce_size_limit(request, SizeLimits::default()));
             let found = outcome.map(|response| response.query_result.map(|result| result.payloads.len()));
             let found = found.map_err(Status::from);
             let found = found.as_ref().map(|found| *found).map_err(|status| (status.code(), status.message()));
@@ -243,7 +243,7 @@ mod tests {
         };
         check(answer(1), Ok(Some(1)));
         let too_large = "query result size (2097162) exceeds limit (2097152)";
-        check(answer(Sizes::default().blob), Err((Code::InvalidArgument, too_large)));
+        check(answer(SizeLimits::default().blob), Err((Code::InvalidArgument, too_large)));
         let failed = RespondQueryTaskCompletedRequest {
             completed_type: QueryResultType::Failed.into(),
             error_message: "no such query".into(),

@@ -16,7 +16,7 @@ pub(crate) async fn reset(
     request: ResetWorkflowExecutionRequest,
 ) -> Result<ResetWorkflowExecutionResponse, Error> {
     let (workflow, run) = validation::reset(call.id(), &request, call.sizes)?;
-    match frontend.ask(workflow, run, io::Call::Reset(Box::new(request))).await? {
+    match frontend.call_shard(workflow, run, io::Call::Reset(Box::new(request))).await? {
         Response::Reset(response) => Ok(response),
         other => Err(unexpected(&other)),
     }

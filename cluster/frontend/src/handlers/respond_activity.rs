@@ -24,7 +24,7 @@ use crate::{
     errors::Error,
     frontend::{Frontend, unexpected},
     tokens::{Malformed, TaskToken},
-    validation::{self, CANCEL_TOO_LARGE, HEARTBEAT_TOO_LARGE, RESULT_TOO_LARGE, Sizes},
+    validation::{self, CANCEL_TOO_LARGE, HEARTBEAT_TOO_LARGE, RESULT_TOO_LARGE, SizeLimits},
 };
 
 pub(crate) async fn completed(
@@ -32,7 +32,7 @@ pub(crate) async fn completed(
     call: Call<'_>,
     request: RespondActivityTaskCompletedRequest,
 ) -> Result<RespondActivityTaskCompletedResponse, Error> {
-    let activity = Activity::of_token(&request.task_token, request.identity, call.sizes)?;
+    let activity = Activity::from_token(&request.task_token, request.identity, call.sizes)?;
     activity.complete(frontend, request.result).await?;
     Ok(RespondActivityTaskCompletedResponse::default())
 }
@@ -43,7 +43,7 @@ pub(crate) async fn completed_by_id(
     request: RespondActivityTaskCompletedByIdRequest,
 ) -> Result<RespondActivityTaskCompletedByIdResponse, Error> {
     let ids = [&request.workflow_id, &request.run_id, &request.activity_id];
-    let activity = Activity::of_id(call, ids, request.identity)?;
+    let activity = Activity::from_ids(call, ids, request.identity)?;
     activity.complete(frontend, request.result).await?;
     Ok(RespondActivityTaskCompletedByIdResponse::default())
 }
@@ -54,7 +54,7 @@ pub(crate) async fn failed(
     request: RespondActivityTaskFailedRequest,
 ) -> Result<RespondActivityTaskFailedResponse, Error> {
     validation::activity_failure(request.failure.as_ref())?;
-    let activity = Activity::of_token(&request.task_token, request.identity, call.sizes)?;
+    let activity = Activity::from_token(&request.task_token, request.identity, call.sizes)?;
     let failures = activity.fail(frontend, request.failure, request.last_heartbeat_details).await?;
     Ok(RespondActivityTaskFailedResponse { failures })
 }
@@ -65,7 +65,7 @@ pub(crate) async fn failed_by_id(
     request: RespondActivityTaskFailedByIdRequest,
 ) -> Result<RespondActivityTaskFailedByIdResponse, Error> {
     let ids = [&request.workflow_id, &request.run_id, &request.activity_id];
-    let activity = Activity::of_id(call, ids, request.identity)?;
+    let activity = Activity::from_ids(call, ids, request.identity)?;
     validation::activity_failure(request.failure.as_ref())?;
     let failures = activity.fail(frontend, request.failure, request.last_heartbeat_details).await?;
     Ok(RespondActivityTaskFailedByIdResponse { failures })
@@ -76,7 +76,7 @@ pub(crate) async fn canceled(
     call: Call<'_>,
     request: RespondActivityTaskCanceledRequest,
 ) -> Result<RespondActivityTaskCanceledResponse, Error> {
-    let activity = Activity::of_token(&request.task_token, request.identity, call.sizes)?;
+    let activity = Activity::from_token(&request.task_token, request.identity, call.sizes)?;
     activity.cancel(frontend, request.details).await?;
     Ok(RespondActivityTaskCanceledResponse::default())
 }
@@ -87,7 +87,7 @@ pub(crate) async fn canceled_by_id(
     request: RespondActivityTaskCanceledByIdRequest,
 ) -> Result<RespondActivityTaskCanceledByIdResponse, Error> {
     let ids = [&request.workflow_id, &request.run_id, &request.activity_id];
-    let activity = Activity::of_id(call, ids, request.identity)?;
+    let activity = Activity::from_ids(call, ids, request.identity)?;
     activity.cancel(frontend, request.details).await?;
     Ok(RespondActivityTaskCanceledByIdResponse::default())
 }
@@ -97,7 +97,7 @@ pub(crate) async fn heartbeat(
     call: Call<'_>,
     request: RecordActivityTaskHeartbeatRequest,
 ) -> Result<RecordActivityTaskHeartbeatResponse, Error> {
-    let activity = Activity::of_token(&request.task_token, request.identity, call.sizes)?;
+    let activity = Activity::from_token(&request.task_token, request.identity, call.sizes)?;
     activity.heartbeat(frontend, request.details).await
 }
 
@@ -107,12 +107,12 @@ pub(crate) async fn heartbeat_by_id(
     request: RecordActivityTaskHeartbeatByIdRequest,
 ) -> Result<RecordActivityTaskHeartbeatByIdResponse, Error> {
     let ids = [&request.workflow_id, &request.run_id, &request.activity_id];
-    let activity = Activity::of_id(call, ids, request.identity)?;
-    let answer = activity.heartbeat(frontend, request.details).await?;
+    let activity = Activity::from_ids(call, ids, request.identity)?;
+    let response = activity.heartbeat(frontend, request.details).await?;
     Ok(RecordActivityTaskHeartbeatByIdResponse {
-        cancel_requested: answer.cancel_requested,
-        activity_paused: answer.activity_paused,
-        activity_reset: answer.activity_reset,
+        cancel_requested: response.cancel_requested,
+        activity_paused: response.activity_paused,
+        activity_reset: response.activity_reset,
     })
 }
 
@@ -122,11 +122,11 @@ struct Activity {
     run: Option<RunId>,
     claim: ActivityClaim,
     identity: String,
-    sizes: Sizes,
+    sizes: SizeLimits,
 }
 
 impl Activity {
-    fn of_token(token: &[u8], identity: String, sizes: Sizes) -> Result<Self, Error> {
+    fn from_token(token: &[u8], identity: String, sizes: SizeLimits) -> Result<Self, Error> {
         let token = TaskToken::decode(token).map_err(|Malformed| Error::invalid("Error deserializing task token."))?;
         validation::identity(&identity, sizes)?;
         let claim = token.activity().ok_or_else(|| {
@@ -135,7 +135,7 @@ impl Activity {
         Ok(Self { workflow: token.workflow, run: Some(token.run), claim, identity, sizes })
     }
 
-    fn of_id(call: Call<'_>, ids: [&String; 3], identity: String) -> Result<Self, Error> {
+    fn from_ids(call: Call<'_>, ids: [&String; 3], identity: String) -> Result<Self, Error> {
         let [workflow_id, run_id, activity_id] = ids;
         let (workflow, run) = validation::by_id(call.id(), workflow_id, run_id, activity_id, &identity, call.sizes)?;
         Ok(Self { workflow, run, claim: ActivityClaim::ById(activity_id.clone()), identity, sizes: call.sizes })
@@ -146,7 +146,7 @@ impl Activity {
             return self.fail_with(frontend, failure).await;
         }
         let call = io::Call::CompleteActivity { activity: self.claim, result, identity: self.identity };
-        frontend.tell(self.workflow, self.run, call).await
+        frontend.execute(self.workflow, self.run, call).await
     }
 
     /// Records a failure. Returns a failure for each part that was replaced for being too large.
@@ -157,13 +157,14 @@ impl Activity {
         mut last_heartbeat: Option<Payloads>,
     ) -> Result<Vec<Failure>, Error> {
         let mut replaced = Vec::new();
-        if let Some(instead) = validation::fail_too_large(HEARTBEAT_TOO_LARGE, last_heartbeat.as_ref(), self.sizes) {
+        if let Some(replacement) = validation::fail_too_large(HEARTBEAT_TOO_LARGE, last_heartbeat.as_ref(), self.sizes)
+        {
             last_heartbeat = None;
-            replaced.push(instead);
+            replaced.push(replacement);
         }
-        if let Some(instead) = validation::shrink(failure.as_ref(), self.sizes) {
-            failure = Some(instead.clone());
-            replaced.push(instead);
+        if let Some(replacement) = validation::shrink(failure.as_ref(), self.sizes) {
+            failure = Some(replacement.clone());
+            replaced.push(replacement);
         }
         let call = io::Call::FailActivity {
             activity: self.claim,
@@ -171,7 +172,7 @@ impl Activity {
             last_heartbeat,
             identity: self.identity,
         };
-        frontend.tell(self.workflow, self.run, call).await?;
+        frontend.execute(self.workflow, self.run, call).await?;
         Ok(replaced)
     }
 
@@ -180,7 +181,7 @@ impl Activity {
             return self.fail_with(frontend, failure).await;
         }
         let call = io::Call::CancelActivity { activity: self.claim, details, identity: self.identity };
-        frontend.tell(self.workflow, self.run, call).await
+        frontend.execute(self.workflow, self.run, call).await
     }
 
     /// Records a heartbeat. Returns whether the activity should stop, and why.
@@ -194,7 +195,7 @@ impl Activity {
             return Ok(RecordActivityTaskHeartbeatResponse { cancel_requested: true, ..Default::default() });
         }
         let call = io::Call::HeartbeatActivity { activity: self.claim, details, identity: self.identity };
-        match frontend.ask(self.workflow, self.run, call).await? {
+        match frontend.call_shard(self.workflow, self.run, call).await? {
             Response::Heartbeat { cancel_requested, is_paused, is_reset } => Ok(RecordActivityTaskHeartbeatResponse {
                 cancel_requested,
                 activity_paused: is_paused,
@@ -211,6 +212,6 @@ impl Activity {
             last_heartbeat: None,
             identity: self.identity,
         };
-        frontend.tell(self.workflow, self.run, call).await
+        frontend.execute(self.workflow, self.run, call).await
     }
 }

@@ -10,11 +10,11 @@ use replicator::{
 
 use super::{Call, poll_activity::activity_task, poll_workflow_task::workflow_task};
 use crate::{
-    answer::WorkflowTaskCompleted,
-    commands::named,
+    commands::target_namespace,
     errors::Error,
     frontend::{Frontend, unexpected},
-    tokens::{Malformed, TaskOf, TaskToken},
+    response::WorkflowTaskCompleted,
+    tokens::{Malformed, TaskRef, TaskToken},
     validation,
 };
 
@@ -23,16 +23,16 @@ pub(crate) async fn completed(
     call: Call<'_>,
     request: RespondWorkflowTaskCompletedRequest,
 ) -> Result<WorkflowTaskCompleted, Error> {
-    let (workflow, run, claim) = claimed(&request.task_token)?;
+    let (workflow, run, claim) = decode_token(&request.task_token)?;
     validation::identity(&request.identity, call.sizes)?;
     validation::deployment(request.deployment_options.as_ref())?;
-    let mut names = request.commands.iter().filter_map(named).map(|(_, namespace)| namespace);
+    let mut names = request.commands.iter().filter_map(target_namespace).map(|(_, namespace)| namespace);
     if let Some(unknown) = names.find(|name| frontend.namespaces.by_name(name).is_none()) {
         return Err(Error::NamespaceNotFound(unknown.to_owned()));
     }
     let call = io::Call::CompleteWorkflowTask(claim, Box::new(request));
     let key = RunKey { workflow: workflow.clone(), run };
-    match frontend.ask(workflow, Some(run), call).await? {
+    match frontend.call_shard(workflow, Some(run), call).await? {
         Response::WorkflowTaskCompleted { reset_to, next, activities } => {
             let activities = activities.into_iter().map(|started| activity_task(&key, started)).collect();
             let next = match next {
@@ -53,19 +53,19 @@ pub(crate) async fn failed(
     call: Call<'_>,
     mut request: RespondWorkflowTaskFailedRequest,
 ) -> Result<RespondWorkflowTaskFailedResponse, Error> {
-    let (workflow, run, claim) = claimed(&request.task_token)?;
+    let (workflow, run, claim) = decode_token(&request.task_token)?;
     validation::identity(&request.identity, call.sizes)?;
     if let Some(failure) = validation::shrink(request.failure.as_ref(), call.sizes) {
         request.failure = Some(failure);
     }
-    frontend.tell(workflow, Some(run), io::Call::FailWorkflowTask(claim, Box::new(request))).await?;
+    frontend.execute(workflow, Some(run), io::Call::FailWorkflowTask(claim, Box::new(request))).await?;
     Ok(RespondWorkflowTaskFailedResponse::default())
 }
 
-fn claimed(token: &[u8]) -> Result<(WorkflowKey, RunId, TaskClaim), Error> {
+fn decode_token(token: &[u8]) -> Result<(WorkflowKey, RunId, TaskClaim), Error> {
     let token = TaskToken::decode(token).map_err(|Malformed| Error::invalid("Error deserializing task token."))?;
     match token.task {
-        TaskOf::Workflow(claim) => Ok((token.workflow, token.run, claim)),
-        TaskOf::Activity { .. } => Err(Error::not_found("Workflow task not found.")),
+        TaskRef::Workflow(claim) => Ok((token.workflow, token.run, claim)),
+        TaskRef::Activity { .. } => Err(Error::not_found("Workflow task not found.")),
     }
 }

@@ -27,7 +27,7 @@ use replicator::{
     ids::{RunId, WorkflowKey},
     io::{self, Response, VisibilityRecord},
     schedule::{self, decide, spec::Times},
-    search::{self, value::shown},
+    search::{self, value::visible_attributes},
     time::Timestamp,
     workflow::kinds::{KindState, SchedulerState, schedules},
 };
@@ -36,7 +36,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     Call,
-    visibility::{names, refused},
+    visibility::{names, visibility_error},
 };
 use crate::{
     errors::Error,
@@ -59,11 +59,11 @@ pub(crate) async fn create(
     validation::schedule_id(&request.schedule_id, call.sizes)?;
     check(call, request.schedule.get_or_insert_default())?;
     let (id, acts) = (request.schedule_id.clone(), request.initial_patch.as_ref().is_some_and(acts_now));
-    frontend.tell(workflow(call, &id), None, io::Call::CreateSchedule(Box::new(request))).await?;
+    frontend.execute(workflow(call, &id), None, io::Call::CreateSchedule(Box::new(request))).await?;
     if acts {
         await_starts(frontend, call, &id).await;
     }
-    Ok(CreateScheduleResponse { conflict_token: token(1) })
+    Ok(CreateScheduleResponse { conflict_token: conflict_token(1) })
 }
 
 fn check(call: Call<'_>, schedule: &mut Schedule) -> Result<(), Error> {
@@ -85,17 +85,17 @@ fn acts_now(patch: &SchedulePatch) -> bool {
 /// request is already durable, so nothing here fails it.
 async fn await_starts(frontend: &Frontend, call: Call<'_>, id: &str) {
     let started = async {
-        let mut pause = Duration::from_millis(2);
-        while Known::read(frontend, call, id).await.is_ok_and(|known| !known.state.starting.is_empty()) {
-            sleep(pause).await;
-            pause *= 2;
+        let mut backoff = Duration::from_millis(2);
+        while StoredSchedule::read(frontend, call, id).await.is_ok_and(|stored| !stored.state.starting.is_empty()) {
+            sleep(backoff).await;
+            backoff *= 2;
         }
     };
-    let half_left = call.caller.deadline.map_or(LONGEST_START, |deadline| deadline.since(frontend.now()) / 2);
-    let _ = timeout(LONGEST_START.min(half_left), started).await;
+    let half_left = call.caller.deadline.map_or(ACTION_START_TIMEOUT, |deadline| deadline.since(frontend.now()) / 2);
+    let _ = timeout(ACTION_START_TIMEOUT.min(half_left), started).await;
 }
 
-fn token(number: i64) -> bytes::Bytes {
+fn conflict_token(number: i64) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(&number.to_be_bytes())
 }
 
@@ -111,7 +111,7 @@ pub(crate) async fn update(
     }
     check(call, request.schedule.get_or_insert_default())?;
     let workflow = workflow(call, &request.schedule_id);
-    frontend.tell(workflow, None, io::Call::UpdateSchedule(Box::new(request))).await?;
+    frontend.execute(workflow, None, io::Call::UpdateSchedule(Box::new(request))).await?;
     Ok(UpdateScheduleResponse::default())
 }
 
@@ -123,12 +123,12 @@ pub(crate) async fn patch(
     validation::schedule_id(&request.schedule_id, call.sizes)?;
     let Some(patch) = &request.patch else { return Err(Error::invalid("Patch is not set on request.")) };
     for notes in [&patch.pause, &patch.unpause] {
-        if notes.len() > LONGEST_NOTES {
-            return Err(Error::invalid(format!("pause or unpause notes exceed {LONGEST_NOTES} bytes")));
+        if notes.len() > MAX_NOTES_LENGTH {
+            return Err(Error::invalid(format!("pause or unpause notes exceed {MAX_NOTES_LENGTH} bytes")));
         }
     }
     let (id, acts) = (request.schedule_id.clone(), acts_now(patch));
-    frontend.tell(workflow(call, &id), None, io::Call::PatchSchedule(Box::new(request))).await?;
+    frontend.execute(workflow(call, &id), None, io::Call::PatchSchedule(Box::new(request))).await?;
     if acts {
         await_starts(frontend, call, &id).await;
     }
@@ -141,27 +141,27 @@ pub(crate) async fn delete(
     request: DeleteScheduleRequest,
 ) -> Result<DeleteScheduleResponse, Error> {
     validation::schedule_id(&request.schedule_id, call.sizes)?;
-    let order = TerminateWorkflowExecutionRequest {
+    let terminate = TerminateWorkflowExecutionRequest {
         reason: "terminated by DeleteSchedule".into(),
         identity: request.identity,
         ..TerminateWorkflowExecutionRequest::default()
     };
-    frontend.tell(workflow(call, &request.schedule_id), None, io::Call::Terminate(Box::new(order))).await?;
+    frontend.execute(workflow(call, &request.schedule_id), None, io::Call::Terminate(Box::new(terminate))).await?;
     Ok(DeleteScheduleResponse::default())
 }
 
 /// A schedule as read from its run.
-struct Known {
+struct StoredSchedule {
     schedule: Schedule,
     state: State,
     run: WorkflowExecutionInfo,
     seed: u64,
 }
 
-impl Known {
+impl StoredSchedule {
     async fn read(frontend: &Frontend, call: Call<'_>, id: &str) -> Result<Self, Error> {
         validation::schedule_id(id, call.sizes)?;
-        let run = match frontend.ask(workflow(call, id), None, io::Call::Describe).await? {
+        let run = match frontend.call_shard(workflow(call, id), None, io::Call::Describe).await? {
             Response::Described(described) => described.workflow_execution_info.unwrap_or_default(),
             other => return Err(unexpected(&other)),
         };
@@ -180,29 +180,29 @@ pub(crate) async fn describe(
     call: Call<'_>,
     request: DescribeScheduleRequest,
 ) -> Result<DescribeScheduleResponse, Error> {
-    let known = Known::read(frontend, call, &request.schedule_id).await?;
-    let Known { mut schedule, state, run, seed } = known;
+    let stored = StoredSchedule::read(frontend, call, &request.schedule_id).await?;
+    let StoredSchedule { mut schedule, state, run, seed } = stored;
     if let Some(attributes) = action_attributes(&mut schedule) {
-        attributes.indexed_fields.extend(shown(attributes.clone(), names(call)).indexed_fields);
+        attributes.indexed_fields.extend(visible_attributes(attributes.clone(), names(call)).indexed_fields);
     }
-    let future = decide::future(&schedule, &state, seed, frontend.now(), 10);
+    let future = decide::future_times(&schedule, &state, seed, frontend.now(), 10);
     let info = state.info.unwrap_or_default();
     Ok(DescribeScheduleResponse {
         schedule: Some(Schedule { state: Some(state.state.unwrap_or_default()), ..schedule }),
         info: Some(ScheduleInfo { future_action_times: future.into_iter().map(Into::into).collect(), ..info }),
-        memo: run.memo.map(own_memo).filter(|memo| !memo.fields.is_empty()),
-        search_attributes: run.search_attributes.map(own_attributes).filter(|found| !found.indexed_fields.is_empty()),
-        conflict_token: token(state.conflict_token),
+        memo: run.memo.map(user_memo).filter(|memo| !memo.fields.is_empty()),
+        search_attributes: run.search_attributes.map(user_attributes).filter(|found| !found.indexed_fields.is_empty()),
+        conflict_token: conflict_token(state.conflict_token),
     })
 }
 
 /// The memo that callers set, without the scheduler's state.
-fn own_memo(mut memo: Memo) -> Memo {
+fn user_memo(mut memo: Memo) -> Memo {
     SchedulerState::remove_from(&mut memo.fields);
     memo
 }
 
-fn own_attributes(mut attributes: SearchAttributes) -> SearchAttributes {
+fn user_attributes(mut attributes: SearchAttributes) -> SearchAttributes {
     attributes.indexed_fields.retain(|name, _| !name.starts_with("Temporal"));
     attributes
 }
@@ -215,9 +215,9 @@ pub(crate) async fn matching_times(
     let (Some(start), Some(end)) = (&request.start_time, &request.end_time) else {
         return Err(Error::invalid("missing or invalid query"));
     };
-    let known = Known::read(frontend, call, &request.schedule_id).await?;
-    let times = Times::new(&known.schedule.spec.unwrap_or_default(), known.seed);
-    let matching = times.between(start.into(), end.into()).take(MOST_TIMES);
+    let stored = StoredSchedule::read(frontend, call, &request.schedule_id).await?;
+    let times = Times::new(&stored.schedule.spec.unwrap_or_default(), stored.seed);
+    let matching = times.between(start.into(), end.into()).take(MAX_MATCHING_TIMES);
     Ok(ListScheduleMatchingTimesResponse { start_time: matching.map(|time| time.due.into()).collect() })
 }
 
@@ -228,7 +228,8 @@ pub(crate) async fn list(
 ) -> Result<ListSchedulesResponse, Error> {
     let size = usize::try_from(request.maximum_page_size).unwrap_or(0);
     let query = filter::parse_schedules(&request.query, names(call)).map_err(Error::invalid)?;
-    let page = frontend.lists.list(call.id(), &query, size, &request.next_page_token).await.map_err(refused)?;
+    let page =
+        frontend.visibility.list(call.id(), &query, size, &request.next_page_token).await.map_err(visibility_error)?;
     let Page { records, next } = page;
     let entry = |record| entry(record, call, frontend.now());
     Ok(ListSchedulesResponse { schedules: records.into_iter().map(entry).collect(), next_page_token: next })
@@ -240,7 +241,7 @@ pub(crate) async fn count(
     request: CountSchedulesRequest,
 ) -> Result<CountSchedulesResponse, Error> {
     let query = filter::parse_schedules(&request.query, names(call)).map_err(Error::invalid)?;
-    let counted = frontend.lists.count(call.id(), &query).await.map_err(refused)?;
+    let counted = frontend.visibility.count(call.id(), &query).await.map_err(visibility_error)?;
     Ok(CountSchedulesResponse { count: counted.total, groups: Vec::new() })
 }
 
@@ -251,18 +252,18 @@ fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleLi
     // A visibility record lacks the first run id, which seeds the jitter. So the nominal times are reported.
     let spec = ScheduleSpec { jitter: None, ..schedule.spec.clone().unwrap_or_default() };
     let plain = Schedule { spec: Some(spec), ..schedule.clone() };
-    let future = decide::future(&plain, &state, 0, now, FEW);
+    let future = decide::future_times(&plain, &state, 0, now, LISTED_ACTIONS);
     let info = state.info.unwrap_or_default();
     let limits = state.state.unwrap_or_default();
     let Some(Action::StartWorkflow(workflow)) = schedule.action.and_then(|action| action.action) else {
         return ScheduleListEntry::default();
     };
-    let recent = info.recent_actions.len().saturating_sub(FEW);
+    let recent = info.recent_actions.len().saturating_sub(LISTED_ACTIONS);
     let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
     ScheduleListEntry {
         schedule_id: record.run.workflow.workflow.as_str().trim_start_matches(schedule::PREFIX).to_owned(),
-        memo: Some(own_memo(memo)),
-        search_attributes: Some(own_attributes(shown(attributes, names(call))))
+        memo: Some(user_memo(memo)),
+        search_attributes: Some(user_attributes(visible_attributes(attributes, names(call))))
             .filter(|found| !found.indexed_fields.is_empty()),
         info: Some(ScheduleListInfo {
             spec: schedule.spec.map(|spec| ScheduleSpec { timezone_data: bytes::Bytes::new(), ..spec }),
@@ -277,13 +278,13 @@ fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleLi
 }
 
 /// Maximum number of matching times in one response.
-const MOST_TIMES: usize = 1000;
+const MAX_MATCHING_TIMES: usize = 1000;
 
 /// Number of recent actions, and of future actions, in a list entry.
-const FEW: usize = 5;
+const LISTED_ACTIONS: usize = 5;
 
 /// Maximum length of pause and unpause notes, in bytes.
-const LONGEST_NOTES: usize = 1000;
+const MAX_NOTES_LENGTH: usize = 1000;
 
 /// How long a caller waits for the actions that it triggered to start.
-const LONGEST_START: Duration = Duration::from_secs(2);
+const ACTION_START_TIMEOUT: Duration = Duration::from_secs(2);

@@ -31,7 +31,7 @@ pub(crate) async fn signal(
     let (workflow, run) = validation::execution(call.id(), request.workflow_execution.as_ref())?;
     validation::signal(&request, call.sizes)?;
     let (workflow_id, request_id) = (workflow.workflow.to_string(), request.request_id.clone());
-    match frontend.ask(workflow, run, io::Call::Signal(Box::new(request))).await? {
+    match frontend.call_shard(workflow, run, io::Call::Signal(Box::new(request))).await? {
         Response::Signaled { run } => Ok(SignalWorkflowExecutionResponse {
             link: Some(link_to_signal(call.namespace.name.clone(), workflow_id, run, request_id)),
         }),

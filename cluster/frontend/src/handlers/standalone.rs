@@ -10,22 +10,22 @@ use tokio::{select, time::sleep};
 
 use super::{
     Call,
-    history::until,
-    visibility::{counts, refused},
+    history::long_poll_deadline,
+    visibility::{counts, visibility_error},
 };
 use crate::{
     errors::Error,
     frontend::{Frontend, unexpected},
 };
 
-/// Sends the request that starts an execution. `reword` converts an error to the one for this kind of execution.
+/// Sends the request that starts an execution. `map_error` converts an error to the one for this kind of execution.
 pub(super) async fn start(
     frontend: &Frontend,
     workflow: WorkflowKey,
     request: io::Call,
-    reword: fn(Error) -> Error,
+    map_error: fn(Error) -> Error,
 ) -> Result<StartWorkflowExecutionResponse, Error> {
-    match frontend.ask(workflow, None, request).await.map_err(reword)? {
+    match frontend.call_shard(workflow, None, request).await.map_err(map_error)? {
         Response::Started(started) => Ok(*started),
         other => Err(unexpected(&other)),
     }
@@ -40,7 +40,7 @@ pub(super) async fn list(
     token: &[u8],
 ) -> Result<Page, Error> {
     let size = usize::try_from(page_size).unwrap_or(0);
-    frontend.lists.list(call.id(), query, size, token).await.map_err(refused)
+    frontend.visibility.list(call.id(), query, size, token).await.map_err(visibility_error)
 }
 
 /// How many executions match a query.
@@ -49,7 +49,7 @@ pub(super) async fn count(
     call: Call<'_>,
     query: &Query,
 ) -> Result<CountWorkflowExecutionsResponse, Error> {
-    frontend.lists.count(call.id(), query).await.map(counts).map_err(refused)
+    frontend.visibility.count(call.id(), query).await.map(counts).map_err(visibility_error)
 }
 
 /// Parses an optional run id.
@@ -64,7 +64,7 @@ pub(super) trait Described: Sized + Send {
     const CALL: io::Call;
 
     /// Extracts the description from the shard's response.
-    fn of(response: Response) -> Result<Self, Error>;
+    fn from_response(response: Response) -> Result<Self, Error>;
 
     /// The id of the run.
     fn run_id(&self) -> &str;
@@ -79,11 +79,11 @@ pub(super) trait Described: Sized + Send {
 }
 
 async fn read<D: Described>(frontend: &Frontend, workflow: WorkflowKey, run: Option<RunId>) -> Result<D, Error> {
-    D::of(frontend.ask(workflow, run, D::CALL).await?)
+    D::from_response(frontend.call_shard(workflow, run, D::CALL).await?)
 }
 
 /// Reads the description. If `seen` is not empty, waits until the token differs from it. Returns `None` on timeout.
-pub(super) async fn read_news<D: Described>(
+pub(super) async fn read_changed<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
     (workflow, run): (WorkflowKey, Option<RunId>),
@@ -105,12 +105,12 @@ pub(super) async fn read_when<D: Described>(
     frontend: &Frontend,
     call: Call<'_>,
     (workflow, run): (WorkflowKey, Option<RunId>),
-    is_wanted: impl Fn(&D) -> bool,
+    is_ready: impl Fn(&D) -> bool,
 ) -> Result<Option<D>, Error> {
     let described: D = read(frontend, workflow.clone(), run).await?;
     let run =
         RunId::parse(described.run_id()).map_err(|_| Error::Internal("the description has no valid run id".into()))?;
-    wait(frontend, call, RunKey { workflow, run }, described, is_wanted).await
+    wait(frontend, call, RunKey { workflow, run }, described, is_ready).await
 }
 
 /// Waits until the run satisfies the predicate. Returns `None` on timeout.
@@ -119,25 +119,25 @@ async fn wait<D: Described>(
     call: Call<'_>,
     run: RunKey,
     mut described: D,
-    is_wanted: impl Fn(&D) -> bool,
+    is_ready: impl Fn(&D) -> bool,
 ) -> Result<Option<D>, Error> {
-    if is_wanted(&described) {
+    if is_ready(&described) {
         return Ok(Some(described));
     }
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
-    let until = until(frontend.now(), call.caller.deadline);
+    let until = long_poll_deadline(frontend.now(), call.caller.deadline);
     // Subscribe before reading, so that no change is missed in between.
     let mut watch = frontend.shards.watch(&run);
     let timeout = sleep(until.since(frontend.now()));
     let mut timeout = std::pin::pin!(timeout);
     loop {
         described = read(frontend, run.workflow.clone(), Some(run.run)).await?;
-        if is_wanted(&described) {
+        if is_ready(&described) {
             return Ok(Some(described));
         }
         select! {
             changed = watch.changed() => if changed.is_err() {
-                return Err(io::Failure::Moved.into());
+                return Err(io::Failure::ShardMoved.into());
             },
             () = &mut timeout => return Ok(None),
         }

@@ -18,14 +18,14 @@ use replicator::{
     activity,
     ids::{RunId, WorkflowKey},
     io::{self, Response, VisibilityRecord},
-    search::value::shown,
+    search::value::visible_attributes,
     time::proto_duration,
 };
 use store::visibility::{Page, filter};
 
 use super::{
     Call,
-    standalone::{self, Described, read_news, read_when, run_id},
+    standalone::{self, Described, read_changed, read_when, run_id},
     visibility::names,
 };
 use crate::{
@@ -40,14 +40,14 @@ pub(crate) async fn start(
     mut request: StartActivityExecutionRequest,
 ) -> Result<StartActivityExecutionResponse, Error> {
     validation::standalone_activity(&request, call.sizes)?;
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     if request.request_id.is_empty() {
         request.request_id = frontend.fresh_id();
     }
     let activity_id = request.activity_id.clone();
     let workflow = workflow(call, &activity_id);
     let request = io::Call::StartActivityExecution(Box::new(request));
-    let started = standalone::start(frontend, workflow, request, Error::of_activity).await?;
+    let started = standalone::start(frontend, workflow, request, Error::for_activity).await?;
     let run_id = started.run_id;
     let named = link::Activity { namespace: call.namespace.name.clone(), activity_id, run_id: run_id.clone() };
     let link = Some(Link { variant: Some(link::Variant::Activity(named)) });
@@ -59,10 +59,10 @@ pub(crate) async fn describe(
     call: Call<'_>,
     request: DescribeActivityExecutionRequest,
 ) -> Result<DescribeActivityExecutionResponse, Error> {
-    let named = named(call, &request.activity_id, &request.run_id)?;
-    let news: Option<DescribeActivityExecutionResponse> =
-        read_news(frontend, call, named, &request.long_poll_token).await?;
-    let Some(mut described) = news else { return Ok(Default::default()) };
+    let named = target_run(call, &request.activity_id, &request.run_id)?;
+    let changed: Option<DescribeActivityExecutionResponse> =
+        read_changed(frontend, call, named, &request.long_poll_token).await?;
+    let Some(mut described) = changed else { return Ok(Default::default()) };
     described.long_poll_token = described.token();
     if !request.include_input {
         described.input = None;
@@ -77,7 +77,7 @@ pub(crate) async fn describe(
         if !request.include_last_failure {
             info.last_failure = None;
         }
-        info.search_attributes = info.search_attributes.take().map(|found| shown(found, names(call)));
+        info.search_attributes = info.search_attributes.take().map(|found| visible_attributes(found, names(call)));
     }
     Ok(described)
 }
@@ -88,9 +88,9 @@ pub(crate) async fn poll(
     call: Call<'_>,
     request: PollActivityExecutionRequest,
 ) -> Result<PollActivityExecutionResponse, Error> {
-    let named = named(call, &request.activity_id, &request.run_id)?;
-    let is_over = |described: &DescribeActivityExecutionResponse| described.outcome.is_some();
-    let ended = read_when(frontend, call, named, is_over).await?;
+    let named = target_run(call, &request.activity_id, &request.run_id)?;
+    let has_outcome = |described: &DescribeActivityExecutionResponse| described.outcome.is_some();
+    let ended = read_when(frontend, call, named, has_outcome).await?;
     Ok(ended.map_or_else(Default::default, |ended| PollActivityExecutionResponse {
         run_id: ended.run_id,
         outcome: ended.outcome,
@@ -102,9 +102,9 @@ pub(crate) async fn request_cancel(
     call: Call<'_>,
     request: RequestCancelActivityExecutionRequest,
 ) -> Result<RequestCancelActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    validation::order(&request.request_id, &request.identity, &request.reason, call.sizes)?;
-    frontend.tell(workflow, run, io::Call::CancelActivityExecution(Box::new(request))).await?;
+    let (workflow, run) = target_run(call, &request.activity_id, &request.run_id)?;
+    validation::command_fields(&request.request_id, &request.identity, &request.reason, call.sizes)?;
+    frontend.execute(workflow, run, io::Call::CancelActivityExecution(Box::new(request))).await?;
     Ok(RequestCancelActivityExecutionResponse::default())
 }
 
@@ -113,9 +113,9 @@ pub(crate) async fn terminate(
     call: Call<'_>,
     request: TerminateActivityExecutionRequest,
 ) -> Result<TerminateActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    validation::order(&request.request_id, &request.identity, &request.reason, call.sizes)?;
-    frontend.tell(workflow, run, io::Call::TerminateActivityExecution(Box::new(request))).await?;
+    let (workflow, run) = target_run(call, &request.activity_id, &request.run_id)?;
+    validation::command_fields(&request.request_id, &request.identity, &request.reason, call.sizes)?;
+    frontend.execute(workflow, run, io::Call::TerminateActivityExecution(Box::new(request))).await?;
     Ok(TerminateActivityExecutionResponse::default())
 }
 
@@ -124,8 +124,8 @@ pub(crate) async fn delete(
     call: Call<'_>,
     request: DeleteActivityExecutionRequest,
 ) -> Result<DeleteActivityExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.activity_id, &request.run_id)?;
-    frontend.tell(workflow, run, io::Call::Delete).await?;
+    let (workflow, run) = target_run(call, &request.activity_id, &request.run_id)?;
+    frontend.execute(workflow, run, io::Call::Delete).await?;
     Ok(DeleteActivityExecutionResponse::default())
 }
 
@@ -163,7 +163,7 @@ fn workflow(call: Call<'_>, id: &str) -> WorkflowKey {
 }
 
 /// The run of an activity that a request names.
-fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
+fn target_run(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
     if id.is_empty() {
         return Err(Error::invalid("activity ID is required"));
     }
@@ -173,7 +173,7 @@ fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<Run
 impl Described for DescribeActivityExecutionResponse {
     const CALL: io::Call = io::Call::DescribeActivityExecution;
 
-    fn of(response: Response) -> Result<Self, Error> {
+    fn from_response(response: Response) -> Result<Self, Error> {
         if let Response::DescribedActivity(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
     }
 
@@ -202,7 +202,7 @@ fn entry(record: VisibilityRecord, call: Call<'_>) -> ActivityExecutionListInfo 
         schedule_time: Some(record.start_time.into()),
         close_time: record.close_time.map(Into::into),
         status: status.into(),
-        search_attributes: Some(shown(attributes, names(call))),
+        search_attributes: Some(visible_attributes(attributes, names(call))),
         task_queue: record.task_queue,
         state_transition_count: record.state_transitions,
         execution_duration: record.close_time.map(|closed| proto_duration(closed.since(record.execution_time))),

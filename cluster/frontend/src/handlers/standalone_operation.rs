@@ -18,14 +18,14 @@ use replicator::{
     ids::{RunId, WorkflowKey},
     io::{self, Response, VisibilityRecord},
     nexus,
-    search::value::shown,
+    search::value::visible_attributes,
     time::proto_duration,
 };
 use store::visibility::filter;
 
 use super::{
     Call,
-    standalone::{self, Described, read_news, read_when, run_id},
+    standalone::{self, Described, read_changed, read_when, run_id},
     visibility::names,
 };
 use crate::{
@@ -39,11 +39,11 @@ pub(crate) async fn start(
     call: Call<'_>,
     mut request: api::StartNexusOperationExecutionRequest,
 ) -> Result<api::StartNexusOperationExecutionResponse, Error> {
-    let (workflow, _) = named(call, &request.operation_id, "")?;
+    let (workflow, _) = target_run(call, &request.operation_id, "")?;
     validation::standalone_operation(&request, call.sizes)?;
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     let request = io::Call::StartOperation(Box::new(request));
-    let started = standalone::start(frontend, workflow, request, Error::of_operation).await?;
+    let started = standalone::start(frontend, workflow, request, Error::for_operation).await?;
     Ok(api::StartNexusOperationExecutionResponse { run_id: started.run_id, started: started.started })
 }
 
@@ -52,14 +52,14 @@ pub(crate) async fn describe(
     call: Call<'_>,
     request: api::DescribeNexusOperationExecutionRequest,
 ) -> Result<api::DescribeNexusOperationExecutionResponse, Error> {
-    let named = named(call, &request.operation_id, &request.run_id)?;
-    let news: Option<Description> = read_news(frontend, call, named, &request.long_poll_token).await?;
-    let Some(mut described) = news else { return Ok(Default::default()) };
+    let named = target_run(call, &request.operation_id, &request.run_id)?;
+    let changed: Option<Description> = read_changed(frontend, call, named, &request.long_poll_token).await?;
+    let Some(mut described) = changed else { return Ok(Default::default()) };
     described.long_poll_token = described.token();
     described.input.take_if(|_| !request.include_input);
     described.outcome.take_if(|_| !request.include_outcome);
     if let Some(info) = &mut described.info {
-        info.search_attributes = info.search_attributes.take().map(|found| shown(found, names(call)));
+        info.search_attributes = info.search_attributes.take().map(|found| visible_attributes(found, names(call)));
     }
     Ok(described)
 }
@@ -70,13 +70,13 @@ pub(crate) async fn poll(
     call: Call<'_>,
     request: api::PollNexusOperationExecutionRequest,
 ) -> Result<api::PollNexusOperationExecutionResponse, Error> {
-    let named = named(call, &request.operation_id, &request.run_id)?;
+    let named = target_run(call, &request.operation_id, &request.run_id)?;
     let stage = Stage::try_from(request.wait_stage).map_err(|_| Error::invalid("unsupported wait_stage"))?;
     let has_started =
         |described: &Description| described.info.as_ref().is_some_and(|info| !info.operation_token.is_empty());
-    let is_there =
+    let has_reached_stage =
         |described: &Description| described.outcome.is_some() || stage == Stage::Started && has_started(described);
-    let Some(described) = read_when(frontend, call, named, is_there).await? else {
+    let Some(described) = read_when(frontend, call, named, has_reached_stage).await? else {
         return Ok(Default::default());
     };
     Ok(api::PollNexusOperationExecutionResponse {
@@ -95,9 +95,9 @@ pub(crate) async fn request_cancel(
     call: Call<'_>,
     request: api::RequestCancelNexusOperationExecutionRequest,
 ) -> Result<api::RequestCancelNexusOperationExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
-    let order = order(frontend, call, request.request_id, request.identity, request.reason)?;
-    frontend.tell(workflow, run, io::Call::CancelOperation(order)).await.map(|()| Default::default())
+    let (workflow, run) = target_run(call, &request.operation_id, &request.run_id)?;
+    let order = command(frontend, call, request.request_id, request.identity, request.reason)?;
+    frontend.execute(workflow, run, io::Call::CancelOperation(order)).await.map(|()| Default::default())
 }
 
 pub(crate) async fn terminate(
@@ -105,9 +105,9 @@ pub(crate) async fn terminate(
     call: Call<'_>,
     request: api::TerminateNexusOperationExecutionRequest,
 ) -> Result<api::TerminateNexusOperationExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
-    let order = order(frontend, call, request.request_id, request.identity, request.reason)?;
-    frontend.tell(workflow, run, io::Call::TerminateOperation(order)).await.map(|()| Default::default())
+    let (workflow, run) = target_run(call, &request.operation_id, &request.run_id)?;
+    let order = command(frontend, call, request.request_id, request.identity, request.reason)?;
+    frontend.execute(workflow, run, io::Call::TerminateOperation(order)).await.map(|()| Default::default())
 }
 
 pub(crate) async fn delete(
@@ -115,8 +115,8 @@ pub(crate) async fn delete(
     call: Call<'_>,
     request: api::DeleteNexusOperationExecutionRequest,
 ) -> Result<api::DeleteNexusOperationExecutionResponse, Error> {
-    let (workflow, run) = named(call, &request.operation_id, &request.run_id)?;
-    frontend.tell(workflow, run, io::Call::Delete).await.map(|()| Default::default())
+    let (workflow, run) = target_run(call, &request.operation_id, &request.run_id)?;
+    frontend.execute(workflow, run, io::Call::Delete).await.map(|()| Default::default())
 }
 
 pub(crate) async fn list(
@@ -145,19 +145,19 @@ pub(crate) async fn count(
 }
 
 /// The run of an operation that a request names.
-fn named(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
+fn target_run(call: Call<'_>, id: &str, run: &str) -> Result<(WorkflowKey, Option<RunId>), Error> {
     validation::operation_id(id, call.sizes)?;
     Ok((WorkflowKey { namespace: call.id(), workflow: nexus::workflow_id(id).as_str().into() }, run_id(run)?))
 }
 
-fn order(
+fn command(
     frontend: &Frontend,
     call: Call<'_>,
     request_id: String,
     identity: String,
     reason: String,
 ) -> Result<Box<Order>, Error> {
-    validation::order(&request_id, &identity, &reason, call.sizes)?;
+    validation::command_fields(&request_id, &identity, &reason, call.sizes)?;
     let request_id = if request_id.is_empty() { frontend.fresh_id() } else { request_id };
     Ok(Box::new(Order { request_id, identity, reason }))
 }
@@ -165,7 +165,7 @@ fn order(
 impl Described for Description {
     const CALL: io::Call = io::Call::DescribeOperation;
 
-    fn of(response: Response) -> Result<Self, Error> {
+    fn from_response(response: Response) -> Result<Self, Error> {
         if let Response::DescribedOperation(described) = response { Ok(*described) } else { Err(unexpected(&response)) }
     }
 
@@ -190,7 +190,7 @@ fn entry(record: VisibilityRecord, call: Call<'_>) -> NexusOperationExecutionLis
         schedule_time: Some(record.start_time.into()),
         close_time: record.close_time.map(Into::into),
         status: nexus::status(WorkflowExecutionStatus::try_from(record.status).unwrap_or_default()).into(),
-        search_attributes: Some(shown(attributes, names(call))),
+        search_attributes: Some(visible_attributes(attributes, names(call))),
         state_transition_count: record.state_transitions,
         execution_duration: record.close_time.map(|closed| proto_duration(closed.since(record.start_time))),
         ..NexusOperationExecutionListInfo::default()

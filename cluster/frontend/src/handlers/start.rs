@@ -10,9 +10,9 @@ use replicator::{
 
 use super::{Call, poll_workflow_task::workflow_task};
 use crate::{
-    answer::Started,
     errors::Error,
     frontend::{Frontend, unexpected},
+    response::StartResponse,
     validation,
 };
 
@@ -20,20 +20,20 @@ pub(crate) async fn start(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: StartWorkflowExecutionRequest,
-) -> Result<Started, Error> {
+) -> Result<StartResponse, Error> {
     validation::start(&mut request, call.sizes)?;
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed, &call.namespace.name)?;
+    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));
     if request.request_id.is_empty() {
         request.request_id = frontend.fresh_id();
     }
     let workflow = WorkflowKey { namespace: call.id(), workflow: request.workflow_id.as_str().into() };
-    match frontend.ask(workflow, None, io::Call::Start(Box::new(request))).await? {
-        Response::Started(started) => Ok(Started { response: *started, task: None }),
+    match frontend.call_shard(workflow, None, io::Call::Start(Box::new(request))).await? {
+        Response::Started(started) => Ok(StartResponse { response: *started, task: None }),
         Response::StartedEagerly(started, task) => {
             let task = workflow_task(frontend, *task, false).await?;
-            Ok(Started { response: *started, task: Some(task) })
+            Ok(StartResponse { response: *started, task: Some(task) })
         }
         other => Err(unexpected(&other)),
     }
@@ -49,7 +49,7 @@ pub(crate) async fn signal_with_start(
         request.request_id = frontend.fresh_id();
     }
     let workflow = WorkflowKey { namespace: call.id(), workflow: request.workflow_id.as_str().into() };
-    match frontend.ask(workflow, None, io::Call::SignalWithStart(Box::new(request))).await? {
+    match frontend.call_shard(workflow, None, io::Call::SignalWithStart(Box::new(request))).await? {
         Response::SignaledWithStart(signaled) => Ok(signaled),
         other => Err(unexpected(&other)),
     }

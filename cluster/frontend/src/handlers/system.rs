@@ -22,19 +22,19 @@ pub(crate) async fn get_cluster_info(
     frontend: &Frontend,
     _: GetClusterInfoRequest,
 ) -> Result<GetClusterInfoResponse, Error> {
-    let about = &frontend.about;
+    let info = &frontend.cluster_info;
     Ok(GetClusterInfoResponse {
         supported_clients: SUPPORTED_CLIENTS.iter().map(|(name, range)| ((*name).into(), (*range).into())).collect(),
         server_version: SERVER_VERSION.into(),
-        cluster_id: about.cluster_id.to_string(),
+        cluster_id: info.cluster_id.to_string(),
         // Left empty, or the Web UI would check for newer versions of Temporal's server.
         version_info: None,
-        cluster_name: about.cluster.to_string(),
-        history_shard_count: i32::try_from(about.shard_count).unwrap_or(i32::MAX),
-        persistence_store: about.store.clone(),
-        visibility_store: about.lists.clone(),
-        initial_failover_version: about.initial_failover_version,
-        failover_version_increment: about.failover_version_increment,
+        cluster_name: info.cluster.to_string(),
+        history_shard_count: i32::try_from(info.shard_count).unwrap_or(i32::MAX),
+        persistence_store: info.store.clone(),
+        visibility_store: info.visibility_store.clone(),
+        initial_failover_version: info.initial_failover_version,
+        failover_version_increment: info.failover_version_increment,
     })
 }
 

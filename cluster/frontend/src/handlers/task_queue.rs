@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use matching::{Description, Load, QueueKey, QueueKind, SeenPoller, USUAL_PRIORITY};
+use matching::{DEFAULT_PRIORITY, Description, Load, QueueKey, QueueKind, SeenPoller};
 use prost::Message;
 use proto::temporal::api::{
     enums::v1::{DescribeTaskQueueMode, RateLimitSource, TaskQueueKind, TaskQueueType},
@@ -23,7 +23,7 @@ use replicator::{
     time::proto_duration,
 };
 
-use super::{Call, reachability, task_queue_parts};
+use super::{Call, reachability, task_queue_partitions};
 use crate::{deployments::views, errors::Error, frontend::Frontend, validation};
 
 pub(crate) async fn describe(
@@ -33,22 +33,22 @@ pub(crate) async fn describe(
 ) -> Result<DescribeTaskQueueResponse, Error> {
     validation::task_queue(request.task_queue.as_ref(), call.sizes)?;
     let queue = request.task_queue.clone().unwrap_or_default();
-    let here = match request.api_mode() {
-        DescribeTaskQueueMode::Enhanced => by_version(frontend, call, &queue, &request)?,
-        DescribeTaskQueueMode::Unspecified => as_one(frontend, call, &queue, &request),
+    let local = match request.api_mode() {
+        DescribeTaskQueueMode::Enhanced => describe_local_enhanced(frontend, call, &queue, &request)?,
+        DescribeTaskQueueMode::Unspecified => describe_local(frontend, call, &queue, &request),
     };
     let with_reachability = std::mem::take(&mut request.report_task_reachability);
     let parts = match queue.kind() {
         TaskQueueKind::Sticky => Vec::new(),
-        _ => task_queue_parts::of_others(frontend, call, &queue.name, request.encode_to_vec().into()).await,
+        _ => task_queue_partitions::describe_remote(frontend, call, &queue.name, request.encode_to_vec().into()).await,
     };
-    let mut whole = parts.into_iter().fold(here, task_queue_parts::merged);
+    let mut whole = parts.into_iter().fold(local, task_queue_partitions::merged);
     if with_reachability {
         let routing = frontend.namespaces.routing(call.id());
         // Deployment versions report drainage instead.
         for (build, info) in &mut whole.versions_info {
-            if deployed(&routing, build).is_none() {
-                info.task_reachability = reachability::of_build(frontend, call, &queue.name, build).await?.into();
+            if deployment_version(&routing, build).is_none() {
+                info.task_reachability = reachability::for_build(frontend, call, &queue.name, build).await?.into();
             }
         }
     }
@@ -56,7 +56,7 @@ pub(crate) async fn describe(
 }
 
 /// Describes the pollers and the backlog of one worker version.
-pub(super) async fn of_version(
+pub(super) async fn describe_version(
     frontend: &Frontend,
     call: Call<'_>,
     kind: TaskQueueType,
@@ -87,7 +87,9 @@ fn selected(
     let plain = (selection.unversioned || selection.build_ids.is_empty()).then(String::new);
     let routing = frontend.namespaces.routing(key.namespace);
     let named = plain.into_iter().chain(selection.build_ids.clone());
-    active.chain(named.map(|name| (deployed(&routing, &name).or_else(|| Version::of_build(&name)), name))).collect()
+    active
+        .chain(named.map(|name| (deployment_version(&routing, &name).or_else(|| Version::from_build_id(&name)), name)))
+        .collect()
 }
 
 fn name_of(version: &Version) -> String {
@@ -95,12 +97,12 @@ fn name_of(version: &Version) -> String {
 }
 
 /// The deployment version with this name, if any. A build id of rules or sets, such as `1.0`, may look like one.
-fn deployed(routing: &Routing, name: &str) -> Option<Version> {
+fn deployment_version(routing: &Routing, name: &str) -> Option<Version> {
     Version::parse(name).filter(|version| routing.deployment(version.deployment()).is_some())
 }
 
 /// Describes this host's partitions of a queue.
-fn as_one(
+fn describe_local(
     frontend: &Frontend,
     call: Call<'_>,
     queue: &TaskQueue,
@@ -114,7 +116,8 @@ fn as_one(
     let config = routing.config(kind.into(), &queue.name);
     let set = config.and_then(|config| config.queue_rate_limit.as_ref()?.rate_limit);
     let whole = DescribeTaskQueueResponse {
-        versioning_info: (kind != QueueKind::Sticky).then(|| views::of_queue(routing.split(kind.into(), &queue.name))),
+        versioning_info: (kind != QueueKind::Sticky)
+            .then(|| views::versioning_info(routing.split(kind.into(), &queue.name))),
         config: config.filter(|_| request.report_config).cloned(),
         effective_rate_limit: set.map(|set| effective(set.requests_per_second.into(), RateLimitSource::Api)),
         ..Default::default()
@@ -123,8 +126,8 @@ fn as_one(
         .into_keys()
         .map(|version| frontend.matching.describe(&key.for_version(version)));
     parts
-        .map(|part| described(part, request.include_task_queue_status, request.report_stats))
-        .fold(whole, task_queue_parts::merged)
+        .map(|part| to_response(part, request.include_task_queue_status, request.report_stats))
+        .fold(whole, task_queue_partitions::merged)
 }
 
 fn effective(rate: f64, source: RateLimitSource) -> EffectiveRateLimit {
@@ -132,7 +135,7 @@ fn effective(rate: f64, source: RateLimitSource) -> EffectiveRateLimit {
 }
 
 /// Describes this host's partitions of a queue in the API's enhanced mode.
-fn by_version(
+fn describe_local_enhanced(
     frontend: &Frontend,
     call: Call<'_>,
     queue: &TaskQueue,
@@ -145,10 +148,10 @@ fn by_version(
     }
     let mut versions_info = BTreeMap::<_, TaskQueueVersionInfo>::new();
     for kind in [TaskQueueType::Workflow, TaskQueueType::Activity, TaskQueueType::Nexus] {
-        let (asked, key) = (&request.task_queue_types, QueueKey::new(call.id(), kind.into(), queue.name.as_str()));
-        if asked.is_empty() && kind != TaskQueueType::Nexus || asked.contains(&kind.into()) {
+        let (requested, key) = (&request.task_queue_types, QueueKey::new(call.id(), kind.into(), queue.name.as_str()));
+        if requested.is_empty() && kind != TaskQueueType::Nexus || requested.contains(&kind.into()) {
             for (version, name) in selected(frontend, &key, request) {
-                let info = of_type(
+                let info = type_info(
                     frontend.matching.describe(&key.for_version(version)),
                     request.report_pollers,
                     request.report_stats,
@@ -160,14 +163,15 @@ fn by_version(
     Ok(DescribeTaskQueueResponse { versions_info, ..Default::default() })
 }
 
-fn described(description: Description, with_status: bool, with_stats: bool) -> DescribeTaskQueueResponse {
+fn to_response(description: Description, with_status: bool, with_stats: bool) -> DescribeTaskQueueResponse {
     let status = with_status.then(|| TaskQueueStatus {
         backlog_count_hint: count(description.load().backlog),
         rate_per_second: description.rate_limit.unwrap_or(UNLIMITED),
         task_id_block: Some(TaskIdBlock::default()),
         ..Default::default()
     });
-    let loads = [(USUAL_PRIORITY, Load::default())].into_iter().chain(description.loads.clone()).filter(|_| with_stats);
+    let loads =
+        [(DEFAULT_PRIORITY, Load::default())].into_iter().chain(description.loads.clone()).filter(|_| with_stats);
     DescribeTaskQueueResponse {
         stats_by_priority_key: loads.map(|(priority, load)| (priority, stats(load))).collect(),
         effective_rate_limit: Some(match description.rate_limit {
@@ -181,7 +185,7 @@ fn described(description: Description, with_status: bool, with_stats: bool) -> D
     }
 }
 
-fn of_type(description: Description, with_pollers: bool, with_stats: bool) -> TaskQueueTypeInfo {
+fn type_info(description: Description, with_pollers: bool, with_stats: bool) -> TaskQueueTypeInfo {
     TaskQueueTypeInfo {
         stats: with_stats.then(|| stats(description.load())),
         pollers: if with_pollers { pollers(description) } else { Vec::new() },
@@ -219,7 +223,7 @@ pub(crate) async fn reset_sticky(
     request: ResetStickyTaskQueueRequest,
 ) -> Result<ResetStickyTaskQueueResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
-    frontend.tell(workflow, run, io::Call::ResetSticky).await?;
+    frontend.execute(workflow, run, io::Call::ResetSticky).await?;
     Ok(ResetStickyTaskQueueResponse::default())
 }
 
@@ -236,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_told_of_a_queue() {
+    fn a_description_reports_pollers_and_statistics() {
         let description = Description {
             pollers: vec![SeenPoller {
                 last_access: Timestamp::from_millis(5),
@@ -246,14 +250,14 @@ mod tests {
                 .into(),
             rate_limit: Some(10.0),
         };
-        let short = described(description.clone(), false, false);
+        let short = to_response(description.clone(), false, false);
         assert_eq!(short.pollers.len(), 1);
         assert_eq!((short.pollers[0].identity.as_str(), short.pollers[0].rate_per_second), ("me", UNLIMITED));
         assert_eq!(short.stats, None);
-        let typed = of_type(description.clone(), true, true);
+        let typed = type_info(description.clone(), true, true);
         assert_eq!((typed.pollers.len(), typed.stats.map(|stats| stats.approximate_backlog_count)), (1, Some(3)));
-        assert_eq!(of_type(description.clone(), false, false), TaskQueueTypeInfo::default());
-        let long = described(description, true, true);
+        assert_eq!(type_info(description.clone(), false, false), TaskQueueTypeInfo::default());
+        let long = to_response(description, true, true);
         let stats = long.stats.unwrap();
         assert_eq!((stats.approximate_backlog_count, stats.tasks_add_rate), (3, 1.5));
         let status = long.task_queue_status.unwrap();

@@ -9,7 +9,7 @@ use proto::{
         workflowservice::v1 as api,
     },
 };
-use replicator::routing::later;
+use replicator::routing::next_change_time;
 
 use super::{Call, deployment::change};
 use crate::{errors::Error, frontend::Frontend, validation};
@@ -23,7 +23,7 @@ pub(crate) async fn update(
     check(call, kind, &request)?;
     let update = move |record: &mut Record| {
         let queue = record.queues.entry(request.task_queue.clone()).or_default().types.entry(kind.into()).or_default();
-        queue.changed = later(queue.changed, now);
+        queue.changed = next_change_time(queue.changed, now);
         let config = queue.config.get_or_insert_default();
         for (limit, update) in [
             (&mut config.queue_rate_limit, &request.update_queue_rate_limit),
@@ -42,9 +42,9 @@ pub(crate) async fn update(
         for key in &request.unset_fairness_weight_overrides {
             weights.remove(key);
         }
-        if MOST_WEIGHTS < weights.len() {
+        if MAX_WEIGHT_OVERRIDES < weights.len() {
             return Err(Error::invalid(format!(
-                "a task queue may have at most {MOST_WEIGHTS} fairness weight overrides"
+                "a task queue may have at most {MAX_WEIGHT_OVERRIDES} fairness weight overrides"
             )));
         }
         Ok(api::UpdateTaskQueueConfigResponse { config: queue.config.clone() })
@@ -80,4 +80,4 @@ fn check(call: Call<'_>, kind: TaskQueueType, request: &api::UpdateTaskQueueConf
     }
 }
 
-const MOST_WEIGHTS: usize = 1000;
+const MAX_WEIGHT_OVERRIDES: usize = 1000;

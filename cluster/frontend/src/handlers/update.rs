@@ -43,11 +43,11 @@ pub(crate) async fn update(
     let (workflow, run) = validation::chain(call.id(), named, &request.first_execution_run_id)?;
     validation::update(&mut request, call.sizes)?;
     prepare(frontend, call, &mut request)?;
-    let named = Named::of(&request);
-    let at_once = UpdateWorkflowExecutionRequest { wait_policy: None, ..request.clone() };
-    let calls = [io::Call::Update(Box::new(request)), io::Call::Update(Box::new(at_once))];
-    let updated = ask(frontend, call, &workflow, run, calls).await?;
-    answer(frontend, call, &workflow, named, updated).await
+    let named = UpdateIds::from_request(&request);
+    let non_blocking = UpdateWorkflowExecutionRequest { wait_policy: None, ..request.clone() };
+    let calls = [io::Call::Update(Box::new(request)), io::Call::Update(Box::new(non_blocking))];
+    let updated = call_with_timeout(frontend, call, &workflow, run, calls).await?;
+    to_response(frontend, call, &workflow, named, updated).await
 }
 
 pub(crate) async fn poll(
@@ -57,12 +57,16 @@ pub(crate) async fn poll(
 ) -> Result<PollWorkflowExecutionUpdateResponse, Error> {
     let named = validation::update_ref(request.update_ref.as_ref(), call.sizes)?.clone();
     let (workflow, run) = validation::execution(call.id(), named.workflow_execution.as_ref())?;
-    let at_once = PollWorkflowExecutionUpdateRequest { wait_policy: None, ..request.clone() };
-    let calls = [io::Call::PollUpdate(Box::new(request)), io::Call::PollUpdate(Box::new(at_once))];
-    let updated = ask(frontend, call, &workflow, run, calls).await?;
-    let named = Named { update: named.update_id, request: String::new() };
-    let told = answer(frontend, call, &workflow, named, updated).await?;
-    Ok(PollWorkflowExecutionUpdateResponse { outcome: told.outcome, stage: told.stage, update_ref: told.update_ref })
+    let non_blocking = PollWorkflowExecutionUpdateRequest { wait_policy: None, ..request.clone() };
+    let calls = [io::Call::PollUpdate(Box::new(request)), io::Call::PollUpdate(Box::new(non_blocking))];
+    let updated = call_with_timeout(frontend, call, &workflow, run, calls).await?;
+    let named = UpdateIds { update: named.update_id, request: String::new() };
+    let response = to_response(frontend, call, &workflow, named, updated).await?;
+    Ok(PollWorkflowExecutionUpdateResponse {
+        outcome: response.outcome,
+        stage: response.stage,
+        update_ref: response.update_ref,
+    })
 }
 
 /// Validates the callbacks of an update, and generates an update id if it has none.
@@ -71,53 +75,53 @@ pub(super) fn prepare(
     call: Call<'_>,
     request: &mut UpdateWorkflowExecutionRequest,
 ) -> Result<(), Error> {
-    let asked = request.request.get_or_insert_default();
-    let meta = asked.meta.get_or_insert_default();
+    let inner = request.request.get_or_insert_default();
+    let meta = inner.meta.get_or_insert_default();
     if meta.update_id.is_empty() {
         meta.update_id = frontend.fresh_id();
     }
-    validation::callbacks(&mut asked.completion_callbacks, &frontend.allowed, &call.namespace.name)
+    validation::callbacks(&mut inner.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)
 }
 
 /// The update id and the request id that a caller gave.
-pub(super) struct Named {
+pub(super) struct UpdateIds {
     update: String,
     request: String,
 }
 
-impl Named {
+impl UpdateIds {
     /// Reads the ids from a request.
-    pub(super) fn of(request: &UpdateWorkflowExecutionRequest) -> Self {
-        let asked = request.request.clone().unwrap_or_default();
-        Self { update: asked.meta.unwrap_or_default().update_id, request: asked.request_id }
+    pub(super) fn from_request(request: &UpdateWorkflowExecutionRequest) -> Self {
+        let inner = request.request.clone().unwrap_or_default();
+        Self { update: inner.meta.unwrap_or_default().update_id, request: inner.request_id }
     }
 }
 
 /// Sends the first call, which waits for the stage. If that times out, sends the second one, which does not wait.
-pub(super) async fn ask(
+pub(super) async fn call_with_timeout(
     frontend: &Frontend,
     call: Call<'_>,
     workflow: &WorkflowKey,
     run: Option<RunId>,
-    [waiting, at_once]: [io::Call; 2],
+    [waiting, non_blocking]: [io::Call; 2],
 ) -> Result<Updated, Error> {
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
     let (sent, with_start) = match &waiting {
-        io::Call::Update(sent) => (Some(Named::of(sent)), false),
-        io::Call::UpdateWithStart(_, sent) => (Some(Named::of(sent)), true),
+        io::Call::Update(sent) => (Some(UpdateIds::from_request(sent)), false),
+        io::Call::UpdateWithStart(_, sent) => (Some(UpdateIds::from_request(sent)), true),
         _ => (None, false),
     };
-    let response = match timeout(LONGEST_WAIT, frontend.ask(workflow.clone(), run, waiting)).await {
+    let response = match timeout(LONG_POLL_TIMEOUT, frontend.call_shard(workflow.clone(), run, waiting)).await {
         Ok(response) => response,
-        Err(_) => frontend.ask(workflow.clone(), run, at_once).await,
+        Err(_) => frontend.call_shard(workflow.clone(), run, non_blocking).await,
     };
-    let is_left_here =
-        call.namespace.is_active_in(&frontend.about.cluster) && !frontend.may_forward(call.caller, call.namespace);
+    let is_served_locally = call.namespace.is_active_in(&frontend.cluster_info.cluster)
+        && !frontend.may_forward(call.caller, call.namespace);
     match (response, sent) {
         (Ok(Response::Updated(updated)), _) => Ok(*updated),
         (Ok(other), _) => Err(unexpected(&other)),
-        (Err(refusal @ Error::Refused(Failure::NotActive { .. })), Some(sent)) if is_left_here => {
-            let mut updated = accepted(frontend, workflow, run, sent.update).await?.ok_or(refusal)?;
+        (Err(refusal @ Error::Refused(Failure::NotActive { .. })), Some(sent)) if is_served_locally => {
+            let mut updated = find_accepted(frontend, workflow, run, sent.update).await?.ok_or(refusal)?;
             let start = StartWorkflowExecutionResponse { run_id: updated.run.to_string(), ..Default::default() };
             updated.start = with_start.then(|| start.into());
             Ok(updated)
@@ -128,7 +132,7 @@ pub(super) async fn ask(
 
 /// Returns the update if it was accepted, for a caller whose namespace failed over while it waited. "Not active"
 /// implies that nothing was written, so the caller of an accepted update gets its stage instead.
-async fn accepted(
+async fn find_accepted(
     frontend: &Frontend,
     workflow: &WorkflowKey,
     run: Option<RunId>,
@@ -136,7 +140,7 @@ async fn accepted(
 ) -> Result<Option<Updated>, Error> {
     let update_ref = Some(UpdateRef { workflow_execution: None, update_id });
     let poll = PollWorkflowExecutionUpdateRequest { update_ref, ..Default::default() };
-    match frontend.ask(workflow.clone(), run, io::Call::PollUpdate(Box::new(poll))).await {
+    match frontend.call_shard(workflow.clone(), run, io::Call::PollUpdate(Box::new(poll))).await {
         Ok(Response::Updated(updated)) => Ok(Some(*updated).filter(|it| UpdateStage::Accepted <= it.stage)),
         Ok(other) => Err(unexpected(&other)),
         Err(Error::Refused(Failure::NotActive { .. } | Failure::NotFound(_))) => Ok(None),
@@ -145,11 +149,11 @@ async fn accepted(
 }
 
 /// Builds the response for an update.
-pub(super) async fn answer(
+pub(super) async fn to_response(
     frontend: &Frontend,
     call: Call<'_>,
     workflow: &WorkflowKey,
-    named: Named,
+    named: UpdateIds,
     updated: Updated,
 ) -> Result<UpdateWorkflowExecutionResponse, Error> {
     let execution = WorkflowExecution { workflow_id: workflow.workflow.to_string(), run_id: updated.run.to_string() };
@@ -202,4 +206,4 @@ fn outcome(attributes: Option<Attributes>) -> Result<Outcome, Error> {
 }
 
 /// Maximum time to wait for an update.
-const LONGEST_WAIT: Duration = Duration::from_secs(20);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);

@@ -19,7 +19,7 @@ pub(crate) async fn update_options(
 ) -> Result<UpdateWorkflowExecutionOptionsResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.workflow_execution.as_ref())?;
     validation::priority(request.workflow_execution_options.as_ref().and_then(|options| options.priority.as_ref()))?;
-    match frontend.ask(workflow, run, io::Call::UpdateOptions(Box::new(request))).await? {
+    match frontend.call_shard(workflow, run, io::Call::UpdateOptions(Box::new(request))).await? {
         Response::Options(options) => Ok(UpdateWorkflowExecutionOptionsResponse {
             workflow_execution_options: Some(*options),
             ..Default::default()

@@ -17,7 +17,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     io::{Failure, VisibilityRecord},
-    search::{Names, value::shown},
+    search::{Names, value::visible_attributes},
     time::Timestamp,
 };
 use store::visibility::{
@@ -79,7 +79,7 @@ pub(crate) async fn count(
     request: CountWorkflowExecutionsRequest,
 ) -> Result<CountWorkflowExecutionsResponse, Error> {
     let query = parse(&request.query, call)?;
-    let counted = frontend.lists.count(call.id(), &query).await.map_err(refused)?;
+    let counted = frontend.visibility.count(call.id(), &query).await.map_err(visibility_error)?;
     Ok(counts(counted))
 }
 
@@ -93,21 +93,22 @@ async fn page(
     // For the store, zero means "as many as fit".
     let size = usize::try_from(size).unwrap_or(0);
     let query = parse(query, call)?;
-    let Page { records, next } = frontend.lists.list(call.id(), &query, size, token).await.map_err(refused)?;
+    let Page { records, next } =
+        frontend.visibility.list(call.id(), &query, size, token).await.map_err(visibility_error)?;
     let names = names(call);
     Ok((records.into_iter().map(|record| info(record, names)).collect(), next))
 }
 
 /// The search attribute names of the call's namespace.
 pub(super) fn names(call: Call<'_>) -> Names<'_> {
-    Names::new(&call.namespace.carried.search_attribute_aliases)
+    Names::new(&call.namespace.extra_config.search_attribute_aliases)
 }
 
 pub(super) fn parse(query: &str, call: Call<'_>) -> Result<Query, Error> {
     filter::parse(query, names(call)).map(filter::only_workflows).map_err(Error::invalid)
 }
 
-pub(super) fn refused(error: VisibilityError) -> Error {
+pub(super) fn visibility_error(error: VisibilityError) -> Error {
     match error {
         VisibilityError::InvalidArgument(message) => Error::invalid(message),
         VisibilityError::Unavailable(cause) => Failure::Unavailable(cause.to_string()).into(),
@@ -117,7 +118,10 @@ pub(super) fn refused(error: VisibilityError) -> Error {
 /// Converts a visibility record to an execution info.
 pub(super) fn info(record: VisibilityRecord, names: Names<'_>) -> WorkflowExecutionInfo {
     let info = store::visibility::info(record);
-    WorkflowExecutionInfo { search_attributes: info.search_attributes.map(|all| shown(all, names)), ..info }
+    WorkflowExecutionInfo {
+        search_attributes: info.search_attributes.map(|all| visible_attributes(all, names)),
+        ..info
+    }
 }
 
 /// Converts a count to a response, with each group's status name encoded as a search attribute.
@@ -141,8 +145,8 @@ fn open_query(request: &ListOpenWorkflowExecutionsRequest) -> Result<String, Err
     let mut terms = vec!["ExecutionStatus = 'Running'".to_owned()];
     terms.extend(range("StartTime", request.start_time_filter.as_ref())?);
     match &request.filters {
-        Some(OpenFilters::ExecutionFilter(filter)) => terms.extend(of_execution(filter)?),
-        Some(OpenFilters::TypeFilter(filter)) => terms.extend(of_type(filter)?),
+        Some(OpenFilters::ExecutionFilter(filter)) => terms.extend(execution_terms(filter)?),
+        Some(OpenFilters::TypeFilter(filter)) => terms.extend(type_term(filter)?),
         None => {}
     }
     Ok(terms.join(" AND "))
@@ -153,9 +157,9 @@ fn closed_query(request: &ListClosedWorkflowExecutionsRequest) -> Result<String,
     let mut terms = vec!["ExecutionStatus != 'Running'".to_owned()];
     terms.extend(range("CloseTime", request.start_time_filter.as_ref())?);
     match &request.filters {
-        Some(ClosedFilters::ExecutionFilter(filter)) => terms.extend(of_execution(filter)?),
-        Some(ClosedFilters::TypeFilter(filter)) => terms.extend(of_type(filter)?),
-        Some(ClosedFilters::StatusFilter(filter)) => terms.push(of_status(filter)?),
+        Some(ClosedFilters::ExecutionFilter(filter)) => terms.extend(execution_terms(filter)?),
+        Some(ClosedFilters::TypeFilter(filter)) => terms.extend(type_term(filter)?),
+        Some(ClosedFilters::StatusFilter(filter)) => terms.push(status_term(filter)?),
         None => {}
     }
     Ok(terms.join(" AND "))
@@ -171,7 +175,7 @@ fn range(attribute: &str, filter: Option<&StartTimeFilter>) -> Result<Option<Str
     Ok(Some(format!("{attribute} BETWEEN {} AND {}", earliest.0.max(0), latest.0.max(0))))
 }
 
-fn of_execution(filter: &WorkflowExecutionFilter) -> Result<Vec<String>, Error> {
+fn execution_terms(filter: &WorkflowExecutionFilter) -> Result<Vec<String>, Error> {
     let mut terms = Vec::new();
     for (attribute, value) in [("WorkflowId", &filter.workflow_id), ("RunId", &filter.run_id)] {
         if !value.is_empty() {
@@ -181,14 +185,14 @@ fn of_execution(filter: &WorkflowExecutionFilter) -> Result<Vec<String>, Error> 
     Ok(terms)
 }
 
-fn of_type(filter: &WorkflowTypeFilter) -> Result<Option<String>, Error> {
+fn type_term(filter: &WorkflowTypeFilter) -> Result<Option<String>, Error> {
     if filter.name.is_empty() {
         return Ok(None);
     }
     Ok(Some(format!("WorkflowType = {}", literal(&filter.name)?)))
 }
 
-fn of_status(filter: &StatusFilter) -> Result<String, Error> {
+fn status_term(filter: &StatusFilter) -> Result<String, Error> {
     match filter.status() {
         Status::Unspecified | Status::Running => {
             Err(Error::invalid("StatusFilter must be specified and must be not Running."))
@@ -265,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_list_tells_of_a_run() {
+    fn a_visibility_record_becomes_an_execution_info() {
         let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([1; 16]), workflow: "w".into() };
         let record = VisibilityRecord {
             run: RunKey { workflow, run: RunId::from_bytes([2; 16]) },
@@ -283,10 +287,10 @@ mod tests {
             parent: None,
             root: None,
         };
-        let told = info(record, Names::new(&std::collections::BTreeMap::new()));
-        assert_eq!(told.execution.unwrap().workflow_id, "w");
-        assert_eq!(told.execution_duration.unwrap().seconds, 3);
-        assert_eq!(told.search_attributes, Some(SearchAttributes::default()));
-        assert_eq!((told.history_length, told.task_queue.as_str()), (11, "orders"));
+        let converted = info(record, Names::new(&std::collections::BTreeMap::new()));
+        assert_eq!(converted.execution.unwrap().workflow_id, "w");
+        assert_eq!(converted.execution_duration.unwrap().seconds, 3);
+        assert_eq!(converted.search_attributes, Some(SearchAttributes::default()));
+        assert_eq!((converted.history_length, converted.task_queue.as_str()), (11, "orders"));
     }
 }

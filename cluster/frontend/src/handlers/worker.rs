@@ -24,20 +24,20 @@ pub(crate) async fn heartbeat(
     request
         .worker_heartbeat
         .into_iter()
-        .for_each(|heartbeat| frontend.workers.hear(frontend.now(), call.id(), heartbeat));
+        .for_each(|heartbeat| frontend.workers.record_heartbeat(frontend.now(), call.id(), heartbeat));
     Ok(api::RecordWorkerHeartbeatResponse {})
 }
 
 fn check(heartbeat: &WorkerHeartbeat) -> Result<(), Error> {
-    if LARGEST < heartbeat.encoded_len() {
-        return Err(Error::invalid(format!("worker_heartbeat exceeds {LARGEST} bytes")));
+    if MAX_HEARTBEAT_SIZE < heartbeat.encoded_len() {
+        return Err(Error::invalid(format!("worker_heartbeat exceeds {MAX_HEARTBEAT_SIZE} bytes")));
     }
     Ok(())
 }
 
 /// Whether a worker's polls are cancelled when it shuts down.
-pub(super) fn ends_polls(frontend: &Frontend, namespace: &str) -> bool {
-    frontend.is_enabled(Setting::EndPolls, namespace)
+pub(super) fn cancels_polls_on_shutdown(frontend: &Frontend, namespace: &str) -> bool {
+    frontend.is_enabled(Setting::CancelPollsOnShutdown, namespace)
 }
 
 /// Handles a worker's shutdown. The worker may have polled on any host, here and in the active cluster, so all are
@@ -51,23 +51,25 @@ pub(crate) async fn shutdown(
     if !request.sticky_task_queue.is_empty() {
         frontend.matching.shutdown_worker(call.id(), &request.sticky_task_queue);
     }
-    if !call.caller.is_inside {
-        if let Some(cluster) = frontend.elsewhere(call.caller, call.namespace)
+    if !call.caller.is_internal {
+        if let Some(cluster) = frontend.forwarding_target(call.caller, call.namespace)
             && let Err(status) = frontend.forward(call.caller, &cluster, call.id()).await
         {
             tracing::debug!(%cluster, %status, "failed to notify the active cluster of a worker's shutdown");
         }
         for host in frontend.hosts.iter().flat_map(|hosts| hosts.others(Service::Matching)) {
-            if let Err(error) = frontend.pass(&host, call.caller).await {
+            if let Err(error) = frontend.forward_to_host(&host, call.caller).await {
                 tracing::debug!(host = host.member().address, ?error, "failed to notify a host of a worker's shutdown");
             }
         }
     }
     if let Some(heartbeat) = request.worker_heartbeat {
-        frontend.workers.hear(frontend.now(), call.id(), heartbeat);
+        frontend.workers.record_heartbeat(frontend.now(), call.id(), heartbeat);
     }
-    if (1..=call.sizes.id).contains(&request.worker_instance_key.len()) && ends_polls(frontend, &call.namespace.name) {
-        frontend.workers.see_off((call.id(), request.worker_instance_key));
+    if (1..=call.sizes.id).contains(&request.worker_instance_key.len())
+        && cancels_polls_on_shutdown(frontend, &call.namespace.name)
+    {
+        frontend.workers.record_shutdown((call.id(), request.worker_instance_key));
     }
     Ok(api::ShutdownWorkerResponse {})
 }
@@ -82,7 +84,7 @@ pub(crate) async fn describe(
         .workers
         .get(frontend.now(), &key)
         .ok_or_else(|| Error::not_found(format!("Worker {} not found", key.1)))?;
-    Ok(api::DescribeWorkerResponse { worker_info: Some(whole(&found)) })
+    Ok(api::DescribeWorkerResponse { worker_info: Some(full_info(&found)) })
 }
 
 #[allow(deprecated, reason = "tools still read the full heartbeats")]
@@ -96,8 +98,8 @@ pub(crate) async fn list(
     let found = find(frontend, call, &request.query, request.include_system_workers, first)?;
     let (page, rest) = found.split_at(found.len().min(validation::page_size(request.page_size)));
     Ok(api::ListWorkersResponse {
-        workers_info: page.iter().map(|worker| whole(worker)).collect(),
-        workers: page.iter().map(|worker| short(worker.as_ref().clone())).collect(),
+        workers_info: page.iter().map(|worker| full_info(worker)).collect(),
+        workers: page.iter().map(|worker| list_info(worker.as_ref().clone())).collect(),
         next_page_token: rest.first().map(|next| next.worker_instance_key.clone().into()).unwrap_or_default(),
     })
 }
@@ -118,8 +120,8 @@ fn find(
     with_system: bool,
     first: String,
 ) -> Result<Vec<Arc<WorkerHeartbeat>>, Error> {
-    let texts = (1..).zip(TEXTS).map(|(number, name)| (format!("Keyword{number:02}"), name.to_owned()));
-    let names: BTreeMap<_, _> = texts.chain([("Datetime01".into(), "HeartbeatTime".into())]).collect();
+    let keywords = (1..).zip(KEYWORD_ATTRIBUTES).map(|(number, name)| (format!("Keyword{number:02}"), name.to_owned()));
+    let names: BTreeMap<_, _> = keywords.chain([("Datetime01".into(), "HeartbeatTime".into())]).collect();
     let query = filter::parse(query, Names::new(&names)).map_err(Error::invalid)?;
     if query.group_by.is_some() || !query.order_by.is_empty() {
         return Err(Error::invalid("query cannot group or order workers"));
@@ -133,7 +135,7 @@ fn find(
 }
 
 /// The string attributes that worker queries support, in addition to the times and `TaskQueue`.
-const TEXTS: [&str; 9] = [
+const KEYWORD_ATTRIBUTES: [&str; 9] = [
     "WorkerInstanceKey",
     "WorkerIdentity",
     "HostName",
@@ -163,11 +165,11 @@ fn value(worker: &WorkerHeartbeat, name: &str) -> Option<Value> {
     (!text.is_empty()).then(|| Value::Text(text.clone()))
 }
 
-fn whole(worker: &WorkerHeartbeat) -> WorkerInfo {
+fn full_info(worker: &WorkerHeartbeat) -> WorkerInfo {
     WorkerInfo { worker_heartbeat: Some(worker.clone()) }
 }
 
-fn short(worker: WorkerHeartbeat) -> WorkerListInfo {
+fn list_info(worker: WorkerHeartbeat) -> WorkerListInfo {
     let host = worker.host_info.unwrap_or_default();
     WorkerListInfo {
         worker_instance_key: worker.worker_instance_key,
@@ -187,4 +189,4 @@ fn short(worker: WorkerHeartbeat) -> WorkerListInfo {
 }
 
 /// Maximum size of one heartbeat, in bytes.
-const LARGEST: usize = 64 << 10;
+const MAX_HEARTBEAT_SIZE: usize = 64 << 10;

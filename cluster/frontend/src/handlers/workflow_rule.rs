@@ -11,20 +11,20 @@ use proto::{
 };
 use replicator::{
     io::Failure,
-    routing::{is_in_force, later},
+    routing::{is_in_force, next_change_time},
 };
 
 use super::{Call, deployment::change};
-use crate::{errors::Error, frontend::Frontend, rule_texts};
+use crate::{errors::Error, frontend::Frontend, rule_compiler};
 
 pub(crate) async fn create(
     frontend: &Frontend,
     call: Call<'_>,
     request: api::CreateWorkflowRuleRequest,
 ) -> Result<api::CreateWorkflowRuleResponse, Error> {
-    require(frontend, call)?;
-    if LARGEST < request.encoded_len() {
-        return Err(Error::invalid(format!("spec and description exceed {LARGEST} bytes")));
+    require_enabled(frontend, call)?;
+    if MAX_RULE_SIZE < request.encoded_len() {
+        return Err(Error::invalid(format!("spec and description exceed {MAX_RULE_SIZE} bytes")));
     }
     if request.force_scan {
         return Err(Error::invalid(
@@ -32,7 +32,7 @@ pub(crate) async fn create(
         ));
     }
     let spec = request.spec.ok_or_else(|| Error::invalid("spec is not set"))?;
-    let (id, test, now) = (spec.id.clone(), Some(test_of(call, &spec)?), frontend.now());
+    let (id, test, now) = (spec.id.clone(), Some(compile_spec(call, &spec)?), frontend.now());
     let rule = Some(WorkflowRule {
         create_time: Some(now.into()),
         spec: Some(spec),
@@ -42,24 +42,24 @@ pub(crate) async fn create(
     let new = Rule { changed: 0, rule, test, request_id: request.request_id };
     let create = move |record: &mut Record| {
         for expired in record.rules.values_mut().filter(|entry| entry.rule.is_some() && !is_in_force(entry, now)) {
-            *expired = Rule { changed: later(expired.changed, now), ..Rule::default() };
+            *expired = Rule { changed: next_change_time(expired.changed, now), ..Rule::default() };
         }
         let count = record.rules.values().filter(|entry| entry.rule.is_some()).count();
         let entry = record.rules.entry(id.clone()).or_default();
         match entry.rule {
             Some(_) if !new.request_id.is_empty() && entry.request_id == new.request_id => {}
             Some(_) => return Err(Error::invalid("a workflow rule with this spec.id already exists")),
-            None if MOST <= count => {
-                return Err(Error::invalid(format!("a namespace may have at most {MOST} workflow rules")));
+            None if MAX_RULES <= count => {
+                return Err(Error::invalid(format!("a namespace may have at most {MAX_RULES} workflow rules")));
             }
-            None => *entry = Rule { changed: later(entry.changed, now), ..new.clone() },
+            None => *entry = Rule { changed: next_change_time(entry.changed, now), ..new.clone() },
         }
         Ok(api::CreateWorkflowRuleResponse { rule: entry.rule.clone(), ..Default::default() })
     };
     change(frontend, call, create).await
 }
 
-fn test_of(call: Call<'_>, spec: &WorkflowRuleSpec) -> Result<Test, Error> {
+fn compile_spec(call: Call<'_>, spec: &WorkflowRuleSpec) -> Result<Test, Error> {
     if !(1..=call.sizes.id).contains(&spec.id.len()) {
         return Err(Error::invalid(format!("spec.id must have 1 to {} bytes", call.sizes.id)));
     }
@@ -68,7 +68,7 @@ fn test_of(call: Call<'_>, spec: &WorkflowRuleSpec) -> Result<Test, Error> {
     }
     match &spec.trigger {
         Some(Trigger::ActivityStart(start)) if !start.predicate.trim().is_empty() => {
-            rule_texts::test(&spec.visibility_query, &start.predicate)
+            rule_compiler::compile(&spec.visibility_query, &start.predicate)
         }
         _ => Err(Error::invalid("spec.activity_start.predicate is not set")),
     }
@@ -79,10 +79,10 @@ pub(crate) async fn describe(
     call: Call<'_>,
     request: api::DescribeWorkflowRuleRequest,
 ) -> Result<api::DescribeWorkflowRuleResponse, Error> {
-    require(frontend, call)?;
+    require_enabled(frontend, call)?;
     let routing = frontend.namespaces.routing(call.id());
     let entry = routing.record().rules.get(&request.rule_id).filter(|entry| is_in_force(entry, frontend.now()));
-    Ok(api::DescribeWorkflowRuleResponse { rule: entry.ok_or_else(unknown)?.rule.clone() })
+    Ok(api::DescribeWorkflowRuleResponse { rule: entry.ok_or_else(unknown_rule)?.rule.clone() })
 }
 
 pub(crate) async fn list(
@@ -90,7 +90,7 @@ pub(crate) async fn list(
     call: Call<'_>,
     _: api::ListWorkflowRulesRequest,
 ) -> Result<api::ListWorkflowRulesResponse, Error> {
-    require(frontend, call)?;
+    require_enabled(frontend, call)?;
     let rules =
         frontend.namespaces.routing(call.id()).rules(frontend.now()).filter_map(|entry| entry.rule.clone()).collect();
     Ok(api::ListWorkflowRulesResponse { rules, ..Default::default() })
@@ -101,22 +101,23 @@ pub(crate) async fn delete(
     call: Call<'_>,
     request: api::DeleteWorkflowRuleRequest,
 ) -> Result<api::DeleteWorkflowRuleResponse, Error> {
-    require(frontend, call)?;
+    require_enabled(frontend, call)?;
     let now = frontend.now();
     let delete = move |record: &mut Record| {
-        let entry = record.rules.get_mut(&request.rule_id).filter(|entry| entry.rule.is_some()).ok_or_else(unknown)?;
-        *entry = Rule { changed: later(entry.changed, now), ..Rule::default() };
+        let entry =
+            record.rules.get_mut(&request.rule_id).filter(|entry| entry.rule.is_some()).ok_or_else(unknown_rule)?;
+        *entry = Rule { changed: next_change_time(entry.changed, now), ..Rule::default() };
         Ok(api::DeleteWorkflowRuleResponse::default())
     };
     change(frontend, call, delete).await
 }
 
 /// The error for an unknown rule, with the same status code as Temporal's server.
-fn unknown() -> Error {
+fn unknown_rule() -> Error {
     Error::invalid("no workflow rule has this rule_id")
 }
 
-fn require(frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
+fn require_enabled(frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
     if frontend.is_enabled(Setting::WorkflowRules, &call.namespace.name) {
         return Ok(());
     }
@@ -125,7 +126,7 @@ fn require(frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
 }
 
 /// Maximum number of rules per namespace.
-const MOST: usize = 10;
+const MAX_RULES: usize = 10;
 
 /// Maximum size of a rule, in bytes.
-const LARGEST: usize = 8 << 10;
+const MAX_RULE_SIZE: usize = 8 << 10;

@@ -17,7 +17,7 @@ use replicator::{
 
 use super::{
     Check,
-    limits::{Sizes, blob, identity, links, request_id},
+    limits::{SizeLimits, blob, identity, links, request_id},
     priority::priority,
     queue::task_queue,
     refuse,
@@ -31,8 +31,8 @@ pub(crate) fn by_id(
     workflow_id: &str,
     run_id: &str,
     activity_id: &str,
-    who: &str,
-    sizes: Sizes,
+    caller_identity: &str,
+    sizes: SizeLimits,
 ) -> Result<(WorkflowKey, Option<RunId>), Error> {
     let run = match run_id {
         "" => None,
@@ -41,7 +41,7 @@ pub(crate) fn by_id(
     if activity_id.is_empty() {
         return Err(Error::invalid("ActivityId is not set on request."));
     }
-    identity(who, sizes)?;
+    identity(caller_identity, sizes)?;
     // No workflow id means a standalone activity.
     let workflow = match workflow_id {
         "" => activity::workflow_id(activity_id).as_str().into(),
@@ -51,7 +51,7 @@ pub(crate) fn by_id(
 }
 
 /// Validates the start of a standalone activity. The core checks the rest.
-pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes: Sizes) -> Check {
+pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes: SizeLimits) -> Check {
     if request.activity_id.is_empty() {
         return refuse("activityId is not set");
     }
@@ -79,9 +79,9 @@ pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes
 }
 
 /// Validates the request id, identity and reason of a command on a standalone activity.
-pub(crate) fn order(request: &str, who: &str, reason: &str, sizes: Sizes) -> Check {
+pub(crate) fn command_fields(request: &str, caller_identity: &str, reason: &str, sizes: SizeLimits) -> Check {
     request_id(request, sizes)?;
-    identity(who, sizes)?;
+    identity(caller_identity, sizes)?;
     if sizes.id < reason.len() { refuse("reason exceeds length limit.") } else { Ok(()) }
 }
 
@@ -94,15 +94,15 @@ pub(crate) fn activity_failure(failure: Option<&Failure>) -> Check {
 }
 
 /// The failure that replaces oversized payloads; `None` if they are within the limit.
-pub(crate) fn fail_too_large(text: &str, payloads: Option<&Payloads>, sizes: Sizes) -> Option<Failure> {
+pub(crate) fn fail_too_large(text: &str, payloads: Option<&Payloads>, sizes: SizeLimits) -> Option<Failure> {
     payloads.filter(|payloads| sizes.blob < payloads.encoded_len()).map(|_| too_large(text, None))
 }
 
 /// The failure that replaces an oversized failure; `None` if it is within the limit.
-pub(crate) fn shrink(failure: Option<&Failure>, sizes: Sizes) -> Option<Failure> {
+pub(crate) fn shrink(failure: Option<&Failure>, sizes: SizeLimits) -> Option<Failure> {
     let failure = failure.filter(|failure| sizes.blob < failure.encoded_len())?;
     let mut message = failure.message.clone();
-    message.truncate(message.floor_char_boundary(KEPT_TEXT));
+    message.truncate(message.floor_char_boundary(MAX_KEPT_MESSAGE));
     let cause = Failure { message, source: failure.source.clone(), ..Default::default() };
     Some(too_large("Failure exceeds size limit.", Some(cause)))
 }
@@ -126,7 +126,7 @@ pub(crate) const HEARTBEAT_TOO_LARGE: &str = "Heartbeat details exceed size limi
 pub(crate) const CANCEL_TOO_LARGE: &str = "Cancel details exceed size limit.";
 
 /// How many bytes of an oversized failure's message are kept.
-const KEPT_TEXT: usize = 4096;
+const MAX_KEPT_MESSAGE: usize = 4096;
 
 #[cfg(test)]
 mod tests {
@@ -138,14 +138,14 @@ mod tests {
 
     use super::{super::text, *};
 
-    fn usual() -> Sizes {
-        Sizes::default()
+    fn defaults() -> SizeLimits {
+        SizeLimits::default()
     }
 
     #[test]
     fn activities_by_id() {
-        let check = |workflow: &str, run: &str, activity: &str, who: &str, expected: Option<&str>| {
-            let outcome = by_id(NamespaceId::from_bytes([7; 16]), workflow, run, activity, who, usual());
+        let check = |workflow: &str, run: &str, activity: &str, caller_identity: &str, expected: Option<&str>| {
+            let outcome = by_id(NamespaceId::from_bytes([7; 16]), workflow, run, activity, caller_identity, defaults());
             let found = outcome.err().map(|error| Status::from(error).message().to_owned());
             assert_eq!(found.as_deref(), expected);
         };
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_of_applications() {
+    fn only_application_failures_are_accepted() {
         let check = |info: Option<FailureInfo>, expected: Option<&str>| {
             let failure = Failure { failure_info: info, ..Default::default() };
             assert_eq!(text(activity_failure(Some(&failure))).as_deref(), expected);
@@ -171,18 +171,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_is_replaced() {
+    fn oversized_payloads_and_failures_are_replaced() {
         let payloads = |len| Payloads { payloads: vec![Payload { data: vec![0; len].into(), ..Default::default() }] };
-        assert_eq!(fail_too_large(RESULT_TOO_LARGE, Some(&payloads(10)), usual()), None);
-        assert_eq!(fail_too_large(RESULT_TOO_LARGE, None, usual()), None);
-        let failure = fail_too_large(RESULT_TOO_LARGE, Some(&payloads(usual().blob)), usual()).unwrap();
+        assert_eq!(fail_too_large(RESULT_TOO_LARGE, Some(&payloads(10)), defaults()), None);
+        assert_eq!(fail_too_large(RESULT_TOO_LARGE, None, defaults()), None);
+        let failure = fail_too_large(RESULT_TOO_LARGE, Some(&payloads(defaults().blob)), defaults()).unwrap();
         assert_eq!(failure.message, RESULT_TOO_LARGE);
         let info = ServerFailureInfo { non_retryable: true };
         assert_eq!(failure.failure_info, Some(FailureInfo::ServerFailureInfo(info)));
 
-        assert_eq!(shrink(Some(&Failure { message: "small".into(), ..Default::default() }), usual()), None);
-        let large = Failure { message: "é".repeat(usual().blob), source: "PythonSDK".into(), ..Default::default() };
-        let failure = shrink(Some(&large), usual()).unwrap();
+        assert_eq!(shrink(Some(&Failure { message: "small".into(), ..Default::default() }), defaults()), None);
+        let large = Failure { message: "é".repeat(defaults().blob), source: "PythonSDK".into(), ..Default::default() };
+        let failure = shrink(Some(&large), defaults()).unwrap();
         assert_eq!(failure.message, "Failure exceeds size limit.");
         let cause = failure.cause.unwrap();
         assert_eq!((cause.message.len(), cause.source.as_str()), (4096, "PythonSDK"));

@@ -9,7 +9,7 @@ use crate::rates::Limits;
 
 /// Size limits for the parts of a request, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Sizes {
+pub(crate) struct SizeLimits {
     /// Ids and names.
     pub(crate) id: usize,
     /// Payloads of one call.
@@ -22,23 +22,23 @@ pub(crate) struct Sizes {
     pub(crate) memo_warning: usize,
 }
 
-impl Default for Sizes {
+impl Default for SizeLimits {
     fn default() -> Self {
         Self { id: MAX_ID, blob: MAX_BLOB, blob_warning: usize::MAX, memo: MAX_BLOB, memo_warning: usize::MAX }
     }
 }
 
-impl Sizes {
+impl SizeLimits {
     /// The current limits of a namespace, with defaults for those that are not set.
-    pub(crate) fn of(limits: &Limits, namespace: &str) -> Self {
-        let usual = Self::default();
-        let said = |setting, usual| limits(setting, namespace).map_or(usual, |size| size as usize);
+    pub(crate) fn for_namespace(limits: &Limits, namespace: &str) -> Self {
+        let defaults = Self::default();
+        let configured = |setting, defaults| limits(setting, namespace).map_or(defaults, |size| size as usize);
         Self {
-            id: said(Setting::IdLength, usual.id),
-            blob: said(Setting::BlobSize, usual.blob),
-            blob_warning: said(Setting::BlobWarning, usual.blob_warning),
-            memo: said(Setting::MemoSize, usual.memo),
-            memo_warning: said(Setting::MemoWarning, usual.memo_warning),
+            id: configured(Setting::IdLength, defaults.id),
+            blob: configured(Setting::BlobSize, defaults.blob),
+            blob_warning: configured(Setting::BlobWarning, defaults.blob_warning),
+            memo: configured(Setting::MemoSize, defaults.memo),
+            memo_warning: configured(Setting::MemoWarning, defaults.memo_warning),
         }
     }
 }
@@ -50,24 +50,24 @@ const MAX_ID: usize = 1000;
 const MAX_BLOB: usize = 2 * 1024 * 1024;
 
 /// Maximum and default number of events or runs per page.
-const MAX_EVENTS: usize = 256;
+const MAX_PAGE_SIZE: usize = 256;
 
 const MAX_LINKS: usize = 10;
 
 const MAX_LINK: usize = 4000;
 
 /// The identity of the caller.
-pub(crate) fn identity(identity: &str, sizes: Sizes) -> Check {
+pub(crate) fn identity(identity: &str, sizes: SizeLimits) -> Check {
     if sizes.id < identity.len() { refuse("Identity length exceeds limit.") } else { Ok(()) }
 }
 
 /// The caller's id for the request.
-pub(crate) fn request_id(id: &str, sizes: Sizes) -> Check {
+pub(crate) fn request_id(id: &str, sizes: SizeLimits) -> Check {
     if sizes.id < id.len() { refuse("RequestId length exceeds limit.") } else { Ok(()) }
 }
 
 /// Payloads, or a message that contains payloads.
-pub(crate) fn blob(message: Option<&impl Message>, sizes: Sizes) -> Check {
+pub(crate) fn blob(message: Option<&impl Message>, sizes: SizeLimits) -> Check {
     let size = message.map_or(0, Message::encoded_len);
     if sizes.blob < size {
         return refuse("Blob data size exceeds limit.");
@@ -79,7 +79,7 @@ pub(crate) fn blob(message: Option<&impl Message>, sizes: Sizes) -> Check {
 }
 
 /// A memo.
-pub(super) fn memo(memo: Option<&Memo>, sizes: Sizes) -> Check {
+pub(super) fn memo(memo: Option<&Memo>, sizes: SizeLimits) -> Check {
     let size = memo.map_or(0, Message::encoded_len);
     if sizes.memo < size {
         return refuse("Memo size exceeds limit.");
@@ -122,10 +122,10 @@ pub(super) fn links(links: &[Link]) -> Check {
 }
 
 /// The effective page size. Any requested number is accepted.
-pub(crate) fn page_size(asked: i32) -> usize {
-    match usize::try_from(asked) {
-        Ok(size @ 1..=MAX_EVENTS) => size,
-        _ => MAX_EVENTS,
+pub(crate) fn page_size(requested: i32) -> usize {
+    match usize::try_from(requested) {
+        Ok(size @ 1..=MAX_PAGE_SIZE) => size,
+        _ => MAX_PAGE_SIZE,
     }
 }
 
@@ -137,21 +137,21 @@ mod tests {
 
     use super::{super::text, *};
 
-    fn usual() -> Sizes {
-        Sizes::default()
+    fn defaults() -> SizeLimits {
+        SizeLimits::default()
     }
 
     #[test]
-    fn sizes_are_as_somebody_says() {
+    fn size_limits_follow_the_settings() {
         let limits: Limits = Arc::new(|setting, namespace| match (setting, namespace) {
             (Setting::BlobSize, "small") => Some(5),
             (Setting::BlobWarning, "small") => Some(3),
             (Setting::IdLength, _) => Some(20),
             _ => None,
         });
-        assert_eq!(Sizes::of(&limits, "other"), Sizes { id: 20, ..usual() });
-        let small = Sizes::of(&limits, "small");
-        assert_eq!(small, Sizes { id: 20, blob: 5, blob_warning: 3, ..usual() });
+        assert_eq!(SizeLimits::for_namespace(&limits, "other"), SizeLimits { id: 20, ..defaults() });
+        let small = SizeLimits::for_namespace(&limits, "small");
+        assert_eq!(small, SizeLimits { id: 20, blob: 5, blob_warning: 3, ..defaults() });
         let payloads = |len| Payloads { payloads: vec![Payload { data: vec![0; len].into(), ..Default::default() }] };
         assert_eq!(text(blob(Some(&payloads(1)), small)), None, "logged");
         assert_eq!(text(blob(Some(&payloads(2)), small)).as_deref(), Some("Blob data size exceeds limit."));
@@ -160,26 +160,29 @@ mod tests {
     #[test]
     fn lengths_count_bytes() {
         let limit = "é".repeat(500);
-        assert_eq!(text(identity(&limit, usual())), None);
-        assert_eq!(text(identity(&(limit.clone() + "x"), usual())).as_deref(), Some("Identity length exceeds limit."));
-        assert_eq!(text(request_id(&limit, usual())), None);
-        assert_eq!(text(request_id(&(limit + "x"), usual())).as_deref(), Some("RequestId length exceeds limit."));
+        assert_eq!(text(identity(&limit, defaults())), None);
+        assert_eq!(
+            text(identity(&(limit.clone() + "x"), defaults())).as_deref(),
+            Some("Identity length exceeds limit.")
+        );
+        assert_eq!(text(request_id(&limit, defaults())), None);
+        assert_eq!(text(request_id(&(limit + "x"), defaults())).as_deref(), Some("RequestId length exceeds limit."));
     }
 
     #[test]
     fn sizes_count_the_message() {
         let payload = |len| Payload { data: vec![0; len].into(), ..Default::default() };
         let payloads = |len| Payloads { payloads: vec![payload(len)] };
-        assert_eq!(text(blob(None::<&Payloads>, usual())), None);
-        assert_eq!(text(blob(Some(&payloads(MAX_BLOB - 10)), usual())), None);
-        assert_eq!(text(blob(Some(&payloads(MAX_BLOB)), usual())).as_deref(), Some("Blob data size exceeds limit."));
+        assert_eq!(text(blob(None::<&Payloads>, defaults())), None);
+        assert_eq!(text(blob(Some(&payloads(MAX_BLOB - 10)), defaults())), None);
+        assert_eq!(text(blob(Some(&payloads(MAX_BLOB)), defaults())).as_deref(), Some("Blob data size exceeds limit."));
         let notes = |len| Memo { fields: BTreeMap::from([("a".into(), payload(len))]) };
-        assert_eq!(text(memo(Some(&notes(MAX_BLOB - 20)), usual())), None);
-        assert_eq!(text(memo(Some(&notes(MAX_BLOB)), usual())).as_deref(), Some("Memo size exceeds limit."));
+        assert_eq!(text(memo(Some(&notes(MAX_BLOB - 20)), defaults())), None);
+        assert_eq!(text(memo(Some(&notes(MAX_BLOB)), defaults())).as_deref(), Some("Memo size exceeds limit."));
     }
 
     #[test]
-    fn links_are_few_short_and_whole() {
+    fn links_are_checked_for_count_size_and_completeness() {
         let event = |namespace: &str, workflow: &str, run: &str| Link {
             variant: Some(Variant::WorkflowEvent(link::WorkflowEvent {
                 namespace: namespace.into(),
@@ -203,8 +206,8 @@ mod tests {
 
     #[test]
     fn page_sizes() {
-        for (asked, expected) in [(0, 256), (-1, 256), (1, 1), (256, 256), (257, 256), (i32::MAX, 256)] {
-            assert_eq!(page_size(asked), expected);
+        for (requested, expected) in [(0, 256), (-1, 256), (1, 1), (256, 256), (257, 256), (i32::MAX, 256)] {
+            assert_eq!(page_size(requested), expected);
         }
     }
 }

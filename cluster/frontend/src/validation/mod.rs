@@ -22,11 +22,11 @@ mod update_with_start;
 
 pub(crate) use crate::validation::{
     activity::{
-        CANCEL_TOO_LARGE, HEARTBEAT_TOO_LARGE, RESULT_TOO_LARGE, activity_failure, by_id, fail_too_large, order,
-        shrink, standalone_activity,
+        CANCEL_TOO_LARGE, HEARTBEAT_TOO_LARGE, RESULT_TOO_LARGE, activity_failure, by_id, command_fields,
+        fail_too_large, shrink, standalone_activity,
     },
     execution::{chain, execution},
-    limits::{Sizes, blob, identity, page_size, request_id},
+    limits::{SizeLimits, blob, identity, page_size, request_id},
     nexus::{callbacks, operation_id, operation_token, standalone_operation},
     pause::pause,
     poll::{build_id, deployment, deployment_name, poll},

@@ -6,32 +6,32 @@ use proto::temporal::api::{
     enums::v1::{NexusOperationIdConflictPolicy, NexusOperationIdReusePolicy},
     workflowservice::v1::StartNexusOperationExecutionRequest,
 };
-use replicator::nexus::{LONGEST_TOKEN, PREFIX, SYSTEM_URL};
+use replicator::nexus::{MAX_TOKEN_LENGTH, PREFIX, SYSTEM_URL};
 
 use super::{
-    Check,
-    limits::{Sizes, blob, links},
-    order, refuse,
+    Check, command_fields,
+    limits::{SizeLimits, blob, links},
+    refuse,
 };
-use crate::frontend::Allowed;
+use crate::frontend::AllowedDestinations;
 
 /// Validates callbacks for a namespace, and lowercases their header names.
-pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &Allowed, namespace: &str) -> Check {
+pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &AllowedDestinations, namespace: &str) -> Check {
     for callback in callbacks {
         links(&callback.links)?;
         let Some(Variant::Nexus(to)) = &mut callback.variant else {
             return refuse("completion_callbacks: only the variant nexus is supported");
         };
-        if LONGEST_URL < to.url.len() {
-            return refuse(format!("invalid url: url length longer than max length allowed of {LONGEST_URL}"));
+        if MAX_URL_LENGTH < to.url.len() {
+            return refuse(format!("invalid url: url length longer than max length allowed of {MAX_URL_LENGTH}"));
         }
         if to.url != SYSTEM_URL
-            && let Err(why) = allowed().check_url(namespace, &to.url)
+            && let Err(reason) = allowed().check_url(namespace, &to.url)
         {
-            return refuse(format!("invalid url: {why}"));
+            return refuse(format!("invalid url: {reason}"));
         }
-        if LARGEST_HEADER < to.header.iter().map(|(name, value)| name.len() + value.len()).sum() {
-            return refuse(format!("invalid header: header size longer than max allowed size of {LARGEST_HEADER}"));
+        if MAX_HEADER_SIZE < to.header.iter().map(|(name, value)| name.len() + value.len()).sum() {
+            return refuse(format!("invalid header: header size longer than max allowed size of {MAX_HEADER_SIZE}"));
         }
         to.header =
             std::mem::take(&mut to.header).into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
@@ -41,24 +41,24 @@ pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &Allowed, namespace
 
 /// The token by which a handler identifies an operation.
 pub(crate) fn operation_token(token: &str) -> Check {
-    if token.len() <= LONGEST_TOKEN {
+    if token.len() <= MAX_TOKEN_LENGTH {
         return Ok(());
     }
-    refuse(format!("operation token length exceeds allowed limit ({}/{LONGEST_TOKEN})", token.len()))
+    refuse(format!("operation token length exceeds allowed limit ({}/{MAX_TOKEN_LENGTH})", token.len()))
 }
 
 /// The id of a standalone operation. It has to fit into a workflow id.
-pub(crate) fn operation_id(id: &str, sizes: Sizes) -> Check {
-    let most = sizes.id.saturating_sub(PREFIX.len());
+pub(crate) fn operation_id(id: &str, sizes: SizeLimits) -> Check {
+    let max = sizes.id.saturating_sub(PREFIX.len());
     match id.len() {
         0 => refuse("operation_id is required"),
-        length if most < length => refuse(format!("operation_id exceeds length limit. Length={length} Limit={most}")),
+        length if max < length => refuse(format!("operation_id exceeds length limit. Length={length} Limit={max}")),
         _ => Ok(()),
     }
 }
 
 /// The start of a standalone operation.
-pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest, sizes: Sizes) -> Check {
+pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest, sizes: SizeLimits) -> Check {
     for (field, name) in
         [("endpoint", &request.endpoint), ("service", &request.service), ("operation", &request.operation)]
     {
@@ -66,17 +66,17 @@ pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest
             return refuse(format!("{field} is required"));
         }
     }
-    order(&request.request_id, &request.identity, "", sizes)?;
+    command_fields(&request.request_id, &request.identity, "", sizes)?;
     if NexusOperationIdReusePolicy::try_from(request.id_reuse_policy).is_err() {
         return refuse(format!("unsupported id_reuse_policy: {}", request.id_reuse_policy));
     }
     if NexusOperationIdConflictPolicy::try_from(request.id_conflict_policy).is_err() {
         return refuse(format!("unsupported id_conflict_policy: {}", request.id_conflict_policy));
     }
-    if let Some(said) = &request.user_metadata {
-        for (field, text, most) in [("summary", &said.summary, 400), ("details", &said.details, 20_000)] {
-            if most < text.as_ref().map_or(0, Message::encoded_len) {
-                return refuse(format!("user_metadata.{field} exceeds size limit of {most}"));
+    if let Some(metadata) = &request.user_metadata {
+        for (field, text, max) in [("summary", &metadata.summary, 400), ("details", &metadata.details, 20_000)] {
+            if max < text.as_ref().map_or(0, Message::encoded_len) {
+                return refuse(format!("user_metadata.{field} exceeds size limit of {max}"));
             }
         }
     }
@@ -85,5 +85,5 @@ pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest
 }
 
 /// Maximum size of a callback's URL, and of all its headers, in bytes.
-const LONGEST_URL: usize = 1000;
-const LARGEST_HEADER: usize = 8192;
+const MAX_URL_LENGTH: usize = 1000;
+const MAX_HEADER_SIZE: usize = 8192;

@@ -3,7 +3,7 @@
 use proto::temporal::api::common::v1::WorkflowExecution;
 use replicator::ids::{NamespaceId, RunId, WorkflowKey};
 
-use super::Sizes;
+use super::SizeLimits;
 use crate::errors::Error;
 
 /// The workflow and, if one is named, the run. `texts`: reason, identity and request id.
@@ -11,7 +11,7 @@ pub(crate) fn pause(
     namespace: NamespaceId,
     named: &WorkflowExecution,
     texts: [&String; 3],
-    sizes: Sizes,
+    sizes: SizeLimits,
 ) -> Result<(WorkflowKey, Option<RunId>), Error> {
     if named.workflow_id.is_empty() {
         return Err(Error::invalid("Can't load workflow execution.  WorkflowId not set."));

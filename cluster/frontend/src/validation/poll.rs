@@ -8,7 +8,7 @@ use replicator::routing::Version;
 
 use super::{
     Check,
-    limits::{Sizes, identity},
+    limits::{SizeLimits, identity},
     queue::task_queue,
     refuse,
 };
@@ -17,17 +17,17 @@ use crate::errors::Error;
 /// A poll: the worker and its queue.
 pub(crate) fn poll(
     queue: Option<&TaskQueue>,
-    who: &str,
+    caller_identity: &str,
     deployment_options: Option<&WorkerDeploymentOptions>,
     version: Option<&WorkerVersionCapabilities>,
-    sizes: Sizes,
+    sizes: SizeLimits,
 ) -> Check {
     task_queue(queue, sizes)?;
-    identity(who, sizes)?;
+    identity(caller_identity, sizes)?;
     deployment(deployment_options)?;
     match version {
         // Some SDKs set both fields.
-        _ if Version::of_worker(deployment_options).is_some() => Ok(()),
+        _ if Version::from_deployment_options(deployment_options).is_some() => Ok(()),
         Some(version) if version.use_versioning && version.build_id.is_empty() => {
             refuse("WorkerVersionStamp must be present if UseVersioning is true.")
         }
@@ -87,7 +87,7 @@ mod tests {
                     use_versioning,
                     ..Default::default()
                 });
-                let outcome = poll(Some(&queue), "me", options.as_ref(), version.as_ref(), Sizes::default());
+                let outcome = poll(Some(&queue), "me", options.as_ref(), version.as_ref(), SizeLimits::default());
                 assert_eq!(outcome.err().map(|error| Status::from(error).code()), expected, "{options:?} {version:?}");
             };
         let options = |name: &str, build_id: &str, mode: WorkerVersioningMode| {

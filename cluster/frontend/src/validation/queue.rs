@@ -2,10 +2,10 @@
 
 use proto::temporal::api::{enums::v1::TaskQueueKind, taskqueue::v1::TaskQueue};
 
-use super::{Check, limits::Sizes, refuse};
+use super::{Check, limits::SizeLimits, refuse};
 
 /// A task queue in a request. A sticky one also has the name of its normal queue.
-pub(crate) fn task_queue(queue: Option<&TaskQueue>, sizes: Sizes) -> Check {
+pub(crate) fn task_queue(queue: Option<&TaskQueue>, sizes: SizeLimits) -> Check {
     let Some(queue) = queue else { return refuse("taskQueue is not set") };
     if queue.name.is_empty() {
         return refuse("missing task queue name");
@@ -14,7 +14,7 @@ pub(crate) fn task_queue(queue: Option<&TaskQueue>, sizes: Sizes) -> Check {
     if queue.kind() == TaskQueueKind::Sticky { name(&queue.normal_name, sizes) } else { Ok(()) }
 }
 
-fn name(name: &str, sizes: Sizes) -> Check {
+fn name(name: &str, sizes: SizeLimits) -> Check {
     if sizes.id < name.len() {
         return refuse("taskQueue length exceeds limit");
     }
@@ -34,10 +34,10 @@ mod tests {
     fn queues() {
         let check = |name: &str, kind: TaskQueueKind, normal: &str, expected: Option<&str>| {
             let queue = TaskQueue { name: name.into(), kind: kind.into(), normal_name: normal.into() };
-            assert_eq!(text(task_queue(Some(&queue), Sizes::default())).as_deref(), expected, "{queue:?}");
+            assert_eq!(text(task_queue(Some(&queue), SizeLimits::default())).as_deref(), expected, "{queue:?}");
         };
         let long = "x".repeat(1001);
-        assert_eq!(text(task_queue(None, Sizes::default())).as_deref(), Some("taskQueue is not set"));
+        assert_eq!(text(task_queue(None, SizeLimits::default())).as_deref(), Some("taskQueue is not set"));
         check("", TaskQueueKind::Unspecified, "", Some("missing task queue name"));
         check("orders", TaskQueueKind::Normal, "", None);
         check(" ", TaskQueueKind::Normal, "", None);

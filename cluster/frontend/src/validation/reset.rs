@@ -5,7 +5,7 @@ use replicator::ids::{NamespaceId, RunId, WorkflowKey};
 
 use super::{
     execution,
-    limits::{Sizes, request_id},
+    limits::{SizeLimits, request_id},
 };
 use crate::errors::Error;
 
@@ -13,7 +13,7 @@ use crate::errors::Error;
 pub(crate) fn reset(
     namespace: NamespaceId,
     request: &ResetWorkflowExecutionRequest,
-    sizes: Sizes,
+    sizes: SizeLimits,
 ) -> Result<(WorkflowKey, Option<RunId>), Error> {
     let named = execution(namespace, request.workflow_execution.as_ref())?;
     if request.request_id.is_empty() {
@@ -33,7 +33,7 @@ mod tests {
     #[test]
     fn resets() {
         let check = |request: ResetWorkflowExecutionRequest, expected: Option<&str>| {
-            let refused = reset(NamespaceId::from_bytes([7; 16]), &request, Sizes::default()).err();
+            let refused = reset(NamespaceId::from_bytes([7; 16]), &request, SizeLimits::default()).err();
             assert_eq!(refused.map(|error| Status::from(error).message().to_owned()).as_deref(), expected);
         };
         let execution = Some(WorkflowExecution { workflow_id: "w".into(), run_id: String::new() });

@@ -11,23 +11,23 @@ use replicator::{
     workflow::request::check_start,
 };
 
-use super::{Check, limits::Sizes, refuse, start};
+use super::{Check, limits::SizeLimits, refuse, start};
 use crate::errors::Error;
 
 /// The id of a schedule.
-pub(crate) fn schedule_id(id: &str, sizes: Sizes) -> Check {
+pub(crate) fn schedule_id(id: &str, sizes: SizeLimits) -> Check {
     if id.is_empty() {
         return refuse("Can't load workflow execution.  WorkflowId not set.");
     }
-    let (length, most) = (schedule::workflow_id(id).len(), sizes.id);
-    if most < length {
-        return refuse(format!("WorkflowId exceeds maximum allowed length ({length}/{most})"));
+    let (length, max) = (schedule::workflow_id(id).len(), sizes.id);
+    if max < length {
+        return refuse(format!("WorkflowId exceeds maximum allowed length ({length}/{max})"));
     }
     Ok(())
 }
 
 /// A schedule.
-pub(crate) fn schedule(schedule: &mut Schedule, sizes: Sizes) -> Check {
+pub(crate) fn schedule(schedule: &mut Schedule, sizes: SizeLimits) -> Check {
     if let Some(Action::StartWorkflow(workflow)) = schedule.action.as_mut().and_then(|action| action.action.as_mut()) {
         if !workflow.cron_schedule.is_empty() {
             return refuse("Scheduled workflow must not contain CronSchedule");
@@ -37,7 +37,7 @@ pub(crate) fn schedule(schedule: &mut Schedule, sizes: Sizes) -> Check {
         }
         // The time of the action is appended to the workflow id.
         let mut request = StartWorkflowExecutionRequest {
-            workflow_id: format!("{}-{}", workflow.workflow_id, decide::text_of(replicator::time::Timestamp::ZERO)),
+            workflow_id: format!("{}-{}", workflow.workflow_id, decide::format_time(replicator::time::Timestamp::ZERO)),
             workflow_type: workflow.workflow_type.clone(),
             task_queue: workflow.task_queue.clone(),
             input: workflow.input.clone(),
@@ -63,8 +63,8 @@ pub(crate) fn schedule(schedule: &mut Schedule, sizes: Sizes) -> Check {
     let policies = schedule.policies.get_or_insert_default();
     policies.set_overlap_policy(overlap);
     policies.catchup_window = Some(match policies.catchup_window {
-        None => proto_duration(decide::CATCHUP_WINDOW),
-        Some(window) => proto_duration(duration(Some(&window)).max(decide::SHORTEST_CATCHUP_WINDOW)),
+        None => proto_duration(decide::DEFAULT_CATCHUP_WINDOW),
+        Some(window) => proto_duration(duration(Some(&window)).max(decide::MIN_CATCHUP_WINDOW)),
     });
     schedule.state.get_or_insert_default();
     Ok(())
@@ -99,17 +99,17 @@ mod tests {
             Some("Invalid schedule spec: CronString does not have 5-7 fields"),
         );
         assert_eq!(
-            text(schedule_id("", Sizes::default())).as_deref(),
+            text(schedule_id("", SizeLimits::default())).as_deref(),
             Some("Can't load workflow execution.  WorkflowId not set.")
         );
         let long = Some("WorkflowId exceeds maximum allowed length (1001/1000)");
-        assert_eq!(text(schedule_id(&"x".repeat(978), Sizes::default())).as_deref(), long);
+        assert_eq!(text(schedule_id(&"x".repeat(978), SizeLimits::default())).as_deref(), long);
     }
 
     #[test]
-    fn policies_are_written_out() {
+    fn default_policies_are_filled_in() {
         let mut given = Schedule::default();
-        schedule(&mut given, Sizes::default()).unwrap();
+        schedule(&mut given, SizeLimits::default()).unwrap();
         let policies = given.policies.unwrap();
         assert_eq!(policies.overlap_policy().as_str_name(), "SCHEDULE_OVERLAP_POLICY_SKIP");
         assert_eq!(policies.catchup_window.unwrap().seconds, 365 * 86_400);
@@ -127,6 +127,6 @@ mod tests {
         change(&mut workflow, &mut spec);
         let action = Some(ScheduleAction { action: Some(Action::StartWorkflow(workflow)) });
         let mut given = Schedule { spec: Some(spec), action, ..Schedule::default() };
-        assert_eq!(text(schedule(&mut given, Sizes::default())).as_deref(), expected);
+        assert_eq!(text(schedule(&mut given, SizeLimits::default())).as_deref(), expected);
     }
 }

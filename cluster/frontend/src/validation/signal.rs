@@ -4,12 +4,12 @@ use proto::temporal::api::workflowservice::v1::SignalWorkflowExecutionRequest;
 
 use super::{
     Check,
-    limits::{Sizes, blob, links, request_id},
+    limits::{SizeLimits, blob, links, request_id},
     refuse,
 };
 
 /// The contents of a signal. Its workflow is checked with the execution.
-pub(crate) fn signal(request: &SignalWorkflowExecutionRequest, sizes: Sizes) -> Check {
+pub(crate) fn signal(request: &SignalWorkflowExecutionRequest, sizes: SizeLimits) -> Check {
     if request.signal_name.is_empty() {
         return refuse("SignalName is not set on request.");
     }
@@ -31,7 +31,7 @@ mod tests {
     fn signals() {
         let valid = || SignalWorkflowExecutionRequest { signal_name: "paid".into(), ..Default::default() };
         let check = |request: SignalWorkflowExecutionRequest, expected: Option<&str>| {
-            assert_eq!(text(signal(&request, Sizes::default())).as_deref(), expected);
+            assert_eq!(text(signal(&request, SizeLimits::default())).as_deref(), expected);
         };
         let long = "x".repeat(1001);
         check(valid(), None);

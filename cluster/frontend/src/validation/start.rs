@@ -9,7 +9,7 @@ use proto::temporal::api::{
 
 use super::{
     Check,
-    limits::{Sizes, blob, links, memo, request_id},
+    limits::{SizeLimits, blob, links, memo, request_id},
     priority::priority,
     queue::task_queue,
     refuse,
@@ -18,7 +18,7 @@ use super::{
 };
 
 /// A start.
-pub(crate) fn start(request: &mut StartWorkflowExecutionRequest, sizes: Sizes) -> Check {
+pub(crate) fn start(request: &mut StartWorkflowExecutionRequest, sizes: SizeLimits) -> Check {
     workflow_id(&request.workflow_id, sizes)?;
     retry_policy(request.retry_policy.as_ref())?;
     match request.workflow_type.as_ref().map(|kind| kind.name.len()) {
@@ -46,12 +46,12 @@ pub(crate) fn start(request: &mut StartWorkflowExecutionRequest, sizes: Sizes) -
     links(&request.links)?;
     blob(request.input.as_ref(), sizes)?;
     memo(request.memo.as_ref(), sizes)?;
-    fill_in(request.retry_policy.as_mut());
+    fill_retry_defaults(request.retry_policy.as_mut());
     Ok(())
 }
 
 /// A signal-with-start.
-pub(crate) fn signal_with_start(request: &mut SignalWithStartWorkflowExecutionRequest, sizes: Sizes) -> Check {
+pub(crate) fn signal_with_start(request: &mut SignalWithStartWorkflowExecutionRequest, sizes: SizeLimits) -> Check {
     workflow_id(&request.workflow_id, sizes)?;
     if request.signal_name.is_empty() {
         return refuse("signal not set");
@@ -82,18 +82,18 @@ pub(crate) fn signal_with_start(request: &mut SignalWithStartWorkflowExecutionRe
     blob(request.input.as_ref(), sizes)?;
     blob(request.signal_input.as_ref(), sizes)?;
     memo(request.memo.as_ref(), sizes)?;
-    fill_in(request.retry_policy.as_mut());
+    fill_retry_defaults(request.retry_policy.as_mut());
     Ok(())
 }
 
-fn workflow_id(id: &str, sizes: Sizes) -> Check {
+fn workflow_id(id: &str, sizes: SizeLimits) -> Check {
     if id.is_empty() { refuse("WorkflowId is not set on request.") } else { length("WorkflowId", id.len(), sizes) }
 }
 
-fn length(what: &str, len: usize, sizes: Sizes) -> Check {
-    let most = sizes.id;
-    if most < len {
-        return refuse(format!("{what} exceeds maximum allowed length ({len}/{most})"));
+fn length(what: &str, len: usize, sizes: SizeLimits) -> Check {
+    let max = sizes.id;
+    if max < len {
+        return refuse(format!("{what} exceeds maximum allowed length ({len}/{max})"));
     }
     Ok(())
 }
@@ -150,7 +150,7 @@ fn policies(default: Conflict, reuse: &mut i32, conflict: &mut i32) -> Check {
 }
 
 /// Fills in the defaults of a retry policy.
-fn fill_in(policy: Option<&mut RetryPolicy>) {
+fn fill_retry_defaults(policy: Option<&mut RetryPolicy>) {
     let Some(policy) = policy else { return };
     let initial = policy.initial_interval.get_or_insert(Duration { seconds: 1, nanos: 0 });
     if initial.seconds == 0 && initial.nanos == 0 {
@@ -221,7 +221,7 @@ mod tests {
                 ..Default::default()
             };
             change(&mut request);
-            assert_eq!(text(signal_with_start(&mut request, Sizes::default())).as_deref(), expected);
+            assert_eq!(text(signal_with_start(&mut request, SizeLimits::default())).as_deref(), expected);
         };
         check(|_| {}, None);
         check(|r| r.workflow_id = long(), Some("WorkflowId exceeds maximum allowed length (1001/1000)"));
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     #[allow(deprecated, reason = "clients still send it")]
-    fn policies_are_written_out() {
+    fn id_policies_are_normalized() {
         let check = |reuse: i32, conflict: i32, default, expected: Option<(Reuse, Conflict)>| {
             let (mut new_reuse, mut new_conflict) = (reuse, conflict);
             let found = policies(default, &mut new_reuse, &mut new_conflict).ok();
@@ -265,7 +265,7 @@ mod tests {
     fn retry_policies_are_filled_in() {
         let check = |given: RetryPolicy, initial, coefficient, maximum| {
             let mut policy = given;
-            fill_in(Some(&mut policy));
+            fill_retry_defaults(Some(&mut policy));
             let seconds = |field: Option<Duration>| field.map(|duration| duration.seconds);
             let found =
                 (seconds(policy.initial_interval), policy.backoff_coefficient, seconds(policy.maximum_interval));
@@ -291,7 +291,7 @@ mod tests {
             ..Default::default()
         };
         change(&mut request);
-        assert_eq!(text(start(&mut request, Sizes::default())).as_deref(), expected);
+        assert_eq!(text(start(&mut request, SizeLimits::default())).as_deref(), expected);
     }
 
     fn kind(name: &str) -> Option<WorkflowType> {

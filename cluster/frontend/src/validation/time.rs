@@ -18,7 +18,7 @@ fn duration(field: Option<&Duration>) -> Result<(), &'static str> {
 pub(super) fn timeout(name: &str, field: Option<&Duration>) -> Check {
     match duration(field) {
         Ok(()) => Ok(()),
-        Err(why) => refuse(format!("An invalid {name} is set on request. cause: {why}")),
+        Err(reason) => refuse(format!("An invalid {name} is set on request. cause: {reason}")),
     }
 }
 
@@ -26,7 +26,7 @@ pub(super) fn timeout(name: &str, field: Option<&Duration>) -> Check {
 pub(super) fn interval(name: &str, field: Option<&Duration>) -> Check {
     match duration(field) {
         Ok(()) => Ok(()),
-        Err(why) => refuse(format!("invalid {name} set on retry policy: {why}")),
+        Err(reason) => refuse(format!("invalid {name} set on retry policy: {reason}")),
     }
 }
 

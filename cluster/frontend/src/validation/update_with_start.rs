@@ -6,7 +6,7 @@ use proto::temporal::api::workflowservice::v1::{
 };
 use replicator::io::Failure;
 
-use super::{limits::Sizes, start::start, update::update};
+use super::{limits::SizeLimits, start::start, update::update};
 use crate::errors::Error;
 
 /// Returns the two operations of the request, with their defaults filled in. An error names the operation that caused
@@ -14,47 +14,51 @@ use crate::errors::Error;
 pub(crate) fn update_with_start(
     request: ExecuteMultiOperationRequest,
     namespace: &str,
-    sizes: Sizes,
+    sizes: SizeLimits,
 ) -> Result<(StartWorkflowExecutionRequest, UpdateWorkflowExecutionRequest), Error> {
     let mut operations = request.operations.into_iter().map(|operation| operation.operation);
     let (first, second, rest) = (operations.next().flatten(), operations.next().flatten(), operations.next());
-    let (Some(Operation::StartWorkflow(mut begin)), Some(Operation::UpdateWorkflow(mut wanted)), None) =
+    let (Some(Operation::StartWorkflow(mut start_request)), Some(Operation::UpdateWorkflow(mut update_request)), None) =
         (first, second, rest)
     else {
         return Err(Error::invalid("Operations have to be exactly [Start, Update]."));
     };
-    let of_start = |error| of(error, Failure::OfStart);
-    let of_update = |error| of(error, Failure::OfUpdate);
-    check_start(&mut begin, namespace, sizes).map_err(of_start)?;
-    check_update(&mut wanted, namespace, &begin.workflow_id, sizes).map_err(of_update)?;
-    Ok((begin, wanted))
+    let start_error = |error| wrap_error(error, Failure::StartRejected);
+    let update_error = |error| wrap_error(error, Failure::UpdateRejected);
+    check_start(&mut start_request, namespace, sizes).map_err(start_error)?;
+    check_update(&mut update_request, namespace, &start_request.workflow_id, sizes).map_err(update_error)?;
+    Ok((start_request, update_request))
 }
 
-fn check_start(begin: &mut StartWorkflowExecutionRequest, namespace: &str, sizes: Sizes) -> Result<(), Error> {
-    if !begin.namespace.is_empty() && begin.namespace != namespace {
+fn check_start(
+    start_request: &mut StartWorkflowExecutionRequest,
+    namespace: &str,
+    sizes: SizeLimits,
+) -> Result<(), Error> {
+    if !start_request.namespace.is_empty() && start_request.namespace != namespace {
         return Err(Error::invalid("Operation namespace did not match request's namespace."));
     }
     let refused = [
-        ("CronSchedule is not allowed.", !begin.cron_schedule.is_empty()),
-        ("RequestEagerExecution is not supported.", begin.request_eager_execution),
-        ("WorkflowStartDelay is not supported.", begin.workflow_start_delay.is_some()),
+        ("CronSchedule is not allowed.", !start_request.cron_schedule.is_empty()),
+        ("RequestEagerExecution is not supported.", start_request.request_eager_execution),
+        ("WorkflowStartDelay is not supported.", start_request.workflow_start_delay.is_some()),
     ];
     if let Some((reason, _)) = refused.into_iter().find(|(_, is_set)| *is_set) {
         return Err(Error::invalid(reason));
     }
-    start(begin, sizes)
+    start(start_request, sizes)
 }
 
 fn check_update(
-    wanted: &mut UpdateWorkflowExecutionRequest,
+    update_request: &mut UpdateWorkflowExecutionRequest,
     namespace: &str,
     workflow: &str,
-    sizes: Sizes,
+    sizes: SizeLimits,
 ) -> Result<(), Error> {
-    if !wanted.namespace.is_empty() && wanted.namespace != namespace {
+    if !update_request.namespace.is_empty() && update_request.namespace != namespace {
         return Err(Error::invalid("Operation namespace did not match request's namespace."));
     }
-    let execution = wanted.workflow_execution.clone().unwrap_or_default();
+    let execution = update_request.workflow_execution.clone().unwrap_or_default();
     if execution.workflow_id.is_empty() {
         return Err(Error::invalid("WorkflowId is not set on request."));
     }
@@ -64,15 +68,15 @@ fn check_update(
     if !execution.run_id.is_empty() {
         return Err(Error::invalid("RunId is not allowed."));
     }
-    if !wanted.first_execution_run_id.is_empty() {
+    if !update_request.first_execution_run_id.is_empty() {
         return Err(Error::invalid("FirstExecutionRunId is not allowed."));
     }
-    update(wanted, sizes)
+    update(update_request, sizes)
 }
 
-fn of(error: Error, half: fn(Box<Failure>) -> Failure) -> Error {
+fn wrap_error(error: Error, wrap: fn(Box<Failure>) -> Failure) -> Error {
     match error {
-        Error::Refused(failure) => Error::Refused(half(Box::new(failure))),
+        Error::Refused(failure) => Error::Refused(wrap(Box::new(failure))),
         other => other,
     }
 }

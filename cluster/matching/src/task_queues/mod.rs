@@ -11,24 +11,24 @@ use std::{
 use replicator_types::{
     ids::{EventId, NamespaceId, RunKey},
     io::Dispatch,
-    routing::{Directions, Routing, Routings},
+    routing::{DispatchDirective, Routing, Routings},
     time::Timestamp,
 };
 
 use crate::{
     backlog::Rank,
+    demand::{HostId, RemoteDemand},
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
     pollers::Poller,
     queue::{Description, Queue, Step},
     throttle::Throttle,
-    wants::{HostId, Wants},
 };
 
 /// Matches tasks and queries with polls.
 ///
 /// In a multi-host cluster each host has one instance, holding its own partitions of every queue. Work stays where it
 /// is; polls move. When work waits here without a poll, the poller demand is announced to the other hosts
-/// ([`poll_untold`](Self::poll_untold)). Their demand arrives through [`want`](Self::want). A poll that finds no work
+/// ([`poll_demand_change`](Self::poll_untold)). Their demand arrives through [`set_remote_demand`](Self::want). A poll that finds no work
 /// here is immediately redirected to a host with demand. So once all hosts know each other's demand, no poll waits on
 /// one host while another has work for it.
 ///
@@ -45,7 +45,7 @@ pub struct TaskQueues {
     /// The queue of every waiting poll.
     polls: BTreeMap<PollerId, Arc<QueueKey>>,
     /// The number of waiting polls per namespace and kind of call.
-    polls_of: BTreeMap<(NamespaceId, QueueKind), usize>,
+    poll_counts: BTreeMap<(NamespaceId, QueueKind), usize>,
     /// Every pending query.
     queries: BTreeMap<QueryId, Query>,
     /// Deferred tasks, by the time at which they are requeued.
@@ -59,11 +59,11 @@ pub struct TaskQueues {
     /// Rate limits of queues that operators have configured, by unversioned key.
     throttles: BTreeMap<QueueKey, Throttle>,
     /// The poller demand of other hosts.
-    wants: Wants,
+    remote_demand: RemoteDemand,
     /// Whether other hosts own partitions of the queues.
     is_shared: bool,
     /// Queues whose poller demand has not been announced to other hosts yet; empty unless queues are shared.
-    untold: BTreeSet<Arc<QueueKey>>,
+    demand_changes: BTreeSet<Arc<QueueKey>>,
     outputs: VecDeque<Output>,
     /// Numbers pollers, tasks and queries in arrival order.
     sequence: u64,
@@ -94,7 +94,7 @@ pub struct TaskName {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// A poll has completed and was dequeued.
-    Answer(PollerId, Matched),
+    PollCompleted(PollerId, Matched),
     /// No worker can serve the query. It was dequeued.
     NoPoller(QueryId),
     /// The query's queue is on another host. The query was dequeued.
@@ -105,7 +105,7 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Matched {
     /// A task.
-    Task(HandedTask),
+    Task(DispatchedTask),
     /// A query, and the queue that it was dispatched from.
     Query(QueryId, Arc<QueueKey>),
     /// No work: the worker or this host is shutting down.
@@ -113,12 +113,12 @@ pub enum Matched {
     /// The queue is on another host: poll there.
     Moved,
     /// Another host has work: poll there.
-    Wanted(HostId),
+    Redirected(HostId),
 }
 
 /// A dispatched task, which must be requeued or released.
 #[derive(Clone, Debug, PartialEq)]
-pub struct HandedTask {
+pub struct DispatchedTask {
     /// The task.
     pub name: TaskName,
     /// The offer.
@@ -136,7 +136,7 @@ pub struct HandedTask {
     /// Whether the poll arrived before the task (a sync match).
     pub is_sync: bool,
     /// Whether the worker may be advised to scale up its pollers.
-    pub may_advise: bool,
+    pub may_scale_up: bool,
 }
 
 /// Why a poll cannot wait here.
@@ -149,7 +149,7 @@ pub enum PollRefused {
     /// The queue is on another host: poll there.
     Moved,
     /// Another host has work: poll there.
-    Wanted(HostId),
+    Redirected(HostId),
 }
 
 #[derive(Debug)]
@@ -163,7 +163,7 @@ struct Task {
     origin: Arc<QueueKey>,
     /// The queue that gets the task when `origin`, a sticky queue, is abandoned.
     normal: Option<Arc<QueueKey>>,
-    directions: Directions,
+    directions: DispatchDirective,
     rank: Rank,
     place: Place,
 }
@@ -173,9 +173,9 @@ struct Task {
 enum Place {
     Backlog(Arc<QueueKey>),
     Deferred(Timestamp),
-    Handed,
+    Dispatched,
     /// Dispatched, and offered again since. The response that its worker is about to get may predate that offer.
-    Renewed,
+    Reoffered,
 }
 
 #[derive(Debug)]
@@ -200,11 +200,11 @@ impl TaskQueues {
     /// Offers a shard's task to a partition of its queue. If the same attempt is already in the same queue, nothing
     /// changes. An offer with a different attempt or different `directions` replaces the earlier one.
     pub fn offer(&mut self, now: Timestamp, dispatch: Dispatch, partition: u32) {
-        let (origin, normal) = QueueKey::of(&dispatch);
+        let (origin, normal) = QueueKey::for_dispatch(&dispatch);
         let attempt = dispatch.attempt;
         let name = TaskName { run: dispatch.run, scheduled: dispatch.scheduled };
-        let directions = dispatch.directions;
-        let (version, rank) = rerouting::aim(
+        let directions = dispatch.directive;
+        let (version, rank) = rerouting::version_and_rank(
             Routing::of(&self.routings, origin.namespace),
             &name,
             normal.as_ref().unwrap_or(&origin),
@@ -214,8 +214,8 @@ impl TaskQueues {
         if let Some(known) = self.tasks.get_mut(&name) {
             if known.attempt == attempt && *known.origin == origin && known.directions == directions {
                 known.partition = partition;
-                if matches!(known.place, Place::Handed) {
-                    known.place = Place::Renewed;
+                if matches!(known.place, Place::Dispatched) {
+                    known.place = Place::Reoffered;
                 }
                 return;
             }
@@ -225,8 +225,17 @@ impl TaskQueues {
         let (serial, scheduled_time) = (Serial(self.next()), dispatch.scheduled_time);
         let level = rank.level;
         // The task counts as dispatched until it is placed.
-        let task =
-            Task { serial, attempt, partition, scheduled_time, origin, normal, directions, rank, place: Place::Handed };
+        let task = Task {
+            serial,
+            attempt,
+            partition,
+            scheduled_time,
+            origin,
+            normal,
+            directions,
+            rank,
+            place: Place::Dispatched,
+        };
         self.tasks.insert(name.clone(), task);
         let key = self.place(now, name);
         self.queue(&key).count(now, level);
@@ -239,29 +248,33 @@ impl TaskQueues {
 
     /// Releases a dispatched task that a worker has started or that was stale. A stale task that its shard has offered
     /// again in the meantime is requeued for the next worker.
-    pub fn let_go(&mut self, now: Timestamp, handed: &HandedTask, was_started: bool) {
+    pub fn release(&mut self, now: Timestamp, dispatched: &DispatchedTask, was_started: bool) {
         if !was_started {
-            self.return_permit(now, &handed.queue);
+            self.return_permit(now, &dispatched.queue);
         }
-        match self.tasks.get(&handed.name).filter(|task| task.serial == handed.serial) {
-            Some(Task { place: Place::Renewed, .. }) if !was_started => drop(self.place(now, handed.name.clone())),
-            Some(_) => drop(self.tasks.remove(&handed.name)),
+        match self.tasks.get(&dispatched.name).filter(|task| task.serial == dispatched.serial) {
+            Some(Task { place: Place::Reoffered, .. }) if !was_started => {
+                drop(self.place(now, dispatched.name.clone()))
+            }
+            Some(_) => drop(self.tasks.remove(&dispatched.name)),
             None => {}
         }
     }
 
     /// Requeues a dispatched task that reached no worker or could not be started yet. It becomes available after
     /// `after`, at its original position.
-    pub fn give_back(&mut self, now: Timestamp, handed: &HandedTask, after: Duration) {
-        self.return_permit(now, &handed.queue);
-        let Some(task) = self.tasks.get_mut(&handed.name).filter(|task| task.serial == handed.serial) else { return };
-        assert!(matches!(task.place, Place::Handed | Place::Renewed), "only a dispatched task can be requeued");
+    pub fn requeue(&mut self, now: Timestamp, dispatched: &DispatchedTask, after: Duration) {
+        self.return_permit(now, &dispatched.queue);
+        let Some(task) = self.tasks.get_mut(&dispatched.name).filter(|task| task.serial == dispatched.serial) else {
+            return;
+        };
+        assert!(matches!(task.place, Place::Dispatched | Place::Reoffered), "only a dispatched task can be requeued");
         if after.is_zero() {
-            self.place(now, handed.name.clone());
+            self.place(now, dispatched.name.clone());
         } else {
             let until = now + after;
             task.place = Place::Deferred(until);
-            self.deferred.insert((until, handed.serial), handed.name.clone());
+            self.deferred.insert((until, dispatched.serial), dispatched.name.clone());
         }
     }
 
@@ -274,7 +287,7 @@ impl TaskQueues {
         if key.name.is_empty() || MAX_NAME_BYTES < key.name.len() {
             return Err(PollRefused::BadName);
         }
-        let count = self.polls_of.entry(method(&key)).or_default();
+        let count = self.poll_counts.entry(poll_limit_key(&key)).or_default();
         if MAX_POLLS <= *count {
             return Err(PollRefused::TooMany);
         }
@@ -293,35 +306,35 @@ impl TaskQueues {
         let Some(key) = self.polls.remove(&id) else { return false };
         self.queue(&key).leave(now, id);
         self.forget_poll(&key);
-        self.weigh(&key);
+        self.check_demand(&key);
         true
     }
 
     /// Handles the disconnection of a poll's caller. The poll may have completed just before.
-    pub fn lose(&mut self, now: Timestamp, id: PollerId, key: &QueueKey) {
+    pub fn handle_disconnect(&mut self, now: Timestamp, id: PollerId, key: &QueueKey) {
         self.leave(now, id);
         if key.kind == QueueKind::Sticky
             && let Some(queue) = self.queues.get_mut(key)
         {
-            queue.lose();
+            queue.handle_disconnect();
         }
     }
 
     /// Handles the shutdown of a sticky queue's worker. Its backlog moves to the normal queues immediately.
     pub fn shutdown_worker(&mut self, now: Timestamp, namespace: NamespaceId, sticky: &str) {
         for key in self.versions(&QueueKey::new(namespace, QueueKind::Sticky, sticky)) {
-            self.give_up(now, &key);
+            self.abandon_sticky_queue(now, &key);
         }
     }
 
-    fn give_up(&mut self, now: Timestamp, key: &QueueKey) {
+    fn abandon_sticky_queue(&mut self, now: Timestamp, key: &QueueKey) {
         let queue = self.queue(key);
         let (pollers, tasks) = (queue.evict(), queue.take_backlog());
         let queries = queue.take_queries();
         for id in pollers {
             self.polls.remove(&id).expect("a waiting query is registered");
             self.forget_poll(key);
-            self.outputs.push_back(Output::Answer(id, Matched::Nothing));
+            self.outputs.push_back(Output::PollCompleted(id, Matched::Nothing));
         }
         for name in tasks {
             self.place(now, name);
@@ -335,25 +348,25 @@ impl TaskQueues {
     /// Handles the shutdown of this host: every poll ends without work, and every query fails for lack of a poller.
     pub fn shutdown(&mut self) {
         for queue in self.queues.values_mut() {
-            let polls = queue.evict().into_iter().map(|id| Output::Answer(id, Matched::Nothing));
+            let polls = queue.evict().into_iter().map(|id| Output::PollCompleted(id, Matched::Nothing));
             self.outputs.extend(polls);
             queue.take_queries().for_each(drop);
         }
         self.polls.clear();
-        self.polls_of.clear();
+        self.poll_counts.clear();
         self.outputs.extend(std::mem::take(&mut self.queries).into_keys().map(Output::NoPoller));
     }
 
     /// Drops whatever this host no longer owns after task queues have moved between hosts. A task belongs to the owner
     /// of its normal queue's partition, everything else to the owner of the queue itself. Dropped polls and queries are
     /// notified. Shards offer their tasks again to the new owners.
-    pub fn keep(
+    pub fn retain(
         &mut self,
         is_task_kept: impl Fn(NamespaceId, &str, u32) -> bool,
         is_kept: impl Fn(NamespaceId, &str) -> bool,
         is_host_kept: impl Fn(HostId) -> bool,
     ) {
-        self.wants.keep(|key| is_kept(key.namespace, &key.name), is_host_kept);
+        self.remote_demand.retain(|key| is_kept(key.namespace, &key.name), is_host_kept);
         let is_task_gone = |task: &Task| {
             let normal = task.normal.as_ref().unwrap_or(&task.origin);
             !is_task_kept(normal.namespace, &normal.name, task.partition)
@@ -373,57 +386,57 @@ impl TaskQueues {
             for id in pollers {
                 self.polls.remove(&id).expect("a waiting query is registered");
                 self.forget_poll(&key);
-                self.outputs.push_back(Output::Answer(id, Matched::Moved));
+                self.outputs.push_back(Output::PollCompleted(id, Matched::Moved));
             }
             for id in queries {
                 self.queries.remove(&id).expect("a waiting query is registered");
                 self.outputs.push_back(Output::Moved(id));
             }
-            self.weigh(&key);
+            self.check_demand(&key);
         }
     }
 
     /// Sets whether other hosts also own partitions of the queues. If so, the local poller demand is announced to them.
-    pub fn share(&mut self, is_shared: bool) {
+    pub fn set_shared(&mut self, is_shared: bool) {
         self.is_shared = is_shared;
-        self.untold.clear();
-        self.tell_again();
+        self.demand_changes.clear();
+        self.reannounce_demand();
     }
 
     /// Announces the local poller demand again, because some hosts may not know it.
-    pub fn tell_again(&mut self) {
-        let is_worth_telling = |queue: &Queue| 0 < queue.lacking() || 0 < queue.told;
-        let queues = self.queues.iter().filter(|(key, queue)| key.is_shared() && is_worth_telling(queue));
+    pub fn reannounce_demand(&mut self) {
+        let should_announce = |queue: &Queue| 0 < queue.poller_demand() || 0 < queue.announced_demand;
+        let queues = self.queues.iter().filter(|(key, queue)| key.is_shared() && should_announce(queue));
         if self.is_shared {
-            self.untold.extend(queues.map(|(key, _)| key.clone()));
+            self.demand_changes.extend(queues.map(|(key, _)| key.clone()));
         }
     }
 
     /// The next queue whose [poller demand](Self::lacking) must be announced to other hosts.
-    pub fn poll_untold(&mut self) -> Option<Arc<QueueKey>> {
-        let key = self.untold.pop_first()?;
+    pub fn poll_demand_change(&mut self) -> Option<Arc<QueueKey>> {
+        let key = self.demand_changes.pop_first()?;
         if let Some(queue) = self.queues.get_mut(&key) {
-            queue.told = queue.lacking();
+            queue.announced_demand = queue.poller_demand();
         }
         Some(key)
     }
 
     /// Whether the poller demand of any queue must be announced to other hosts.
     #[must_use]
-    pub fn has_untold(&self) -> bool {
-        !self.untold.is_empty()
+    pub fn has_demand_changes(&self) -> bool {
+        !self.demand_changes.is_empty()
     }
 
     /// How many more pollers of a queue would get work here immediately.
     #[must_use]
-    pub fn lacking(&self, key: &QueueKey) -> usize {
-        self.queues.get(key).map_or(0, Queue::lacking)
+    pub fn poller_demand(&self, key: &QueueKey) -> usize {
+        self.queues.get(key).map_or(0, Queue::poller_demand)
     }
 
     /// Records the poller demand of a queue on another host.
-    pub fn want(&mut self, now: Timestamp, key: QueueKey, host: HostId, count: usize) {
+    pub fn set_remote_demand(&mut self, now: Timestamp, key: QueueKey, host: HostId, count: usize) {
         let key = self.intern(key);
-        self.wants.put(&key, host, count);
+        self.remote_demand.put(&key, host, count);
         self.pump(now, &key);
     }
 
@@ -442,7 +455,7 @@ impl TaskQueues {
     }
 
     /// Requeues a dispatched query that reached no worker.
-    pub fn return_query(&mut self, now: Timestamp, id: QueryId) {
+    pub fn requeue_query(&mut self, now: Timestamp, id: QueryId) {
         let Some(query) = self.queries.get(&id) else { return };
         let (key, arrived) = (query.queue.clone(), query.arrived);
         self.load(now, (*key).clone());
@@ -457,7 +470,7 @@ impl TaskQueues {
 
     /// Whether a query is still waiting at a queue that no worker has polled recently.
     #[must_use]
-    pub fn is_forlorn(&self, now: Timestamp, id: QueryId) -> bool {
+    pub fn has_no_poller(&self, now: Timestamp, id: QueryId) -> bool {
         self.queries.get(&id).is_some_and(|query| {
             let waits = |queue: &Queue| queue.holds_query(query.arrived, id);
             self.queues.get(&query.queue).is_some_and(waits) && !self.is_polled(now, &query.queue)
@@ -474,7 +487,7 @@ impl TaskQueues {
             && let Some(queue) = self.queues.get_mut(&query.queue)
         {
             queue.remove_query(query.arrived, id);
-            self.weigh(&query.queue);
+            self.check_demand(&query.queue);
         }
     }
 
@@ -518,7 +531,7 @@ impl TaskQueues {
             }
             self.pump(now, &key);
         }
-        while let Some(key) = self.wants.poll_due(now) {
+        while let Some(key) = self.remote_demand.poll_due(now) {
             self.pump(now, &key);
         }
         while let Some((moment, _)) = self.checks.first()
@@ -526,9 +539,9 @@ impl TaskQueues {
         {
             let (_, key) = self.checks.pop_first().expect("seen");
             let queue = self.queue(&key);
-            let unload = queue.last_used + DISUSE;
+            let unload = queue.last_used + IDLE_TIMEOUT;
             if !queue.is_empty() {
-                self.checks.insert((now + DISUSE, key));
+                self.checks.insert((now + IDLE_TIMEOUT, key));
             } else if now < unload {
                 self.checks.insert((unload, key));
             } else {
@@ -548,7 +561,7 @@ impl TaskQueues {
         let deferred = self.deferred.first_key_value().map(|((until, _), _)| *until);
         let throttled = self.throttled.first().map(|(moment, _)| *moment);
         let check = self.checks.first().map(|(moment, _)| *moment);
-        [deferred, throttled, check, self.wants.poll_timeout()].into_iter().flatten().min()
+        [deferred, throttled, check, self.remote_demand.poll_timeout()].into_iter().flatten().min()
     }
 
     /// Put a task into the queue where it belongs now, and return that queue.
@@ -573,45 +586,45 @@ impl TaskQueues {
         match task.place {
             Place::Backlog(key) => {
                 self.queue(&key).backlog.remove(&task.rank, (task.scheduled_time, task.serial));
-                self.weigh(&key);
+                self.check_demand(&key);
             }
             Place::Deferred(until) => drop(self.deferred.remove(&(until, task.serial))),
-            Place::Handed | Place::Renewed => {}
+            Place::Dispatched | Place::Reoffered => {}
         }
     }
 
     /// Matches as much as possible in a queue, and redirects idle polls to hosts with poller demand.
     fn pump(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
-        self.bring_together(now, key);
-        self.send_away(now, key);
-        self.weigh(key);
+        self.match_waiting(now, key);
+        self.redirect_idle_polls(now, key);
+        self.check_demand(key);
     }
 
-    fn send_away(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
+    fn redirect_idle_polls(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
         let Some(queue) = self.queues.get_mut(key) else { return };
-        while let spare @ 1.. = queue.spare()
-            && let Some((host, count)) = self.wants.take(now, key, spare)
+        while let spare @ 1.. = queue.idle_polls()
+            && let Some((host, count)) = self.remote_demand.take(now, key, spare)
         {
-            for id in queue.send_away(now, count) {
+            for id in queue.take_polls(now, count) {
                 self.polls.remove(&id).expect("a waiting poll is registered");
-                forget_poll(&mut self.polls_of, key);
-                self.outputs.push_back(Output::Answer(id, Matched::Wanted(host)));
+                forget_poll(&mut self.poll_counts, key);
+                self.outputs.push_back(Output::PollCompleted(id, Matched::Redirected(host)));
             }
         }
     }
 
     /// Marks a queue for announcement if its poller demand has changed enough.
-    fn weigh(&mut self, key: &QueueKey) {
+    fn check_demand(&mut self, key: &QueueKey) {
         if self.is_shared
             && key.is_shared()
             && let Some((key, queue)) = self.queues.get_key_value(key)
-            && queue.is_worth_telling()
+            && queue.should_announce_demand()
         {
-            self.untold.insert(key.clone());
+            self.demand_changes.insert(key.clone());
         }
     }
 
-    fn bring_together(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
+    fn match_waiting(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
         let Some(queue) = self.queues.get_mut(key) else { return };
         let mut open = Throttle::default();
         let throttle = self.throttles.get_mut(&key.for_version(None)).unwrap_or(&mut open);
@@ -631,36 +644,36 @@ impl TaskQueues {
                 Step::Task(id, since, name, serial) => {
                     let task = self.tasks.get_mut(&name).expect("a waiting poll is registered");
                     assert_eq!(task.serial, serial, "only the latest offer of a task is in the backlog");
-                    task.place = Place::Handed;
-                    let handed = HandedTask {
+                    task.place = Place::Dispatched;
+                    let dispatched = DispatchedTask {
                         name,
                         serial,
                         attempt: task.attempt,
                         queue: key.clone(),
                         scheduled_time: task.scheduled_time,
                         backlog: queue.backlog.len(),
-                        may_advise: queue.may_advise(now),
+                        may_scale_up: queue.may_scale_up(now),
                         waited: now.since(since),
                         is_sync: id.0 < serial.0,
                     };
-                    (id, Matched::Task(handed))
+                    (id, Matched::Task(dispatched))
                 }
             };
             self.polls.remove(&id).expect("a waiting poll is registered");
-            forget_poll(&mut self.polls_of, key);
-            self.outputs.push_back(Output::Answer(id, matched));
+            forget_poll(&mut self.poll_counts, key);
+            self.outputs.push_back(Output::PollCompleted(id, matched));
         }
     }
 
     fn return_permit(&mut self, now: Timestamp, key: &Arc<QueueKey>) {
         if let Some(queue) = self.queues.get_mut(key) {
-            queue.unused(self.throttles.get_mut(&key.for_version(None)).unwrap_or(&mut Throttle::default()));
+            queue.refund_token(self.throttles.get_mut(&key.for_version(None)).unwrap_or(&mut Throttle::default()));
             self.pump(now, key);
         }
     }
 
     fn forget_poll(&mut self, key: &QueueKey) {
-        forget_poll(&mut self.polls_of, key);
+        forget_poll(&mut self.poll_counts, key);
     }
 
     /// The queue of this name, loaded if necessary.
@@ -670,7 +683,7 @@ impl TaskQueues {
         }
         let key = Arc::new(key);
         self.queues.insert(key.clone(), Queue::new(now));
-        self.checks.insert((now + DISUSE, key.clone()));
+        self.checks.insert((now + IDLE_TIMEOUT, key.clone()));
         key
     }
 
@@ -689,16 +702,16 @@ impl TaskQueues {
     }
 }
 
-fn forget_poll(polls_of: &mut BTreeMap<(NamespaceId, QueueKind), usize>, key: &QueueKey) {
-    let count = polls_of.get_mut(&method(key)).expect("a waiting poll is counted");
+fn forget_poll(poll_counts: &mut BTreeMap<(NamespaceId, QueueKind), usize>, key: &QueueKey) {
+    let count = poll_counts.get_mut(&poll_limit_key(key)).expect("a waiting poll is counted");
     *count -= 1;
     if *count == 0 {
-        polls_of.remove(&method(key));
+        poll_counts.remove(&poll_limit_key(key));
     }
 }
 
 /// The number of polls is limited for each namespace and kind of call.
-fn method(key: &QueueKey) -> (NamespaceId, QueueKind) {
+fn poll_limit_key(key: &QueueKey) -> (NamespaceId, QueueKind) {
     (key.namespace, if key.kind == QueueKind::Sticky { QueueKind::Workflow } else { key.kind })
 }
 
@@ -706,7 +719,7 @@ fn method(key: &QueueKey) -> (NamespaceId, QueueKind) {
 pub const MAX_POLLS: usize = 1200;
 
 /// How long an idle queue stays loaded.
-const DISUSE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[cfg(test)]
 mod tests;

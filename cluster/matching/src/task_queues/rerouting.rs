@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use replicator_types::{
     ids::NamespaceId,
-    routing::{Directions, Routing, Version},
+    routing::{DispatchDirective, Routing, Version},
     time::Timestamp,
 };
 
@@ -12,11 +12,11 @@ use super::{Place, TaskName, TaskQueues};
 use crate::{backlog::Rank, key::QueueKey};
 
 /// The worker version that gets a task of a normal queue, and the task's rank there.
-pub(super) fn aim(
+pub(super) fn version_and_rank(
     routing: &Routing,
     task: &TaskName,
     queue: &QueueKey,
-    directions: &Directions,
+    directions: &DispatchDirective,
 ) -> (Option<Version>, Rank) {
     let (kind, workflow) = (queue.kind.into(), task.run.workflow.workflow.as_str());
     let version = routing.version_for(kind, &queue.name, workflow, &directions.affinity);
@@ -28,7 +28,8 @@ impl TaskQueues {
     pub fn route(&mut self, now: Timestamp, namespace: NamespaceId, routing: Arc<Routing>) {
         let mut moved = Vec::new();
         for (name, task) in self.tasks.iter_mut().filter(|(name, _)| name.run.workflow.namespace == namespace) {
-            let (version, rank) = aim(&routing, name, task.normal.as_ref().unwrap_or(&task.origin), &task.directions);
+            let (version, rank) =
+                version_and_rank(&routing, name, task.normal.as_ref().unwrap_or(&task.origin), &task.directions);
             if version == task.origin.version && rank == task.rank {
                 continue;
             }

@@ -9,7 +9,7 @@ use super::*;
 struct World {
     queues: TaskQueues,
     now: Timestamp,
-    handed: Vec<HandedTask>,
+    dispatched: Vec<DispatchedTask>,
 }
 
 const NAMESPACE: NamespaceId = NamespaceId(Uuid::from_u128(1));
@@ -37,7 +37,7 @@ fn name(id: &str) -> TaskName {
 
 impl World {
     fn new() -> Self {
-        Self { queues: TaskQueues::new(), now: Timestamp::from_millis(1_000_000), handed: Vec::new() }
+        Self { queues: TaskQueues::new(), now: Timestamp::from_millis(1_000_000), dispatched: Vec::new() }
     }
 
     fn pass(&mut self, millis: u64) {
@@ -53,7 +53,7 @@ impl World {
         let attempt = attempt.parse().unwrap();
         self.queues.offer(
             self.now,
-            Dispatch { run, scheduled, attempt, queue, scheduled_time, directions: Default::default() },
+            Dispatch { run, scheduled, attempt, queue, scheduled_time, directive: Default::default() },
             0,
         );
     }
@@ -84,14 +84,14 @@ impl World {
         std::iter::from_fn(|| self.queues.poll_output())
             .map(|output| match output {
                 Output::NoPoller(_) => "nobody".to_owned(),
-                Output::Moved(_) | Output::Answer(_, Matched::Moved) => "moved".to_owned(),
-                Output::Answer(_, Matched::Wanted(host)) => format!("wanted at {}", host.0),
-                Output::Answer(_, Matched::Nothing) => "nothing".to_owned(),
-                Output::Answer(_, Matched::Query(_, key)) => format!("query @ {}", key.name),
-                Output::Answer(_, Matched::Task(handed)) => {
-                    let id = handed.name.run.workflow.workflow.to_string();
-                    let line = format!("{id}#{} @ {}", handed.attempt, handed.queue.name);
-                    self.handed.push(handed);
+                Output::Moved(_) | Output::PollCompleted(_, Matched::Moved) => "moved".to_owned(),
+                Output::PollCompleted(_, Matched::Redirected(host)) => format!("wanted at {}", host.0),
+                Output::PollCompleted(_, Matched::Nothing) => "nothing".to_owned(),
+                Output::PollCompleted(_, Matched::Query(_, key)) => format!("query @ {}", key.name),
+                Output::PollCompleted(_, Matched::Task(dispatched)) => {
+                    let id = dispatched.name.run.workflow.workflow.to_string();
+                    let line = format!("{id}#{} @ {}", dispatched.attempt, dispatched.queue.name);
+                    self.dispatched.push(dispatched);
                     line
                 }
             })
@@ -114,29 +114,29 @@ impl World {
 }
 
 #[test]
-fn whoever_has_waited_longest_gets_the_task() {
+fn the_longest_waiting_poll_gets_the_task() {
     let mut world = World::new();
     let first = world.poll(workflow("q"));
     let second = world.poll(workflow("q"));
     assert_eq!(world.out(), [""; 0]);
     world.offer("a");
-    assert!(matches!(world.queues.poll_output(), Some(Output::Answer(id, _)) if id == first));
+    assert!(matches!(world.queues.poll_output(), Some(Output::PollCompleted(id, _)) if id == first));
     world.offer("b");
-    assert!(matches!(world.queues.poll_output(), Some(Output::Answer(id, Matched::Task(_))) if id == second));
+    assert!(matches!(world.queues.poll_output(), Some(Output::PollCompleted(id, Matched::Task(_))) if id == second));
     assert_eq!(world.queues.pending_polls(), 0);
 }
 
 /// A shard rejects the start because its namespace is active elsewhere. It is promoted before matching receives the
 /// rejection.
 #[test]
-fn an_offer_outlives_the_refusal_of_an_earlier_start() {
+fn an_offer_survives_the_rejection_of_an_earlier_start() {
     let mut world = World::new();
     world.offer("a");
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
     world.offer("a");
-    world.queues.let_go(world.now, &world.handed[0], false);
+    world.queues.release(world.now, &world.dispatched[0], false);
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
-    world.queues.let_go(world.now, &world.handed[1], true);
+    world.queues.release(world.now, &world.dispatched[1], true);
     assert_eq!(world.take(workflow("q")), "");
 }
 
@@ -170,8 +170,8 @@ fn offers_may_repeat() {
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
     world.offer("a");
     assert_eq!(world.take(workflow("q")), "", "it is in somebody's hands");
-    let handed = world.handed.pop().unwrap();
-    world.queues.let_go(world.now, &handed, true);
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.release(world.now, &dispatched, true);
     assert_eq!(world.queues.pending_tasks(), 0);
 }
 
@@ -184,11 +184,11 @@ fn another_attempt_replaces_the_one_before_wherever_that_is() {
     world.offer_activity("a#3");
     assert_eq!(world.take(activity("q")), "a#3 @ q");
     // Results for the old attempt do not affect the new one.
-    let (second, third) = (world.handed.remove(0), world.handed.remove(0));
-    world.queues.give_back(world.now, &second, Duration::ZERO);
+    let (second, third) = (world.dispatched.remove(0), world.dispatched.remove(0));
+    world.queues.requeue(world.now, &second, Duration::ZERO);
     assert_eq!(world.take(activity("q")), "");
-    world.queues.let_go(world.now, &second, true);
-    world.queues.give_back(world.now, &third, Duration::ZERO);
+    world.queues.release(world.now, &second, true);
+    world.queues.requeue(world.now, &third, Duration::ZERO);
     assert_eq!(world.take(activity("q")), "a#3 @ q");
 }
 
@@ -202,7 +202,7 @@ fn a_task_that_is_offered_to_another_queue_moves() {
 }
 
 #[test]
-fn what_is_withdrawn_is_forgotten_and_may_be_offered_anew() {
+fn a_withdrawn_task_is_forgotten_and_may_be_offered_again() {
     let mut world = World::new();
     world.offer("a");
     world.queues.withdraw(&name("a"));
@@ -210,31 +210,31 @@ fn what_is_withdrawn_is_forgotten_and_may_be_offered_anew() {
     world.offer("a");
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
     world.queues.withdraw(&name("a"));
-    let handed = world.handed.pop().unwrap();
-    world.queues.give_back(world.now, &handed, Duration::ZERO);
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.requeue(world.now, &dispatched, Duration::ZERO);
     assert_eq!(world.take(workflow("q")), "", "it was withdrawn while in somebody's hands");
     world.queues.withdraw(&name("unknown"));
 }
 
 #[test]
-fn what_comes_back_keeps_its_place() {
+fn a_requeued_task_keeps_its_position() {
     let mut world = World::new();
     world.offer("a");
     world.pass(1);
     world.offer("b");
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
-    let handed = world.handed.pop().unwrap();
-    world.queues.give_back(world.now, &handed, Duration::ZERO);
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.requeue(world.now, &dispatched, Duration::ZERO);
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
 }
 
 #[test]
-fn what_is_put_off_waits_its_time() {
+fn a_deferred_task_waits_for_its_delay() {
     let mut world = World::new();
     world.offer("a");
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
-    let handed = world.handed.pop().unwrap();
-    world.queues.give_back(world.now, &handed, Duration::from_millis(100));
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.requeue(world.now, &dispatched, Duration::from_millis(100));
     world.poll(workflow("q"));
     world.offer("a");
     world.pass(99);
@@ -244,19 +244,19 @@ fn what_is_put_off_waits_its_time() {
 }
 
 #[test]
-fn a_withdrawn_task_does_not_come_back_from_being_put_off() {
+fn a_deferred_task_that_is_withdrawn_is_not_requeued() {
     let mut world = World::new();
     world.offer("a");
     world.take(workflow("q"));
-    let handed = world.handed.pop().unwrap();
-    world.queues.give_back(world.now, &handed, Duration::from_millis(100));
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.requeue(world.now, &dispatched, Duration::from_millis(100));
     world.queues.withdraw(&name("a"));
     world.pass(1000);
     assert_eq!(world.take(workflow("q")), "");
 }
 
 #[test]
-fn a_sticky_task_goes_to_its_worker_while_that_was_seen_lately() {
+fn a_sticky_task_goes_to_its_recently_seen_worker() {
     let mut world = World::new();
     world.take(sticky("s"));
     world.pass(10_000);
@@ -279,7 +279,7 @@ fn a_sticky_task_whose_worker_was_not_seen_for_ten_seconds_goes_to_any_worker() 
 }
 
 #[test]
-fn a_sticky_poller_that_waits_is_there_however_long_it_waits() {
+fn a_waiting_sticky_poller_never_counts_as_absent() {
     let mut world = World::new();
     world.poll(sticky("s"));
     world.pass(50_000);
@@ -288,7 +288,7 @@ fn a_sticky_poller_that_waits_is_there_however_long_it_waits() {
 }
 
 #[test]
-fn what_waits_for_a_worker_that_shuts_down_moves_on_at_once() {
+fn the_sticky_backlog_moves_immediately_when_its_worker_shuts_down() {
     let mut world = World::new();
     world.take(sticky("s"));
     world.offer_sticky("a");
@@ -318,9 +318,9 @@ fn a_sticky_task_whose_worker_died_goes_to_any_worker() {
     let id = world.poll(sticky("s"));
     world.offer_sticky("a");
     assert_eq!(world.out(), ["a#1 @ s"]);
-    world.queues.lose(world.now, id, &sticky("s"));
-    let handed = world.handed.pop().unwrap();
-    world.queues.give_back(world.now, &handed, Duration::ZERO);
+    world.queues.handle_disconnect(world.now, id, &sticky("s"));
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.requeue(world.now, &dispatched, Duration::ZERO);
     assert_eq!(world.take(workflow("q")), "a#1 @ q");
 }
 
@@ -329,7 +329,7 @@ fn one_poller_of_a_worker_may_go_while_another_waits() {
     let mut world = World::new();
     let lost = world.poll(sticky("s"));
     world.poll(sticky("s"));
-    world.queues.lose(world.now, lost, &sticky("s"));
+    world.queues.handle_disconnect(world.now, lost, &sticky("s"));
     world.offer_sticky("a");
     assert_eq!(world.out(), ["a#1 @ s"]);
 }
@@ -346,7 +346,7 @@ fn a_poller_that_left_gets_nothing() {
 }
 
 #[test]
-fn a_queue_hands_out_no_more_than_its_pollers_want() {
+fn dispatch_respects_the_rate_limit_of_pollers() {
     let mut world = World::new();
     for task in ["a", "b", "c", "d"] {
         world.offer_activity(task);
@@ -392,11 +392,11 @@ fn a_stale_task_costs_its_queue_nothing() {
         world.poll_limited(1.0);
     }
     assert_eq!(world.out(), ["a#1 @ q"]);
-    let handed = world.handed.pop().unwrap();
-    world.queues.let_go(world.now, &handed, false);
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.release(world.now, &dispatched, false);
     assert_eq!(world.out(), ["b#1 @ q"]);
-    let handed = world.handed.pop().unwrap();
-    world.queues.let_go(world.now, &handed, true);
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.release(world.now, &dispatched, true);
     assert_eq!(world.out(), [""; 0]);
 }
 
@@ -437,19 +437,19 @@ fn a_query_waits_for_any_poller_but_not_for_one_that_had_the_run_cached_and_is_g
 }
 
 #[test]
-fn a_query_is_forlorn_where_it_waits_and_nobody_was_seen_lately() {
+fn a_waiting_query_has_no_poller_if_none_was_seen_recently() {
     let mut world = World::new();
     let never = world.queues.query(world.now, workflow("never")).unwrap();
-    assert!(world.queues.is_forlorn(world.now, never));
+    assert!(world.queues.has_no_poller(world.now, never));
     world.take(workflow("q"));
     let id = world.queues.query(world.now, workflow("q")).unwrap();
     world.pass(20_000);
-    assert!(!world.queues.is_forlorn(world.now, id));
+    assert!(!world.queues.has_no_poller(world.now, id));
     world.pass(1);
-    assert!(world.queues.is_forlorn(world.now, id));
+    assert!(world.queues.has_no_poller(world.now, id));
     assert_eq!(world.take(workflow("q")), "query @ q");
     world.pass(20_001);
-    assert!(!world.queues.is_forlorn(world.now, id));
+    assert!(!world.queues.has_no_poller(world.now, id));
 }
 
 #[test]
@@ -473,20 +473,20 @@ fn a_query_that_is_over_is_not_handed_out() {
     let id = world.queues.query(world.now, workflow("q")).unwrap();
     world.queues.end_query(id);
     assert_eq!(world.take(workflow("q")), "");
-    world.queues.return_query(world.now, id);
+    world.queues.requeue_query(world.now, id);
     assert_eq!(world.take(workflow("q")), "");
 }
 
 #[test]
-fn a_query_that_reached_nobody_is_put_again_or_given_up() {
+fn an_undelivered_query_is_requeued_or_fails() {
     let mut world = World::new();
     world.take(sticky("s"));
     let id = world.queues.query(world.now, sticky("s")).unwrap();
     assert_eq!(world.take(sticky("s")), "query @ s");
-    world.queues.return_query(world.now, id);
+    world.queues.requeue_query(world.now, id);
     assert_eq!(world.take(sticky("s")), "query @ s");
     world.pass(30_000);
-    world.queues.return_query(world.now, id);
+    world.queues.requeue_query(world.now, id);
     assert_eq!(world.out(), ["nobody"]);
 }
 
@@ -517,7 +517,7 @@ fn names_are_bounded() {
 }
 
 #[test]
-fn a_description_tells_who_polls_and_how_it_goes() {
+fn a_description_reports_pollers_and_statistics() {
     let mut world = World::new();
     for identity in ["one", "two", "one"] {
         world.pass(1000);
@@ -539,7 +539,7 @@ fn a_description_tells_who_polls_and_how_it_goes() {
 }
 
 #[test]
-fn a_match_tells_what_a_poller_may_want_to_know() {
+fn a_match_reports_sync_match_wait_time_and_backlog() {
     let mut world = World::new();
     world.poll(workflow("q"));
     world.pass(1500);
@@ -548,7 +548,8 @@ fn a_match_tells_what_a_poller_may_want_to_know() {
     world.offer("c");
     world.poll(workflow("q"));
     world.out();
-    let seen: Vec<_> = world.handed.iter().map(|handed| (handed.is_sync, handed.waited, handed.backlog)).collect();
+    let seen: Vec<_> =
+        world.dispatched.iter().map(|dispatched| (dispatched.is_sync, dispatched.waited, dispatched.backlog)).collect();
     assert_eq!(seen, [(true, Duration::from_millis(1500), 0), (false, Duration::ZERO, 1)]);
 }
 
@@ -572,91 +573,91 @@ fn an_unused_queue_is_unloaded_and_a_used_one_is_not() {
     }
     assert_eq!(world.queues.loaded(), 0);
     assert_eq!(world.queues.poll_timeout(), None, "nothing keeps an idle process awake");
-    let handed = world.handed.pop().unwrap();
-    world.queues.give_back(world.now, &handed, Duration::ZERO);
+    let dispatched = world.dispatched.pop().unwrap();
+    world.queues.requeue(world.now, &dispatched, Duration::ZERO);
     assert_eq!(world.take(workflow("q")), "waits#1 @ q");
 }
 
 impl World {
     /// The poller demand that is announced to other hosts.
-    fn told(&mut self) -> Vec<usize> {
-        let untold: Vec<_> = std::iter::from_fn(|| self.queues.poll_untold()).collect();
-        untold.iter().map(|key| self.queues.lacking(key)).collect()
+    fn announced_demand(&mut self) -> Vec<usize> {
+        let changed: Vec<_> = std::iter::from_fn(|| self.queues.poll_demand_change()).collect();
+        changed.iter().map(|key| self.queues.poller_demand(key)).collect()
     }
 }
 
 #[test]
-fn whoever_has_nothing_to_do_goes_where_he_is_wanted() {
+fn idle_polls_are_redirected_to_hosts_with_demand() {
     let mut world = World::new();
     for _ in 0..3 {
         world.poll(workflow("q"));
     }
-    world.queues.want(world.now, activity("q"), HostId(7), 9);
+    world.queues.set_remote_demand(world.now, activity("q"), HostId(7), 9);
     assert_eq!(world.out(), [""; 0]);
-    world.queues.want(world.now, workflow("q"), HostId(7), 2);
+    world.queues.set_remote_demand(world.now, workflow("q"), HostId(7), 2);
     assert_eq!(world.out(), ["wanted at 7", "wanted at 7"]);
     world.offer("a");
     assert_eq!(world.out(), ["a#1 @ q"]);
     // Local work goes first.
-    world.queues.want(world.now, workflow("q"), HostId(7), 5);
+    world.queues.set_remote_demand(world.now, workflow("q"), HostId(7), 5);
     world.offer("b");
     assert_eq!(world.take(workflow("q")), "b#1 @ q");
     assert_eq!(world.take(workflow("q")), "wanted at 7");
-    world.queues.want(world.now, workflow("q"), HostId(7), 0);
+    world.queues.set_remote_demand(world.now, workflow("q"), HostId(7), 0);
     assert_eq!(world.take(workflow("q")), "");
     assert_eq!(world.queues.pending_polls(), 0);
 }
 
 #[test]
-fn a_poller_whom_the_limiter_holds_back_is_not_sent_away() {
+fn a_rate_limited_poll_is_not_redirected() {
     let mut world = World::new();
     world.poll_limited(0.0);
     world.offer_activity("a");
-    world.queues.want(world.now, activity("q"), HostId(7), 5);
+    world.queues.set_remote_demand(world.now, activity("q"), HostId(7), 5);
     assert_eq!(world.out(), [""; 0]);
     world.poll_limited(0.0);
     assert_eq!(world.out(), ["wanted at 7"]);
 }
 
 #[test]
-fn others_are_told_when_pollers_are_lacking_and_when_they_are_not() {
+fn demand_is_announced_when_it_starts_and_ends() {
     let mut world = World::new();
     world.offer("a");
     world.offer_sticky("alone");
-    assert_eq!(world.told(), [0; 0], "there is nobody to tell");
-    world.queues.share(true);
-    assert_eq!(world.told(), [2]);
+    assert_eq!(world.announced_demand(), [0; 0], "there is nobody to tell");
+    world.queues.set_shared(true);
+    assert_eq!(world.announced_demand(), [2]);
     world.offer("b");
     world.offer("c");
-    assert_eq!(world.told(), [0; 0], "it is about the same");
+    assert_eq!(world.announced_demand(), [0; 0], "it is about the same");
     world.offer("d");
-    assert_eq!(world.told(), [5]);
-    world.queues.tell_again();
-    assert_eq!(world.told(), [5]);
+    assert_eq!(world.announced_demand(), [5]);
+    world.queues.reannounce_demand();
+    assert_eq!(world.announced_demand(), [5]);
     for _ in 0..5 {
         world.take(workflow("q"));
     }
-    assert_eq!(world.told(), [0]);
-    assert_eq!(world.told(), [0; 0]);
+    assert_eq!(world.announced_demand(), [0]);
+    assert_eq!(world.announced_demand(), [0; 0]);
     world.queues.query(world.now, workflow("q"));
-    assert_eq!(world.told(), [1]);
+    assert_eq!(world.announced_demand(), [1]);
 }
 
 #[test]
-fn others_are_told_when_the_last_poller_leaves_work_behind() {
+fn demand_is_announced_when_the_last_poller_leaves_a_backlog() {
     let mut world = World::new();
-    world.queues.share(true);
+    world.queues.set_shared(true);
     let poller = world.poll_limited(0.0);
     world.offer_activity("a");
-    assert_eq!(world.told(), [0; 0]);
+    assert_eq!(world.announced_demand(), [0; 0]);
     world.queues.leave(world.now, poller);
-    assert_eq!(world.told(), [1]);
+    assert_eq!(world.announced_demand(), [1]);
     world.queues.withdraw(&name("a"));
-    assert_eq!(world.told(), [0]);
+    assert_eq!(world.announced_demand(), [0]);
 }
 
 #[test]
-fn a_part_of_a_queue_hands_out_its_part_of_what_pollers_want() {
+fn a_host_enforces_its_share_of_the_rate_limit() {
     let mut world = World::new();
     let poller = Poller { max_tasks_per_second: Some(8.0), share: Some(0.25), ..Poller::default() };
     for id in ["a", "b", "c"] {
@@ -670,16 +671,16 @@ fn a_part_of_a_queue_hands_out_its_part_of_what_pollers_want() {
 }
 
 #[test]
-fn what_is_kept_is_said_by_partition() {
+fn tasks_are_retained_by_partition() {
     let mut world = World::new();
     for (partition, id) in [(0, "a"), (1, "b"), (2, "c")] {
         let TaskName { run, scheduled } = name(id);
         let queue = DispatchQueue::Workflow("q".into());
         let dispatch =
-            Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: world.now, directions: Default::default() };
+            Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: world.now, directive: Default::default() };
         world.queues.offer(world.now, dispatch, partition);
     }
-    world.queues.keep(|_, _, partition| partition == 1, |_, _| true, |_| true);
+    world.queues.retain(|_, _, partition| partition == 1, |_, _| true, |_| true);
     assert_eq!(world.take(workflow("q")), "b#1 @ q");
     assert_eq!(world.queues.pending_tasks(), 1);
 }

@@ -29,7 +29,7 @@ pub use self::table::Table;
 use crate::{
     Clusters, Peer, Ports,
     detached::detached,
-    documents::{self, AGAIN, PATIENCE, SOON},
+    documents::{self, PROPAGATION_TIMEOUT, SYNC_INTERVAL, SYNC_TIMEOUT},
     status::status,
 };
 
@@ -61,10 +61,10 @@ impl NexusEndpoints {
     /// Reads the endpoints from the store.
     pub(crate) async fn read(&self) -> Result<Arc<Table>, Unavailable> {
         let (stored, version) = documents::read(&self.0.ports, DOCUMENT).await?;
-        Ok(self.keep(Table::new(stored, version)))
+        Ok(self.install(Table::new(stored, version)))
     }
 
-    fn keep(&self, table: Table) -> Arc<Table> {
+    fn install(&self, table: Table) -> Arc<Table> {
         let (table, mut known) = (Arc::new(table), self.0.table.lock().unwrap_or_else(PoisonError::into_inner));
         if known.version < table.version {
             *known = table.clone();
@@ -102,15 +102,15 @@ impl NexusEndpoints {
                 key.clone(),
                 wire::Endpoint { version: version.saturating_add(1), spec: spec.clone(), created, changed },
             );
-            if spec.is_some() && LARGEST < next.encoded_len() {
+            if spec.is_some() && MAX_SIZE < next.encoded_len() {
                 return Err(Status::failed_precondition(format!(
-                    "all endpoints together may have at most {LARGEST} bytes"
+                    "all endpoints together may have at most {MAX_SIZE} bytes"
                 )));
             }
             Ok(())
         });
         let written = written.await?;
-        self.meet_peers(SOON).await;
+        self.sync_with_peers(PROPAGATION_TIMEOUT).await;
         Ok(written.get(&id))
     }
 
@@ -124,7 +124,7 @@ impl NexusEndpoints {
             let _writer = this.0.writer.lock().await;
             let decide = move |next: &mut wire::Endpoints| decide(&Table::new(next.clone(), None), next);
             let (stored, version) = documents::change(&this.0.ports, DOCUMENT, decide).await?;
-            Ok(this.keep(Table::new(stored, version)))
+            Ok(this.install(Table::new(stored, version)))
         };
         detached(&self.0.ports.spawn, work).await
     }
@@ -134,12 +134,12 @@ impl NexusEndpoints {
     /// # Errors
     ///
     /// When the store is unavailable.
-    pub async fn hear(&self, told: TellEndpointsRequest) -> Result<TellEndpointsResponse, Status> {
-        let table = match told.endpoints {
+    pub async fn receive(&self, request: TellEndpointsRequest) -> Result<TellEndpointsResponse, Status> {
+        let table = match request.endpoints {
             Some(theirs) => self.merge(theirs).await?,
             None => self.table(),
         };
-        Ok(TellEndpointsResponse { endpoints: (table.digest != told.digest).then(|| table.stored.clone()) })
+        Ok(TellEndpointsResponse { endpoints: (table.digest != request.digest).then(|| table.stored.clone()) })
     }
 
     async fn merge(&self, theirs: wire::Endpoints) -> Result<Arc<Table>, Status> {
@@ -151,22 +151,22 @@ impl NexusEndpoints {
     }
 
     /// Syncs the endpoints with the peers periodically. Never returns.
-    pub(crate) async fn keep_in_step(self) {
+    pub(crate) async fn sync_periodically(self) {
         loop {
             if self.table().version.is_some() {
-                self.meet_peers(PATIENCE).await;
+                self.sync_with_peers(SYNC_TIMEOUT).await;
             }
-            sleep(AGAIN).await;
+            sleep(SYNC_INTERVAL).await;
         }
     }
 
-    async fn meet_peers(&self, patience: Duration) {
-        let compare = |peer: Peer| async move { self.meet(&peer).await };
-        documents::compare_with_peers(&self.0.clusters, "Nexus endpoints", patience, compare).await;
+    async fn sync_with_peers(&self, max_wait: Duration) {
+        let compare = |peer: Peer| async move { self.sync_with(&peer).await };
+        documents::compare_with_peers(&self.0.clusters, "Nexus endpoints", max_wait, compare).await;
     }
 
-    async fn meet(&self, peer: &Peer) -> Result<(), Status> {
-        let mut client = NexusServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * LARGEST);
+    async fn sync_with(&self, peer: &Peer) -> Result<(), Status> {
+        let mut client = NexusServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * MAX_SIZE);
         let compared =
             client.tell_endpoints(TellEndpointsRequest { digest: self.table().digest, endpoints: None }).await?;
         let Some(theirs) = compared.into_inner().endpoints else { return Ok(()) };
@@ -186,4 +186,4 @@ pub(crate) fn not_found(id: &str) -> Status {
 const DOCUMENT: &str = "nexus-endpoints";
 
 /// Maximum size of all endpoints together, in bytes.
-const LARGEST: usize = 4 << 20;
+const MAX_SIZE: usize = 4 << 20;

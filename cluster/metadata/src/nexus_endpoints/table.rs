@@ -24,8 +24,11 @@ pub struct Table {
 impl Table {
     pub(super) fn new(stored: wire::Endpoints, version: Option<i64>) -> Self {
         // Partitioned clusters may each have assigned the same name. It resolves to the older endpoint.
-        let mut named: Vec<_> =
-            stored.all.iter().filter_map(|(id, one)| Some((time(one.created), id, &one.spec.as_ref()?.name))).collect();
+        let mut named: Vec<_> = stored
+            .all
+            .iter()
+            .filter_map(|(id, endpoint)| Some((time(endpoint.created), id, &endpoint.spec.as_ref()?.name)))
+            .collect();
         named.sort_unstable();
         let mut names = nexus::Endpoints::new();
         for (_, id, name) in named {
@@ -50,19 +53,19 @@ impl Table {
     /// Whether the endpoint with this id was deleted. An id that is merely unknown may still arrive from a peer.
     #[must_use]
     pub fn was_deleted(&self, id: &str) -> bool {
-        self.stored.all.get(id).is_some_and(|one| one.spec.is_none())
+        self.stored.all.get(id).is_some_and(|endpoint| endpoint.spec.is_none())
     }
 
     /// An endpoint as operators see it.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<Endpoint> {
-        let one = self.stored.all.get(id)?;
+        let endpoint = self.stored.all.get(id)?;
         Some(Endpoint {
-            version: one.version,
+            version: endpoint.version,
             id: id.into(),
-            spec: Some(one.spec.clone()?),
-            created_time: one.created,
-            last_modified_time: one.changed,
+            spec: Some(endpoint.spec.clone()?),
+            created_time: endpoint.created,
+            last_modified_time: endpoint.changed,
             url_prefix: format!("/nexus/endpoints/{id}/services"),
         })
     }
@@ -75,7 +78,9 @@ impl Table {
 
 /// Merges in what is newer in `theirs`. A deletion wins, then the higher version, then the later change.
 pub(super) fn merge(ours: &mut wire::Endpoints, theirs: &wire::Endpoints) {
-    let rank = |one: &wire::Endpoint| (one.spec.is_none(), one.version, time(one.changed), one.encode_to_vec());
+    let rank = |endpoint: &wire::Endpoint| {
+        (endpoint.spec.is_none(), endpoint.version, time(endpoint.changed), endpoint.encode_to_vec())
+    };
     for (id, their) in &theirs.all {
         if ours.all.get(id).is_none_or(|our| our != their && rank(our) < rank(their)) {
             ours.all.insert(id.clone(), their.clone());
@@ -93,18 +98,18 @@ mod tests {
 
     /// Each tuple is an id, a version, a name (empty if deleted) and a creation time.
     fn endpoints(all: &[(&str, i64, &str, i64)]) -> wire::Endpoints {
-        let one = |&(id, version, name, created): &(&str, i64, &str, i64)| {
+        let endpoint = |&(id, version, name, created): &(&str, i64, &str, i64)| {
             let spec = (!name.is_empty()).then(|| EndpointSpec { name: name.into(), ..EndpointSpec::default() });
             (
                 id.to_owned(),
                 wire::Endpoint { version, spec, created: Some(Timestamp::from_millis(created).into()), changed: None },
             )
         };
-        wire::Endpoints { all: all.iter().map(one).collect() }
+        wire::Endpoints { all: all.iter().map(endpoint).collect() }
     }
 
     #[test]
-    fn clusters_that_changed_endpoints_apart_agree_when_they_meet() {
+    fn concurrent_changes_converge_after_a_merge() {
         let a = endpoints(&[("1", 2, "", 1), ("2", 2, "left", 1), ("3", 3, "newer", 1), ("4", 1, "twin", 9)]);
         let b = endpoints(&[("1", 7, "changed", 1), ("2", 2, "right", 1), ("3", 2, "older", 1), ("5", 1, "twin", 8)]);
         let [at_a, at_b] = [(&a, &b), (&b, &a)].map(|(ours, theirs)| {

@@ -29,7 +29,7 @@ use crate::{
     clusters::{Join, View},
     confirm,
     endpoint::ReplicationEndpoint,
-    feed::{KNOWS_REMOVALS, Reader, WAIT},
+    feed::{KNOWS_REMOVALS, Reader, WAIT_HEADER},
     introduction::Introduction,
     status::namespace_not_found,
 };
@@ -38,13 +38,13 @@ use crate::{
 #[derive(Clone)]
 pub struct Admin {
     metadata: Metadata,
-    about: About,
+    about: ServerInfo,
     runs: Arc<dyn ReplicationEndpoint>,
 }
 
 /// What a cluster reports about itself besides its record.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct About {
+pub struct ServerInfo {
     /// The version of Temporal's server whose protocol is implemented.
     pub server_version: String,
     /// Clients that are known to work, with their versions.
@@ -60,7 +60,7 @@ pub struct About {
 impl Admin {
     /// A service for `metadata`. Calls about runs are delegated to `runs`.
     #[must_use]
-    pub fn new(metadata: Metadata, about: About, runs: Arc<dyn ReplicationEndpoint>) -> Self {
+    pub fn new(metadata: Metadata, about: ServerInfo, runs: Arc<dyn ReplicationEndpoint>) -> Self {
         Self { metadata, about, runs }
     }
 
@@ -69,7 +69,7 @@ impl Admin {
         Certificate::check(extensions, reader)?;
         let view = self.metadata.clusters().view();
         let name = ClusterName::from(reader);
-        if let Some(caller) = Introduction::of(metadata)?.filter(|caller| caller.name != name) {
+        if let Some(caller) = Introduction::from_metadata(metadata)?.filter(|caller| caller.name != name) {
             return Err(Status::failed_precondition(format!("cluster {} asks as cluster {name}", caller.name)));
         }
         // A missing name is refused elsewhere.
@@ -151,7 +151,7 @@ impl AdminService for Admin {
         &self,
         request: Request<RemoveRemoteClusterRequest>,
     ) -> Result<Response<RemoveRemoteClusterResponse>, Status> {
-        self.metadata.part(request.into_inner().cluster_name).await?;
+        self.metadata.remove_peer(request.into_inner().cluster_name).await?;
         Ok(Response::new(Default::default()))
     }
 
@@ -160,12 +160,12 @@ impl AdminService for Admin {
         request: Request<GetNamespaceReplicationMessagesRequest>,
     ) -> Result<Response<GetNamespaceReplicationMessagesResponse>, Status> {
         self.check_reader(request.metadata(), request.extensions(), &request.get_ref().cluster_name)?;
-        let header = request.metadata().get(WAIT);
+        let header = request.metadata().get(WAIT_HEADER);
         let reader =
             Reader { waits: header.is_some(), knows_removals: header.is_some_and(|header| header == KNOWS_REMOVALS) };
         let mut response = Response::new(self.metadata.feed().messages(request.get_ref(), reader).await?);
         if reader.waits {
-            response.metadata_mut().insert(WAIT, MetadataValue::from_static("true"));
+            response.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static("true"));
         }
         Ok(response)
     }
@@ -213,7 +213,7 @@ impl AdminService for Admin {
 
 /// A page of the cluster table, by name, and the token of the next.
 pub(super) fn cluster_page(view: &View, size: i32, token: &[u8]) -> Result<(Vec<ClusterMetadata>, Bytes), Status> {
-    let size = usize::try_from(size).ok().filter(|size| *size > 0).unwrap_or(PAGE);
+    let size = usize::try_from(size).ok().filter(|size| *size > 0).unwrap_or(DEFAULT_PAGE_SIZE);
     let Ok(after) = str::from_utf8(token) else { return Err(Status::invalid_argument("Invalid NextPageToken.")) };
     let start = if after.is_empty() { Bound::Unbounded } else { Bound::Excluded(ClusterName::from(after)) };
     let mut rest = view.records.range((start, Bound::Unbounded));
@@ -226,4 +226,4 @@ pub(super) fn cluster_page(view: &View, size: i32, token: &[u8]) -> Result<(Vec<
 }
 
 /// Default size of a page of clusters.
-const PAGE: usize = 100;
+const DEFAULT_PAGE_SIZE: usize = 100;

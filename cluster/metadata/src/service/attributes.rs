@@ -21,7 +21,7 @@ pub fn all_search_attributes() -> BTreeMap<String, i32> {
 
 /// The custom search attributes that a namespace has registered.
 pub(super) fn registered(namespace: &Namespace) -> BTreeMap<String, i32> {
-    let names = Names::new(&namespace.carried.search_attribute_aliases);
+    let names = Names::new(&namespace.extra_config.search_attribute_aliases);
     names.registered().map(|(name, kind)| (name.to_owned(), kind.to_wire().into())).collect()
 }
 

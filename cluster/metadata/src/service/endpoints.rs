@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::{Namespaces, nexus_endpoints::Table};
 
 /// Validates an endpoint specification.
-pub(super) fn checked(spec: Option<EndpointSpec>, namespaces: &Namespaces) -> Result<EndpointSpec, Status> {
+pub(super) fn validate_spec(spec: Option<EndpointSpec>, namespaces: &Namespaces) -> Result<EndpointSpec, Status> {
     let spec = spec.unwrap_or_default();
     let invalid = |text: &str| Err(Status::invalid_argument(text));
     let is_plain = spec.name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
@@ -60,7 +60,7 @@ pub(super) fn id(given: &str) -> Result<String, Status> {
 }
 
 /// The id and version of an endpoint that is to be deleted.
-pub(super) fn named(given: &str, version: i64) -> Result<(String, i64), Status> {
+pub(super) fn id_and_version(given: &str, version: i64) -> Result<(String, i64), Status> {
     if version < 1 { Err(Status::invalid_argument("version must be positive")) } else { Ok((id(given)?, version)) }
 }
 
@@ -91,11 +91,11 @@ pub(super) fn page(table: &Table, request: &ListNexusEndpointsRequest) -> Result
 
 /// Refuses to delete a namespace that is the target of an endpoint.
 pub(super) fn check_unused(table: &Table, namespace: &str) -> Result<(), Status> {
-    let leads_there = |spec: &EndpointSpec| {
+    let targets_namespace = |spec: &EndpointSpec| {
         let target = spec.target.as_ref().and_then(|target| target.variant.as_ref());
         matches!(target, Some(Variant::Worker(workers)) if workers.namespace == namespace)
     };
-    let Some(spec) = table.from("").filter_map(|endpoint| endpoint.spec).find(leads_there) else { return Ok(()) };
+    let Some(spec) = table.from("").filter_map(|endpoint| endpoint.spec).find(targets_namespace) else { return Ok(()) };
     Err(Status::failed_precondition(format!(
         "cannot delete a namespace that is a target of a Nexus endpoint {}",
         spec.name

@@ -6,7 +6,7 @@ mod endpoints;
 mod namespaces;
 mod operator;
 
-pub use admin::{About, Admin};
+pub use admin::{Admin, ServerInfo};
 pub use attributes::all_search_attributes;
-pub use namespaces::{Mover, NamespaceCalls, Offer};
-pub use operator::{Governed, Operator, listed_cluster};
+pub use namespaces::{FailoverHandler, NamespaceCalls, NamespaceFeatures};
+pub use operator::{IsGoverned, Operator, listed_cluster};

@@ -27,13 +27,13 @@ use crate::{namespaces::Namespaces, status::namespace_not_found};
 #[derive(Clone)]
 pub struct NamespaceCalls {
     namespaces: Namespaces,
-    offer: Offer,
-    mover: Option<Mover>,
+    features: NamespaceFeatures,
+    failover_handler: Option<FailoverHandler>,
 }
 
 /// Fails a namespace over to a cluster, if the quorum governs it. Returns the new failover version, or `None` if the
 /// namespace is not governed. Also gets the name of the caller, if known.
-pub type Mover = Arc<
+pub type FailoverHandler = Arc<
     dyn Fn(Arc<Namespace>, ClusterName, Option<String>) -> BoxFuture<Result<Option<FailoverVersion>, Status>>
         + Send
         + Sync,
@@ -44,7 +44,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// The server's capabilities for a namespace. SDKs rely on them, so they must be accurate; the default is none. Limits
 /// are announced by the code that enforces them.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Offer {
+pub struct NamespaceFeatures {
     /// Announced features.
     pub capabilities: namespace_info::Capabilities,
     /// Whether schedules are supported.
@@ -52,16 +52,16 @@ pub struct Offer {
 }
 
 impl NamespaceCalls {
-    /// A service for `namespaces` that announces `offer`.
+    /// A service for `namespaces` that announces `features`.
     #[must_use]
-    pub fn new(namespaces: Namespaces, offer: Offer) -> Self {
-        Self { namespaces, offer, mover: None }
+    pub fn new(namespaces: Namespaces, features: NamespaceFeatures) -> Self {
+        Self { namespaces, features, failover_handler: None }
     }
 
     /// Sets the handler that is tried first for a failover.
     #[must_use]
-    pub fn moved_by(self, mover: Mover) -> Self {
-        Self { mover: Some(mover), ..self }
+    pub fn with_failover_handler(self, failover_handler: FailoverHandler) -> Self {
+        Self { failover_handler: Some(failover_handler), ..self }
     }
 
     /// RegisterNamespace. When this returns, the namespace is visible to every other call.
@@ -112,7 +112,7 @@ impl NamespaceCalls {
     ///
     /// When the page token is not one of ours.
     pub fn list(&self, request: &ListNamespacesRequest) -> Result<ListNamespacesResponse, Status> {
-        let size = usize::try_from(request.page_size).ok().filter(|size| *size > 0).unwrap_or(PAGE);
+        let size = usize::try_from(request.page_size).ok().filter(|size| *size > 0).unwrap_or(DEFAULT_PAGE_SIZE);
         let include_deleted = request.namespace_filter.is_some_and(|filter| filter.include_deleted);
         let Ok(token) = str::from_utf8(&request.next_page_token) else {
             return Err(Status::invalid_argument("Invalid NextPageToken."));
@@ -120,10 +120,10 @@ impl NamespaceCalls {
         let mut after = (!token.is_empty()).then(|| token.to_owned());
         let mut response = ListNamespacesResponse::default();
         while response.namespaces.len() < size {
-            let wanted = size - response.namespaces.len();
-            let found = self.namespaces.list_after(after.as_deref(), wanted);
+            let remaining = size - response.namespaces.len();
+            let found = self.namespaces.list_after(after.as_deref(), remaining);
             after = found.last().map(|namespace| namespace.name.clone());
-            let is_end = found.len() < wanted;
+            let is_end = found.len() < remaining;
             let shown = found.iter().filter(|n| include_deleted || n.state != NamespaceState::Deleted);
             response.namespaces.extend(shown.map(|namespace| self.description(namespace)));
             if is_end {
@@ -163,8 +163,8 @@ impl NamespaceCalls {
             None => Err(Refusal::NotFound(request.namespace.clone())),
         };
         self.namespaces.check_names(&name, decide).await?;
-        let new = match self.move_elsewhere(&request, by).await? {
-            Some(moved) => moved,
+        let new = match self.delegate_failover(&request, by).await? {
+            Some(failed_over) => failed_over,
             None => {
                 let update = move |old: &Namespace, now, federation: &_| update::update(old, &request, now, federation);
                 self.namespaces.change(name, update).await?
@@ -187,15 +187,15 @@ impl NamespaceCalls {
     }
 
     /// Delegates the request to the quorum, if it is a failover of a namespace that the quorum governs.
-    async fn move_elsewhere(
+    async fn delegate_failover(
         &self,
         request: &UpdateNamespaceRequest,
         by: Option<String>,
     ) -> Result<Option<Arc<Namespace>>, Status> {
         let to = request.replication_config.as_ref().map_or("", |config| &config.active_cluster_name);
-        let Some(mover) = self.mover.as_ref().filter(|_| !to.is_empty()) else { return Ok(None) };
+        let Some(failover_handler) = self.failover_handler.as_ref().filter(|_| !to.is_empty()) else { return Ok(None) };
         let mut namespace = self.namespaces.resolve(&request.namespace)?;
-        let Some(version) = mover(namespace.clone(), to.into(), by).await? else { return Ok(None) };
+        let Some(version) = failover_handler(namespace.clone(), to.into(), by).await? else { return Ok(None) };
         while namespace.failover_version < version {
             let changed = self.namespaces.changed(&namespace).await;
             namespace = changed.ok_or_else(|| namespace_not_found(&request.namespace))?;
@@ -229,8 +229,8 @@ impl NamespaceCalls {
 
     fn info(&self, namespace: &Namespace) -> NamespaceInfo {
         NamespaceInfo {
-            capabilities: Some(self.offer.capabilities),
-            supports_schedules: self.offer.schedules,
+            capabilities: Some(self.features.capabilities),
+            supports_schedules: self.features.schedules,
             ..info(namespace)
         }
     }
@@ -241,4 +241,4 @@ fn check_name(name: &str) -> Result<(), Status> {
 }
 
 /// Default size of a page of namespaces.
-const PAGE: usize = 100;
+const DEFAULT_PAGE_SIZE: usize = 100;

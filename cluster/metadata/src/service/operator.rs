@@ -32,11 +32,11 @@ use crate::{
 #[derive(Clone)]
 pub struct Operator {
     metadata: Metadata,
-    is_governed: Governed,
+    is_governed: IsGoverned,
 }
 
 /// Returns whether the quorum governs a namespace.
-pub type Governed = Arc<dyn Fn(NamespaceId) -> bool + Send + Sync>;
+pub type IsGoverned = Arc<dyn Fn(NamespaceId) -> bool + Send + Sync>;
 
 impl Operator {
     /// A service for `metadata`.
@@ -47,7 +47,7 @@ impl Operator {
 
     /// Refuses to delete the namespaces for which `is_governed` holds.
     #[must_use]
-    pub fn but_for(self, is_governed: Governed) -> Self {
+    pub fn with_governed(self, is_governed: IsGoverned) -> Self {
         Self { is_governed, ..self }
     }
 
@@ -108,7 +108,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<RemoveRemoteClusterRequest>,
     ) -> Result<Response<RemoveRemoteClusterResponse>, Status> {
-        self.metadata.part(request.into_inner().cluster_name).await?;
+        self.metadata.remove_peer(request.into_inner().cluster_name).await?;
         Ok(Response::new(Default::default()))
     }
 
@@ -130,7 +130,7 @@ impl OperatorService for Operator {
         let DeleteNamespaceRequest { namespace, namespace_id, namespace_delete_delay } = request.into_inner();
         let namespaces = self.metadata.namespaces();
         let found = match (namespace.as_str(), namespace_id.as_str()) {
-            (SYSTEM, "") => return Err(Status::failed_precondition("unable to delete system namespace")),
+            (SYSTEM_NAMESPACE, "") => return Err(Status::failed_precondition("unable to delete system namespace")),
             ("", "") => return Err(Status::invalid_argument("Namespace not set on request.")),
             (name, "") => namespaces.resolve(name)?,
             ("", id) => {
@@ -154,7 +154,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<api::CreateNexusEndpointRequest>,
     ) -> Result<Response<api::CreateNexusEndpointResponse>, Status> {
-        let spec = endpoints::checked(request.into_inner().spec, self.metadata.namespaces())?;
+        let spec = endpoints::validate_spec(request.into_inner().spec, self.metadata.namespaces())?;
         let endpoint = self.metadata.nexus_endpoints().put(None, Some(spec)).await?;
         Ok(Response::new(api::CreateNexusEndpointResponse { endpoint }))
     }
@@ -164,7 +164,7 @@ impl OperatorService for Operator {
         request: Request<api::UpdateNexusEndpointRequest>,
     ) -> Result<Response<api::UpdateNexusEndpointResponse>, Status> {
         let api::UpdateNexusEndpointRequest { id, version, spec } = request.into_inner();
-        let (old, spec) = ((endpoints::id(&id)?, version), endpoints::checked(spec, self.metadata.namespaces())?);
+        let (old, spec) = ((endpoints::id(&id)?, version), endpoints::validate_spec(spec, self.metadata.namespaces())?);
         let endpoint = self.metadata.nexus_endpoints().put(Some(old), Some(spec)).await?;
         Ok(Response::new(api::UpdateNexusEndpointResponse { endpoint }))
     }
@@ -173,7 +173,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<api::DeleteNexusEndpointRequest>,
     ) -> Result<Response<api::DeleteNexusEndpointResponse>, Status> {
-        let old = endpoints::named(&request.get_ref().id, request.get_ref().version)?;
+        let old = endpoints::id_and_version(&request.get_ref().id, request.get_ref().version)?;
         self.metadata.nexus_endpoints().put(Some(old), None).await?;
         Ok(Response::new(Default::default()))
     }
@@ -212,10 +212,10 @@ impl OperatorService for Operator {
         &self,
         request: Request<AddSearchAttributesRequest>,
     ) -> Result<Response<AddSearchAttributesResponse>, Status> {
-        let AddSearchAttributesRequest { search_attributes: wanted, namespace } = request.into_inner();
-        check_any(wanted.is_empty())?;
+        let AddSearchAttributesRequest { search_attributes: requested, namespace } = request.into_inner();
+        check_any(requested.is_empty())?;
         check_name(&namespace)?;
-        let decide = move |old: &_, now, federation: &_| search_attributes::register(old, &wanted, now, federation);
+        let decide = move |old: &_, now, federation: &_| search_attributes::register(old, &requested, now, federation);
         self.change(namespace, decide).await?;
         Ok(Response::new(AddSearchAttributesResponse::default()))
     }
@@ -224,14 +224,14 @@ impl OperatorService for Operator {
         &self,
         request: Request<RemoveSearchAttributesRequest>,
     ) -> Result<Response<RemoveSearchAttributesResponse>, Status> {
-        let RemoveSearchAttributesRequest { search_attributes: unwanted, namespace } = request.into_inner();
-        check_any(unwanted.is_empty())?;
+        let RemoveSearchAttributesRequest { search_attributes: to_remove, namespace } = request.into_inner();
+        check_any(to_remove.is_empty())?;
         check_name(&namespace)?;
-        let decide = move |old: &_, now, federation: &_| search_attributes::remove(old, &unwanted, now, federation);
+        let decide = move |old: &_, now, federation: &_| search_attributes::remove(old, &to_remove, now, federation);
         self.change(namespace, decide).await?;
         Ok(Response::new(RemoveSearchAttributesResponse::default()))
     }
 }
 
 /// Temporal's system namespace. It does not exist here, and permissions for it apply to the whole cluster.
-const SYSTEM: &str = "temporal-system";
+const SYSTEM_NAMESPACE: &str = "temporal-system";

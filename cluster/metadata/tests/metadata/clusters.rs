@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use metadata::{Introduction, Join, Metadata, OpenError, Own};
+use metadata::{Introduction, Join, LocalCluster, Metadata, OpenError};
 use proto::temporal::{
     api::operatorservice::v1::{
         AddSearchAttributesRequest, ClusterMetadata, ListClustersRequest, ListSearchAttributesRequest,
@@ -47,10 +47,10 @@ async fn a_list_of_clusters_has_pages() {
 }
 
 #[tokio::test]
-async fn clusters_that_do_not_belong_together() {
+async fn incompatible_clusters_are_rejected() {
     let a = Node::start("a", 1).await;
     let refused = |text: &str| format!("Unable connect to remote cluster with invalid config: {text}.");
-    type Edit = fn(&mut Own);
+    type Edit = fn(&mut LocalCluster);
     let cases: [(Edit, &str); 5] = [
         (|own| own.name = "a".into(), "Cannot update current cluster metadata from rpc calls"),
         (
@@ -113,7 +113,7 @@ async fn a_cluster_in_use_is_not_removed() {
     let text = "cannot remove cluster \"b\": still referenced by namespace \"n\"";
     check(remove(&a, "b").await, Code::FailedPrecondition, text);
     b.wait("n", |_| true).await;
-    a.move_to("n", &["a"]).await.unwrap();
+    a.set_clusters("n", &["a"]).await.unwrap();
     // The cluster that was removed from the namespace learns of it, and may remove its peer as well.
     b.wait("n", |namespace| namespace.clusters.len() == 1).await;
     remove(&a, "b").await.unwrap();
@@ -124,7 +124,7 @@ async fn a_cluster_in_use_is_not_removed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_parts_and_comes_back_misses_nothing() {
+async fn a_peer_that_is_removed_and_added_again_misses_nothing() {
     let (a, b) = pair().await;
     a.register("before", &["a"]).await.unwrap();
     remove(&b, "a").await.unwrap();
@@ -138,7 +138,7 @@ async fn a_peer_that_parts_and_comes_back_misses_nothing() {
 #[tokio::test]
 async fn a_configuration_that_contradicts_the_store_does_not_start() {
     let store = Arc::new(MemoryStore::default());
-    let open = |own: Own| {
+    let open = |own: LocalCluster| {
         let ports = ports(store.clone(), 1);
         async move { Metadata::open(ports, own).await.map(|_| ()) }
     };
@@ -146,7 +146,7 @@ async fn a_configuration_that_contradicts_the_store_does_not_start() {
     let mut moved = own("a", 1, "elsewhere:1");
     moved.http_address = "elsewhere:2".into();
     open(moved).await.unwrap();
-    type Edit = fn(&mut Own);
+    type Edit = fn(&mut LocalCluster);
     let cases: [(Edit, &str); 6] = [
         (|own| own.name = "b".into(), "this database belongs to cluster \"a\", not to \"b\""),
         (|own| own.shard_count = 8, "cluster a has the shard count 4, not 8"),
@@ -163,12 +163,12 @@ async fn a_configuration_that_contradicts_the_store_does_not_start() {
         edit(&mut own);
         assert_eq!(open(own).await.unwrap_err(), OpenError::Contradiction(text.into()));
     }
-    store.set_away(true);
+    store.set_unavailable(true);
     assert!(matches!(open(own("a", 1, "a:1")).await.unwrap_err(), OpenError::Unavailable(_)));
 }
 
 #[tokio::test]
-async fn what_a_cluster_says_of_itself_and_of_others() {
+async fn a_cluster_describes_itself_and_its_peers() {
     let (a, b) = pair().await;
     let mut peer = a.peer_view();
     let own = peer.describe_cluster(admin::DescribeClusterRequest::default()).await.unwrap().into_inner();
@@ -223,7 +223,7 @@ async fn search_attributes_are_registered_and_removed() {
 }
 
 #[tokio::test]
-async fn what_is_about_runs_is_handed_on() {
+async fn calls_about_runs_are_delegated() {
     let a = Node::start("a", 1).await;
     let mut peer = a.peer_view();
     let raw = admin::GetWorkflowExecutionRawHistoryV2Request::default();
@@ -237,7 +237,7 @@ async fn what_is_about_runs_is_handed_on() {
 }
 
 /// Serves a cluster with this configuration on a new address.
-async fn serve(own: Own) -> String {
+async fn serve(own: LocalCluster) -> String {
     let metadata = Metadata::open(ports(Arc::default(), 9), own).await.unwrap();
     world::serve(metadata).await.to_string()
 }
@@ -248,8 +248,8 @@ async fn remove(node: &Node, name: &str) -> Result<(), Status> {
 }
 
 #[track_caller]
-fn check<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, message: &str) {
-    let status = answer.unwrap_err();
+fn check<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, message: &str) {
+    let status = result.unwrap_err();
     assert_eq!((status.code(), status.message()), (code, message));
 }
 

@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use metadata::{
     Join, Metadata, Ports,
-    service::{NamespaceCalls, Offer},
+    service::{NamespaceCalls, NamespaceFeatures},
 };
 use proto::temporal::api::workflowservice::v1::UpdateNamespaceRequest;
 use replicator_types::time::Timestamp;
@@ -19,7 +19,7 @@ use crate::world::{dial, own, registration, serve};
 async fn two_clusters_on_files_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (a, a_store) = open(folder.path(), "a", 1).await;
-    let calls = NamespaceCalls::new(a.namespaces().clone(), Offer::default());
+    let calls = NamespaceCalls::new(a.namespaces().clone(), NamespaceFeatures::default());
     {
         let (b, b_store) = open(folder.path(), "b", 2).await;
         let (a_address, b_address) = (serve(a.clone()).await.to_string(), serve(b.clone()).await.to_string());
@@ -40,12 +40,12 @@ async fn two_clusters_on_files_survive_a_restart() {
     let mut request = UpdateNamespaceRequest { namespace: "alpha".into(), ..Default::default() };
     request.replication_config.get_or_insert_default().active_cluster_name = "b".into();
     calls.update(request).await.unwrap();
-    let told = a.namespaces().list();
+    let expected = a.namespaces().list();
     a.stop();
     a_store.close().await;
 
     let (a, a_store) = open(folder.path(), "a", 1).await;
-    assert_eq!(a.namespaces().list(), told);
+    assert_eq!(a.namespaces().list(), expected);
     assert_eq!(a_store.last_published().await.unwrap(), 2);
     let (b, _) = open(folder.path(), "b", 2).await;
     let address = serve(a.clone()).await.to_string();
@@ -55,7 +55,7 @@ async fn two_clusters_on_files_survive_a_restart() {
     let alpha = b.namespaces().get("alpha").unwrap();
     let alpha = if alpha.failover_version.0 == 2 { alpha } else { b.namespaces().changed(&alpha).await.unwrap() };
     assert_eq!((alpha.active.as_str(), alpha.failover_version.0), ("b", 2));
-    assert_eq!(b.namespaces().list(), told);
+    assert_eq!(b.namespaces().list(), expected);
 }
 
 async fn open(folder: &Path, name: &str, id: i64) -> (Metadata, Arc<dyn Store>) {
@@ -79,7 +79,7 @@ async fn open(folder: &Path, name: &str, id: i64) -> (Metadata, Arc<dyn Store>) 
         dial: Arc::new(dial),
         sign: Arc::new(|_, _| {}),
         seed: id as u64,
-        tell: None,
+        notify_hosts: None,
     };
     (Metadata::open(ports, own(name, id, "here:1")).await.unwrap(), store)
 }

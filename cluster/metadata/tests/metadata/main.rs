@@ -6,6 +6,6 @@ mod clusters;
 mod durable;
 mod names;
 mod pair;
-mod recall;
 mod registry;
+mod restore;
 mod world;

@@ -30,7 +30,7 @@ async fn a_namespace_is_not_given_to_a_cluster_that_has_another_one_of_its_name(
     check(refused, &["\"default\"", &id(&a, "default"), "cluster b", &id(&b, "default"), "leave b out"]);
     promote.replication_config = None;
     a.calls.update(promote).await.expect("it is for this cluster alone");
-    check(a.move_to("default", &["a", "b"]).await.map(drop), &[&id(&a, "default"), &id(&b, "default")]);
+    check(a.set_clusters("default", &["a", "b"]).await.map(drop), &[&id(&a, "default"), &id(&b, "default")]);
     let kept = a.metadata.namespaces().get("default").unwrap();
     assert_eq!(kept.clusters, ["a".into()], "nothing was changed");
 
@@ -41,12 +41,12 @@ async fn a_namespace_is_not_given_to_a_cluster_that_has_another_one_of_its_name(
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_away_stops_no_call_and_the_collision_is_named_when_it_is_back() {
+async fn an_unreachable_cluster_blocks_no_call_and_the_collision_is_reported_on_its_return() {
     let (a, b) = pair().await;
     b.register("default", &[]).await.unwrap();
     let (store, address) = (b.store.clone(), b.address);
     b.stopped().await;
-    unreached(&a, "b").await;
+    wait_unreachable(&a, "b").await;
     a.register("default", &["a", "b"]).await.unwrap();
     assert!(a.metadata.collisions().is_empty(), "nobody can know");
 
@@ -62,25 +62,25 @@ async fn a_cluster_that_is_away_stops_no_call_and_the_collision_is_named_when_it
     assert_eq!(a.metadata.check_name(&namespace, &"b".into()).await.unwrap_err().code(), Code::FailedPrecondition);
 
     // Resolve the collision.
-    a.move_to("default", &["a"]).await.unwrap();
+    a.set_clusters("default", &["a"]).await.unwrap();
     for node in [&a, &b] {
         until(node, <[_]>::is_empty).await;
     }
 }
 
 #[tokio::test]
-async fn a_namespace_that_is_said_to_be_active_where_its_name_is_that_of_another_comes_back() {
+async fn a_namespace_can_fail_back_from_a_cluster_where_its_name_collides() {
     let (a, b) = pair().await;
     b.register("default", &[]).await.unwrap();
     let (store, address) = (b.store.clone(), b.address);
     b.stopped().await;
-    unreached(&a, "b").await;
+    wait_unreachable(&a, "b").await;
     a.register("default", &["b", "a"]).await.unwrap();
     let b = Node::start_on("b", 2, store, address).await;
     let found = until(&a, |found| !found.is_empty()).await.remove(0).to_string();
     assert!(found.contains("make a the active cluster"), "{found}");
     a.fail_over("default", "a").await.unwrap();
-    a.move_to("default", &["a"]).await.unwrap();
+    a.set_clusters("default", &["a"]).await.unwrap();
     until(&b, <[_]>::is_empty).await;
 }
 
@@ -94,12 +94,12 @@ async fn a_cluster_is_not_connected_while_a_name_stands_for_two_namespaces() {
     join.connection = true;
     check(b.metadata.join(join.clone()).await, &[&id(&a, "default"), &id(&b, "default"), "leave b out"]);
     assert!(b.metadata.clusters().view().peers.is_empty());
-    a.move_to("default", &["a"]).await.unwrap();
+    a.set_clusters("default", &["a"]).await.unwrap();
     b.metadata.join(join).await.unwrap();
 }
 
 /// Waits until a cluster is unreachable from another one: open connections outlive its listener for a moment.
-async fn unreached(by: &Node, name: &str) {
+async fn wait_unreachable(by: &Node, name: &str) {
     let peer = by.metadata.clusters().view().peers[&ClusterName::from(name)].clone();
     while peer.admin().describe_cluster(DescribeClusterRequest::default()).await.is_ok() {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -107,10 +107,10 @@ async fn unreached(by: &Node, name: &str) {
 }
 
 /// Waits until the collisions that a cluster has found satisfy the predicate, and returns them.
-async fn until(node: &Node, is_wanted: impl Fn(&[Collision]) -> bool) -> Vec<Collision> {
+async fn until(node: &Node, predicate: impl Fn(&[Collision]) -> bool) -> Vec<Collision> {
     loop {
         let found = node.metadata.collisions();
-        if is_wanted(&found) {
+        if predicate(&found) {
             return found;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

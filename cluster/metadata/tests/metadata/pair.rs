@@ -16,7 +16,7 @@ use tonic::{Code, Request};
 use crate::world::{Node, memory::Fault, pair, registration};
 
 #[tokio::test]
-async fn a_global_namespace_is_on_the_other_side_at_once() {
+async fn a_global_namespace_is_replicated_immediately() {
     let (a, b) = pair().await;
     a.register("billing", &["a", "b"]).await.unwrap();
     let there = b.wait("billing", |_| true).await;
@@ -36,8 +36,8 @@ async fn failover_works_from_either_side_and_counts_up() {
     a.register("alpha", &["a", "b"]).await.unwrap();
     b.wait("alpha", |_| true).await;
     for (by, other, to, version) in [(&a, &b, "b", 2), (&b, &a, "a", 11), (&b, &a, "b", 12), (&a, &b, "a", 21)] {
-        let answer = by.fail_over("alpha", to).await.unwrap();
-        assert_eq!(answer.failover_version, version);
+        let response = by.fail_over("alpha", to).await.unwrap();
+        assert_eq!(response.failover_version, version);
         let there = other.wait("alpha", |namespace| namespace.failover_version.0 == version).await;
         assert_eq!(there.active.as_str(), to);
     }
@@ -45,7 +45,7 @@ async fn failover_works_from_either_side_and_counts_up() {
 }
 
 #[tokio::test]
-async fn a_failover_is_confirmed_by_whoever_has_heard_of_it() {
+async fn a_failover_is_confirmed_once_the_peer_has_received_it() {
     let (a, b) = pair().await;
     a.register("alpha", &["a", "b"]).await.unwrap();
     let id = b.wait("alpha", |_| true).await.id;
@@ -60,12 +60,13 @@ async fn a_failover_is_confirmed_by_whoever_has_heard_of_it() {
 }
 
 #[tokio::test]
-async fn writes_are_held_back_in_one_cluster_alone() {
+async fn a_write_pause_is_local_to_one_cluster() {
     let (a, b) = pair().await;
     a.register("alpha", &["a", "b"]).await.unwrap();
     b.wait("alpha", |_| true).await;
     let until = Timestamp::from_millis(20_000);
-    let stop = move |old: &Namespace, _, all: &_| change::stop(old, &"b".into(), FailoverVersion(1), until, all);
+    let stop =
+        move |old: &Namespace, _, all: &_| change::pause_writes(old, &"b".into(), FailoverVersion(1), until, all);
     let stopped = a.metadata.namespaces().change("alpha".into(), stop).await.unwrap();
     assert!(stopped.replication_state.pause().is_some());
     // An edit during the pause is replicated; the pause is not.
@@ -84,7 +85,7 @@ async fn writes_are_held_back_in_one_cluster_alone() {
 }
 
 #[tokio::test]
-async fn a_namespace_that_becomes_global_is_told() {
+async fn a_namespace_that_becomes_global_is_replicated() {
     let (a, b) = pair().await;
     a.register("grown", &[]).await.unwrap();
     let mut request =
@@ -111,8 +112,8 @@ async fn concurrent_changes_on_both_sides_converge() {
         a.fail_over("alpha", "a"),
         b.fail_over("alpha", "b"),
     );
-    for answer in [one, two, three, four] {
-        answer.unwrap();
+    for response in [one, two, three, four] {
+        response.unwrap();
     }
     // Each sends one more message; once that has arrived, so have the earlier ones.
     a.register("end-of-a", &["a", "b"]).await.unwrap();
@@ -124,7 +125,7 @@ async fn concurrent_changes_on_both_sides_converge() {
 }
 
 #[tokio::test]
-async fn whoever_restarts_goes_on_where_it_was() {
+async fn a_restarted_cluster_resumes_at_its_position() {
     let (a, b) = pair().await;
     a.register("one", &["a", "b"]).await.unwrap();
     b.wait("one", |_| true).await;
@@ -153,7 +154,7 @@ async fn whoever_restarts_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_joins_late_is_told_everything() {
+async fn a_cluster_that_joins_late_gets_a_snapshot() {
     let (a, b) = pair().await;
     for number in 0..150 {
         a.register(&format!("n{number}"), &["a", "b"]).await.unwrap();
@@ -162,14 +163,14 @@ async fn a_cluster_that_joins_late_is_told_everything() {
     let c = Node::start("c", 3).await;
     c.upsert(a.address).await.unwrap();
     a.upsert(c.address).await.unwrap();
-    a.move_to("n7", &["a", "b", "c"]).await.unwrap();
+    a.set_clusters("n7", &["a", "b", "c"]).await.unwrap();
     let there = c.wait("n7", |_| true).await;
     assert_eq!(there.clusters, ["a", "b", "c"].map(ClusterName::from));
     assert_eq!(c.metadata.namespaces().list().len(), 1, "the others are not for it");
 }
 
 #[tokio::test]
-async fn a_message_that_cannot_be_taken_over_blocks_nothing() {
+async fn a_message_that_cannot_be_applied_blocks_nothing() {
     let (a, b) = pair().await;
     b.metadata.stop();
     a.register("mine", &["a", "b"]).await.unwrap();
@@ -178,23 +179,23 @@ async fn a_message_that_cannot_be_taken_over_blocks_nothing() {
     let b = b.restart().await;
     b.wait("ours", |_| true).await;
     assert!(!b.metadata.namespaces().get("mine").unwrap().is_global, "the name is taken");
-    let aside = b.metadata.set_aside();
-    assert_eq!(aside.len(), 1);
-    assert_eq!(aside[0].cause, "namespace replication encountered name / UUID collision");
-    assert_eq!(aside[0].from.as_str(), "a");
+    let skipped = b.metadata.skipped_messages();
+    assert_eq!(skipped.len(), 1);
+    assert_eq!(skipped[0].cause, "namespace replication encountered name / UUID collision");
+    assert_eq!(skipped[0].from.as_str(), "a");
 }
 
 #[tokio::test]
-async fn a_store_that_is_away_for_a_while_loses_no_message() {
+async fn a_store_outage_loses_no_message() {
     let (a, b) = pair().await;
-    b.store.set_away(true);
+    b.store.set_unavailable(true);
     a.register("one", &["a", "b"]).await.unwrap();
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(b.metadata.namespaces().get("one").is_none());
     assert_eq!(b.register("two", &[]).await.unwrap_err().code(), Code::Unavailable);
-    b.store.set_away(false);
+    b.store.set_unavailable(false);
     b.wait("one", |_| true).await;
-    assert!(b.metadata.set_aside().is_empty());
+    assert!(b.metadata.skipped_messages().is_empty());
 }
 
 #[tokio::test]
@@ -216,7 +217,7 @@ async fn a_shard_has_a_namespace_fetched() {
 }
 
 #[tokio::test]
-async fn a_temporal_cluster_is_answered_at_once() {
+async fn a_temporal_cluster_gets_an_immediate_response() {
     let (a, x) = (Node::start("a", 1).await, Node::start("x", 7).await);
     a.upsert(x.address).await.unwrap();
     let ask = |retrieved, processed| GetNamespaceReplicationMessagesRequest {
@@ -225,9 +226,9 @@ async fn a_temporal_cluster_is_answered_at_once() {
         cluster_name: "x".into(),
     };
     let mut peer = a.peer_view();
-    let answer = peer.get_namespace_replication_messages(ask(-1, -1)).await.unwrap();
-    assert!(answer.metadata().get("meridian-wait").is_none());
-    let messages = answer.into_inner().messages.unwrap();
+    let response = peer.get_namespace_replication_messages(ask(-1, -1)).await.unwrap();
+    assert!(response.metadata().get("meridian-wait").is_none());
+    let messages = response.into_inner().messages.unwrap();
     assert_eq!((messages.replication_tasks.len(), messages.last_retrieved_message_id), (0, -1));
 
     a.register("alpha", &["a"]).await.unwrap();
@@ -248,7 +249,7 @@ async fn a_temporal_cluster_is_answered_at_once() {
 
 /// The queue has the message before the table has the namespace: a snapshot taken in between must include it.
 #[tokio::test]
-async fn a_peer_that_comes_while_a_namespace_is_written_hears_of_it() {
+async fn a_snapshot_includes_a_namespace_that_is_being_written() {
     let ((a, b), x) = (pair().await, Node::start("x", 7).await);
     a.upsert(x.address).await.unwrap();
     b.metadata.stop();
@@ -263,8 +264,8 @@ async fn a_peer_that_comes_while_a_namespace_is_written_hears_of_it() {
         last_processed_message_id: -1,
         cluster_name: "x".into(),
     };
-    let answer = a.peer_view().get_namespace_replication_messages(request).await.unwrap().into_inner();
-    let messages = answer.messages.unwrap();
+    let response = a.peer_view().get_namespace_replication_messages(request).await.unwrap().into_inner();
+    let messages = response.messages.unwrap();
     assert_eq!((messages.last_retrieved_message_id, messages.replication_tasks.len()), (0, 1));
     registering.await.unwrap().unwrap();
 }
@@ -272,7 +273,7 @@ async fn a_peer_that_comes_while_a_namespace_is_written_hears_of_it() {
 /// Another host of the cluster has written a namespace without notifying this one. This host's snapshot must include
 /// it.
 #[tokio::test]
-async fn a_peer_hears_everything_from_a_host_that_did_not_write_it() {
+async fn a_snapshot_includes_the_writes_of_other_hosts() {
     let (a, x) = (Node::start("a", 1).await, Node::start("x", 7).await);
     a.upsert(x.address).await.unwrap();
     x.metadata.stop();
@@ -283,13 +284,13 @@ async fn a_peer_hears_everything_from_a_host_that_did_not_write_it() {
         last_processed_message_id: -1,
         cluster_name: "x".into(),
     };
-    let answer = other.peer_view().get_namespace_replication_messages(request).await.unwrap().into_inner();
-    let messages = answer.messages.unwrap();
+    let response = other.peer_view().get_namespace_replication_messages(request).await.unwrap().into_inner();
+    let messages = response.messages.unwrap();
     assert_eq!((messages.last_retrieved_message_id, messages.replication_tasks.len()), (0, 1));
 }
 
 #[tokio::test]
-async fn who_waits_for_news_is_answered_when_the_server_stops() {
+async fn a_long_poll_ends_when_the_server_stops() {
     let (a, x) = (Node::start("a", 1).await, Node::start("x", 7).await);
     a.upsert(x.address).await.unwrap();
     let mut peer = a.peer_view();
@@ -303,8 +304,8 @@ async fn who_waits_for_news_is_answered_when_the_server_stops() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!waiting.is_finished(), "it is held back");
     a.metadata.stop();
-    let answer = tokio::time::timeout(Duration::from_secs(2), waiting).await.unwrap().unwrap();
-    assert_eq!(answer.unwrap_err().code(), Code::Unavailable);
+    let response = tokio::time::timeout(Duration::from_secs(2), waiting).await.unwrap().unwrap();
+    assert_eq!(response.unwrap_err().code(), Code::Unavailable);
 }
 
 fn cluster_list(names: &[&str]) -> Vec<ClusterReplicationConfig> {

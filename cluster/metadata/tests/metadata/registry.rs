@@ -28,7 +28,7 @@ use crate::world::{
 };
 
 #[tokio::test]
-async fn doubt_is_resolved_by_reading_again() {
+async fn an_unknown_outcome_is_resolved_by_reading_again() {
     let a = Node::start("a", 1).await;
     for faults in [
         vec![],
@@ -49,15 +49,15 @@ async fn doubt_is_resolved_by_reading_again() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_away_is_said_to_be() {
+async fn an_unavailable_store_is_reported() {
     let a = Node::start("a", 1).await;
     a.register("n", &[]).await.unwrap();
     a.store.fail([Fault::Unavailable]);
     assert_eq!(a.register("m", &[]).await.unwrap_err().code(), Code::Unavailable);
     assert!(a.metadata.namespaces().get("m").is_none());
-    a.store.set_away(true);
+    a.store.set_unavailable(true);
     assert_eq!(a.describe("n", "d").await.unwrap_err().code(), Code::Unavailable);
-    a.store.set_away(false);
+    a.store.set_unavailable(false);
     a.describe("n", "d").await.unwrap();
 }
 
@@ -86,11 +86,11 @@ async fn a_caller_who_hangs_up_does_not_stop_the_write_halfway() {
 }
 
 #[tokio::test]
-async fn listeners_hear_everything_in_order() {
+async fn listeners_receive_every_change_in_order() {
     let a = Node::start("a", 1).await;
     a.register("before", &["a"]).await.unwrap();
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let listener = heard.clone();
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let listener = received.clone();
     a.metadata
         .namespaces()
         .listen(Box::new(move |namespace| {
@@ -101,14 +101,14 @@ async fn listeners_hear_everything_in_order() {
     for edit in edits {
         edit.await.unwrap();
         let known = a.metadata.namespaces().get("before").unwrap().config_version;
-        assert_eq!(heard.lock().unwrap().last().unwrap().1, known, "before the answer");
+        assert_eq!(received.lock().unwrap().last().unwrap().1, known, "before the answer");
     }
     let expected: Vec<_> = (0..=20).map(|version| ("before".to_owned(), version)).collect();
-    assert_eq!(*heard.lock().unwrap(), expected);
+    assert_eq!(*received.lock().unwrap(), expected);
 }
 
 #[tokio::test]
-async fn whoever_waits_for_a_change_is_woken() {
+async fn watchers_are_woken_by_a_change() {
     let a = Node::start("a", 1).await;
     a.register("n", &["a"]).await.unwrap();
     a.register("m", &["a"]).await.unwrap();
@@ -123,7 +123,7 @@ async fn whoever_waits_for_a_change_is_woken() {
 }
 
 #[tokio::test]
-async fn calls_answer_as_the_api_says() {
+async fn calls_respond_as_the_api_specifies() {
     let a = Node::start("a", 1).await;
     a.register("n", &["a"]).await.unwrap();
     let id = a.metadata.namespaces().get("n").unwrap().id.to_string();
@@ -217,8 +217,8 @@ fn describe(name: &str, id: &str) -> DescribeNamespaceRequest {
 }
 
 #[track_caller]
-fn check<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, message: &str) {
-    let status = answer.unwrap_err();
+fn check<T: std::fmt::Debug>(result: Result<T, Status>, code: Code, message: &str) {
+    let status = result.unwrap_err();
     assert_eq!((status.code(), status.message()), (code, message));
 }
 

@@ -6,78 +6,78 @@ use proto::meridian::quorum::v1::{self as wire, packet::Body};
 use protobuf::Message as _;
 use replicator_types::ids::NamespaceId;
 
-use super::{LONGEST_WISH, Member, Output, PRIME};
+use super::{Member, Output, PRIME, PROPOSAL_TIMEOUT};
 use crate::{
     Kind,
-    decisions::{MemberId, lacks},
+    command::{Action, Command, Failover},
+    decisions::{MemberId, not_sync_replica},
     entry,
-    judgement::{Finding, Moment},
-    order::{Move, Order, What},
+    evaluation::{Evaluator, Finding},
+    pending_failover::{Next, PendingFailover},
     policy::Mode,
-    pursuit::{Next, Pursuit},
-    timing::AGAIN,
+    timing::RETRY_INTERVAL,
     wire::namespace_bytes,
 };
 
 impl Member {
-    pub(super) fn moment(&self) -> Moment<'_> {
-        Moment {
+    pub(super) fn evaluator(&self) -> Evaluator<'_> {
+        Evaluator {
             decisions: self.decisions(),
             reports: &self.reports,
             voters: self.voters(),
             now: self.now,
             wall: self.wall,
-            leads_since: self.leads_since.unwrap_or(self.now),
+            leader_since: self.leader_since.unwrap_or(self.now),
         }
     }
 
     /// Handles a member's proposal.
-    pub(super) fn consider(&mut self, from: MemberId, order: Order, is_yielded: bool) {
-        if self.leads_since.is_none() || self.proposed.contains(&order.ticket) {
+    pub(super) fn handle_proposal(&mut self, from: MemberId, command: Command, has_stepped_down: bool) {
+        if self.leader_since.is_none() || self.proposed.contains(&command.ticket) {
             return;
         }
-        if let Err(text) = self.check(&order, is_yielded) {
-            let ticket = order.ticket;
+        if let Err(text) = self.check(&command, has_stepped_down) {
+            let ticket = command.ticket;
             match from == self.me.id {
-                true => self.settle(ticket, Err(text)),
-                false => self.tell(from, Body::Refusal(wire::Refusal { ticket, text })),
+                true => self.complete_proposal(ticket, Err(text)),
+                false => self.send_now(from, Body::Refusal(wire::Refusal { ticket, text })),
             }
             return;
         }
-        let What::Move(wanted) = &order.what else { return self.propose(&order) };
-        let known = self.pursuits.get(&wanted.namespace).filter(|pursuit| pursuit.ticket == order.ticket);
-        let pursuit = Pursuit {
-            to: wanted.to.clone(),
-            who: order.who,
-            why: order.why,
-            at: order.at,
-            ticket: order.ticket,
-            version: wanted.version,
-            yielded: is_yielded.then_some(wanted.revision).or(known.and_then(|known| known.yielded)),
-            complete: is_yielded.then_some(wanted.revision),
-            is_own: false,
+        let Action::Failover(request) = &command.action else { return self.propose(&command) };
+        let known = self.pending_failovers.get(&request.namespace).filter(|pending| pending.ticket == command.ticket);
+        let pending = PendingFailover {
+            to: request.to.clone(),
+            requester: command.requester,
+            reason: command.reason,
+            at: command.at,
+            ticket: command.ticket,
+            version: request.version,
+            stepped_down: has_stepped_down.then_some(request.revision).or(known.and_then(|known| known.stepped_down)),
+            complete: has_stepped_down.then_some(request.revision),
+            is_automatic: false,
             since: known.map_or(self.now, |known| known.since),
             tried: known.and_then(|known| known.tried),
         };
-        self.pursuits.insert(wanted.namespace, pursuit);
-        self.pursue();
+        self.pending_failovers.insert(request.namespace, pending);
+        self.advance_failovers();
     }
 
     /// Rejects a command up front if committing it would have no effect.
-    fn check(&self, order: &Order, is_yielded: bool) -> Result<(), String> {
+    fn check(&self, command: &Command, has_stepped_down: bool) -> Result<(), String> {
         let decisions = self.decisions();
-        match &order.what {
-            What::SetPolicy { policy, .. } => policy.check(decisions),
-            What::Join(peer) if decisions.members.contains_key(&peer.id) => Err("it is already a member".into()),
-            What::Leave(id) if *self.voters() == [id.0] => Err("it is the only voter".into()),
-            What::Leave(id) => {
+        match &command.action {
+            Action::SetPolicy { policy, .. } => policy.check(decisions),
+            Action::Join(peer) if decisions.members.contains_key(&peer.id) => Err("it is already a member".into()),
+            Action::Leave(id) if *self.voters() == [id.0] => Err("it is the only voter".into()),
+            Action::Leave(id) => {
                 let leaver = decisions.members.get(id).ok_or("it is not a member")?;
-                let rest: Vec<_> = decisions.members.values().filter(|peer| peer.id != *id).collect();
+                let remaining: Vec<_> = decisions.members.values().filter(|peer| peer.id != *id).collect();
                 let mut automatic = decisions.namespaces.values().filter(|one| one.policy.mode != Mode::Manual);
                 let needs = automatic.find(|one| {
-                    let is_named = one.policy.order.contains(&leaver.name) || one.holder == leaver.name;
-                    let stays = rest.iter().any(|peer| peer.name == leaver.name);
-                    is_named && !stays || one.policy.mode == Mode::Automatic && rest.len() < 3
+                    let is_named = one.policy.order.contains(&leaver.name) || one.active_cluster == leaver.name;
+                    let stays = remaining.iter().any(|peer| peer.name == leaver.name);
+                    is_named && !stays || one.policy.mode == Mode::Automatic && remaining.len() < 3
                 });
                 match needs {
                     Some(one) => {
@@ -86,14 +86,20 @@ impl Member {
                     None => Ok(()),
                 }
             }
-            What::Move(wanted) => {
-                let governed = decisions.namespaces.get(&wanted.namespace);
+            Action::Failover(request) => {
+                let governed = decisions.namespaces.get(&request.namespace);
                 let governed = governed.ok_or("the quorum does not govern the namespace")?;
-                match self.moment().absence(governed, &wanted.to) {
-                    _ if governed.holder == wanted.to => Err(format!("it is already active in cluster {}", wanted.to)),
-                    Some(absence) => Err(format!("cluster {}: {absence}", wanted.to)),
-                    None => match governed.partner.as_ref().filter(|partner| !is_yielded && **partner != wanted.to) {
-                        Some(partner) => Err(lacks(partner, &wanted.to)),
+                match self.evaluator().ineligibility(governed, &request.to) {
+                    _ if governed.active_cluster == request.to => {
+                        Err(format!("it is already active in cluster {}", request.to))
+                    }
+                    Some(ineligibility) => Err(format!("cluster {}: {ineligibility}", request.to)),
+                    None => match governed
+                        .sync_replica
+                        .as_ref()
+                        .filter(|sync_replica| !has_stepped_down && **sync_replica != request.to)
+                    {
+                        Some(sync_replica) => Err(not_sync_replica(sync_replica, &request.to)),
                         None => Ok(()),
                     },
                 }
@@ -102,94 +108,106 @@ impl Member {
         }
     }
 
-    pub(super) fn propose(&mut self, order: &Order) {
-        let proposed = match entry::change(order) {
-            None => self.node.propose(Vec::new(), entry::encode(order)),
+    pub(super) fn propose(&mut self, command: &Command) {
+        let proposed = match entry::change(command) {
+            None => self.node.propose(Vec::new(), entry::encode(command)),
             Some(_) if self.node.raft.has_pending_conf() => return,
             Some(change) => {
                 debug_assert!(change.is_initialized());
-                if !matches!(order.what, What::Join(_)) {
-                    self.promises.renew(self.now);
+                if !matches!(command.action, Action::Join(_)) {
+                    self.grants.handle_voter_change(self.now);
                 }
-                self.node.propose_conf_change(entry::encode(order), change)
+                self.node.propose_conf_change(entry::encode(command), change)
             }
         };
         if proposed.is_ok() {
-            self.proposed.insert(order.ticket);
+            self.proposed.insert(command.ticket);
             self.advance();
         }
     }
 
     /// The leader's periodic work.
     pub(super) fn lead(&mut self) {
-        self.enfranchise();
+        self.reconcile_voters();
         let findings = self.findings();
         // A cluster that has recovered keeps its namespaces.
         let is_found = |namespace: &NamespaceId| findings.iter().any(|finding| finding.namespace == *namespace);
-        self.pursuits.retain(|namespace, pursuit| !pursuit.is_own || is_found(namespace));
+        self.pending_failovers.retain(|namespace, pending| !pending.is_automatic || is_found(namespace));
         for finding in findings {
-            let Finding { namespace, why, to, is_return, .. } = finding;
+            let Finding { namespace, reason, to, is_failback, .. } = finding;
             let Some(governed) = self.decisions().namespaces.get(&namespace).cloned() else { continue };
             let Ok(to) = to else { continue };
-            let order = |what, ticket| Order { at: self.wall, who: QUORUM.into(), why: why.clone(), ticket, what };
+            let command = |action, ticket| Command {
+                at: self.wall,
+                requester: QUORUM.into(),
+                reason: reason.clone(),
+                ticket,
+                action,
+            };
             match governed.policy.mode {
                 Mode::Manual => {}
                 Mode::Recommend => {
-                    let last = self.decisions().journal.iter().rev().find(|deed| deed.what == governed.name);
-                    let is_said = last.is_some_and(|deed| deed.kind == Kind::Advised(to.clone()));
+                    let last = self
+                        .decisions()
+                        .journal
+                        .iter()
+                        .rev()
+                        .find(|journal_entry| journal_entry.subject == governed.name);
+                    let is_advised = last.is_some_and(|journal_entry| journal_entry.kind == Kind::Advised(to.clone()));
                     let ticket = namespace_ticket(namespace, governed.revision);
-                    if !is_said && !self.proposed.contains(&ticket) {
-                        self.propose(&order(What::Advise { namespace, to }, ticket));
+                    if !is_advised && !self.proposed.contains(&ticket) {
+                        self.propose(&command(Action::Advise { namespace, to }, ticket));
                     }
                 }
-                Mode::Automatic if is_return => {
+                Mode::Automatic if is_failback => {
                     let last = self.suggested.get(&namespace);
-                    if last.is_none_or(|last| PEACE <= self.now.since(*last))
-                        && let Some(holder) = self.decisions().cluster(&governed.holder).map(|peer| peer.id)
+                    if last.is_none_or(|last| HANDOVER_RETRY_INTERVAL <= self.now.since(*last))
+                        && let Some(active) = self.decisions().cluster(&governed.active_cluster).map(|peer| peer.id)
                     {
                         self.suggested.insert(namespace, self.now);
                         let namespace_id = namespace_bytes(namespace);
-                        let suggestion = wire::Suggestion { namespace_id, to: to.to_string(), why };
-                        match holder == self.me.id {
+                        let suggestion = wire::Suggestion { namespace_id, to: to.to_string(), why: reason };
+                        match active == self.me.id {
                             true => {
-                                let why = suggestion.why;
-                                self.outbox.now(Output::HandOver { namespace, to, why });
+                                let reason = suggestion.why;
+                                self.outbox.push_now(Output::HandOver { namespace, to, reason });
                             }
-                            false => self.tell(holder, Body::Suggestion(suggestion)),
+                            false => self.send_now(active, Body::Suggestion(suggestion)),
                         }
                     }
                 }
-                Mode::Automatic if self.pursuits.contains_key(&namespace) => {}
+                Mode::Automatic if self.pending_failovers.contains_key(&namespace) => {}
                 Mode::Automatic => {
-                    let pursuit = Pursuit {
+                    let pending = PendingFailover {
                         to,
-                        who: QUORUM.into(),
-                        why,
+                        requester: QUORUM.into(),
+                        reason,
                         at: self.wall,
                         ticket: self.entropy.next_u64() | 1,
                         version: governed.version,
-                        yielded: None,
+                        stepped_down: None,
                         complete: None,
-                        is_own: true,
+                        is_automatic: true,
                         since: self.now,
                         tried: None,
                     };
-                    self.pursuits.insert(namespace, pursuit);
+                    self.pending_failovers.insert(namespace, pending);
                 }
             }
         }
-        self.pursue();
+        self.advance_failovers();
     }
 
     /// Promotes learners that have caught up, and removes members of earlier store incarnations.
-    pub(super) fn enfranchise(&mut self) {
+    pub(super) fn reconcile_voters(&mut self) {
         if self.node.raft.has_pending_conf() {
             return;
         }
         let log = self.node.store();
         let learner = log.members.learners.iter().find(|learner| {
             let progress = self.node.raft.prs().get(**learner);
-            progress.is_some_and(|progress| 0 < progress.matched && log.applied.0 <= progress.matched + CLOSE)
+            progress
+                .is_some_and(|progress| 0 < progress.matched && log.applied.0 <= progress.matched + MAX_PROMOTION_LAG)
         });
         let learner = learner.map(|learner| MemberId(*learner));
         let decisions = log.decisions.clone();
@@ -197,59 +215,71 @@ impl Member {
             let mut others = decisions.members.values().filter(|new| new.name == old.name && old.joined < new.joined);
             others.any(|new| self.is_voter(new.id))
         });
-        let (what, why) = match (learner, former) {
-            (Some(learner), _) => (What::Enfranchise(learner), "it has followed the log"),
-            (None, Some(former)) => (What::Leave(former.id), "its store was replaced"),
+        let (action, reason) = match (learner, former) {
+            (Some(learner), _) => (Action::Promote(learner), "it has followed the log"),
+            (None, Some(former)) => (Action::Leave(former.id), "its store was replaced"),
             (None, None) => return,
         };
-        let (at, who, ticket) = (self.wall, QUORUM.to_owned(), self.entropy.next_u64() | 1);
-        self.propose(&Order { at, who, why: why.into(), ticket, what });
+        let (at, requester, ticket) = (self.wall, QUORUM.to_owned(), self.entropy.next_u64() | 1);
+        self.propose(&Command { at, requester, reason: reason.into(), ticket, action });
     }
 
     /// Advances the pending failovers.
-    pub(super) fn pursue(&mut self) {
+    pub(super) fn advance_failovers(&mut self) {
         let decisions = self.decisions().clone();
         let mut next = Vec::new();
         let (now, voters) = (self.now, self.voters().to_vec());
-        self.pursuits.retain(|namespace, pursuit| {
+        self.pending_failovers.retain(|namespace, pending| {
             let governed = decisions.namespaces.get(namespace);
-            let Some(governed) = governed.filter(|governed| governed.holder != pursuit.to) else { return false };
-            if pursuit.is_own && !governed.is_safe_in(&pursuit.to) {
+            let Some(governed) = governed.filter(|governed| governed.active_cluster != pending.to) else {
+                return false;
+            };
+            if pending.is_automatic && !governed.is_safe_in(&pending.to) {
                 return false;
             }
-            if LONGEST_WISH <= now.since(pursuit.since) {
+            if PROPOSAL_TIMEOUT <= now.since(pending.since) {
                 return false;
             }
-            if pursuit.tried.is_some_and(|tried| now.since(tried) < AGAIN) {
+            if pending.tried.is_some_and(|tried| now.since(tried) < RETRY_INTERVAL) {
                 return true;
             }
-            let holder = &governed.holder;
-            let is_let_go =
-                !self.promises.bind(holder, u64::MAX, now) && self.reports.have_let_go(holder, &voters, now);
-            pursuit.tried = Some(now);
-            next.push((*namespace, governed.clone(), pursuit.clone(), pursuit.next(governed, is_let_go)));
+            let active = &governed.active_cluster;
+            let is_lease_expired = !self.grants.blocks_takeover(active, u64::MAX, now)
+                && self.reports.is_lease_expired(active, &voters, now);
+            pending.tried = Some(now);
+            next.push((*namespace, governed.clone(), pending.clone(), pending.next(governed, is_lease_expired)));
             true
         });
-        for (namespace, governed, pursuit, next) in next {
+        for (namespace, governed, pending, next) in next {
             let revision = governed.revision;
             match next {
-                Next::Propose { is_seizure } => {
-                    let Pursuit { to, who, why, at, ticket, version, complete, .. } = pursuit;
-                    let (from, is_complete) = (governed.holder, complete == Some(revision));
-                    let what = What::Move(Move { namespace, revision, from, to, version, is_seizure, is_complete });
-                    self.propose(&Order { at, who, why, ticket, what });
+                Next::Propose { is_forced_takeover } => {
+                    let PendingFailover { to, requester, reason, at, ticket, version, complete, .. } = pending;
+                    let (from, is_complete) = (governed.active_cluster, complete == Some(revision));
+                    let action = Action::Failover(Failover {
+                        namespace,
+                        revision,
+                        from,
+                        to,
+                        version,
+                        is_forced_takeover,
+                        is_complete,
+                    });
+                    self.propose(&Command { at, requester, reason, ticket, action });
                 }
-                Next::Ask => {
-                    let Some(holder) = decisions.cluster(&governed.holder).map(|peer| peer.id) else { continue };
-                    if holder == self.me.id {
-                        self.give_up(namespace, revision);
-                        if let Some(pursuit) = self.pursuits.get_mut(&namespace) {
+                Next::RequestStepDown => {
+                    let Some(active) = decisions.cluster(&governed.active_cluster).map(|peer| peer.id) else {
+                        continue;
+                    };
+                    if active == self.me.id {
+                        self.step_down_for(namespace, revision);
+                        if let Some(pending) = self.pending_failovers.get_mut(&namespace) {
                             // The next tick proposes the failover.
-                            (pursuit.yielded, pursuit.tried) = (Some(revision), None);
+                            (pending.stepped_down, pending.tried) = (Some(revision), None);
                         }
                     } else {
                         let namespace_id = namespace_bytes(namespace);
-                        self.tell(holder, Body::Yield(wire::Yield { namespace_id, revision }));
+                        self.send_now(active, Body::Yield(wire::Yield { namespace_id, revision }));
                     }
                 }
             }
@@ -268,7 +298,7 @@ fn namespace_ticket(namespace: NamespaceId, revision: u64) -> u64 {
 const QUORUM: &str = "the quorum";
 
 /// How long a cluster has to hand a namespace back before it is asked again.
-const PEACE: Duration = Duration::from_secs(60);
+const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of entries by which a learner may lag when it is promoted.
-const CLOSE: u64 = 8;
+const MAX_PROMOTION_LAG: u64 = 8;

@@ -6,71 +6,71 @@ use replicator_types::{
     version::ClusterName,
 };
 
-use super::{Member, Wish};
+use super::{Member, Proposal};
 use crate::{
-    decisions::{MemberId, Tenancy},
-    order::{Move, Order, What},
-    timing::{AGAIN, LEASE, YIELDED},
+    command::{Action, Command, Failover},
+    decisions::{MemberId, Ownership},
+    timing::{LEASE, RECLAIM_TIMEOUT, RETRY_INTERVAL},
 };
 
 impl Member {
     /// Requests a lease renewal, and sends this member's report.
     pub(super) fn renew(&mut self) {
-        self.own.applied = self.outbox.decided.index;
+        self.own_report.applied = self.outbox.decided.index;
         let clusters = self.decisions().members.values().filter(|peer| peer.versions.is_some());
-        let promised =
-            clusters.map(|peer| peer.name.clone()).filter(|name| self.promises.bind(name, u64::MAX, self.now));
-        self.own.promised = promised.collect();
-        self.reports.hear(self.me.id, self.now, self.own.clone());
+        let granted =
+            clusters.map(|peer| peer.name.clone()).filter(|name| self.grants.blocks_takeover(name, u64::MAX, self.now));
+        self.own_report.granted_to = granted.collect();
+        self.reports.record(self.me.id, self.now, self.own_report.clone());
         let others: Vec<_> = self.decisions().members.keys().copied().filter(|id| *id != self.me.id).collect();
         let renewal = wire::Renewal {
             cluster: self.me.name.to_string(),
-            number: self.lease.ask(self.now),
+            number: self.lease.request(self.now),
             applied: self.outbox.decided.index,
         };
-        let asks = self.wants_lease();
-        if asks && self.is_voter(self.me.id) && self.would_promise(&renewal) {
-            self.promises.give(&self.me.name, renewal.applied, self.now);
-            self.lease.grant(self.me.id, renewal.number, self.now);
+        let asks = self.should_request_lease();
+        if asks && self.is_voter(self.me.id) && self.would_grant(&renewal) {
+            self.grants.grant(&self.me.name, renewal.applied, self.now);
+            self.lease.handle_grant(self.me.id, renewal.number, self.now);
         }
         for other in others {
             if asks && self.is_voter(other) {
-                self.tell(other, Body::Renewal(renewal.clone()));
+                self.send_now(other, Body::Renewal(renewal.clone()));
             }
-            self.tell(other, Body::Report((&self.own).into()));
+            self.send_now(other, Body::Report((&self.own_report).into()));
         }
     }
 
     /// A cluster whose store is down cannot apply the log, so it may not understand a request to step down. It lets its
     /// lease expire instead, so that the quorum can take over its namespaces.
-    fn wants_lease(&self) -> bool {
-        let is_dead = self.own.trouble.as_ref().is_some_and(|trouble| trouble.is_down && LEASE <= trouble.lasted);
+    fn should_request_lease(&self) -> bool {
+        let is_dead = self.own_report.fault.as_ref().is_some_and(|trouble| trouble.is_down && LEASE <= trouble.lasted);
         self.me.versions.is_some() && (!is_dead || planted(Defect::LeaseOutlivesTheStore))
     }
 
-    pub(super) fn answer(&mut self, from: MemberId, renewal: &wire::Renewal) {
+    pub(super) fn handle_renewal(&mut self, from: MemberId, renewal: &wire::Renewal) {
         let cluster = self.decisions().members.get(&from).filter(|peer| peer.name.as_str() == renewal.cluster);
         let Some(cluster) = cluster.map(|peer| peer.name.clone()) else { return };
-        if self.would_promise(renewal) {
-            self.promises.give(&cluster, renewal.applied, self.now);
-            self.tell(from, Body::Grant(wire::Grant { number: renewal.number }));
+        if self.would_grant(renewal) {
+            self.grants.grant(&cluster, renewal.applied, self.now);
+            self.send_now(from, Body::Grant(wire::Grant { number: renewal.number }));
         }
     }
 
     /// Whether a cluster has applied enough of the log to know of all takeovers from it, and the current voters.
-    pub(super) fn would_promise(&self, renewal: &wire::Renewal) -> bool {
+    pub(super) fn would_grant(&self, renewal: &wire::Renewal) -> bool {
         if planted(Defect::StaleMemberIsBelieved) {
             return true;
         }
         let (log, cluster) = (self.node.store(), ClusterName::from(renewal.cluster.as_str()));
-        let mut needed = log.decisions.deposed.get(&cluster).copied().unwrap_or(0);
-        for (index, order) in log.waiting() {
-            if order.seized_from() == Some(&cluster) || order.is_membership() {
+        let mut needed = log.decisions.last_takeover.get(&cluster).copied().unwrap_or(0);
+        for (index, command) in log.pending_commands() {
+            if command.taken_over_from() == Some(&cluster) || command.is_membership() {
                 needed = needed.max(index);
             }
         }
-        if let Some((index, heard)) = self.sought.get(&cluster)
-            && self.now.since(*heard) < 2 * LEASE
+        if let Some((index, received_at)) = self.blocked_takeovers.get(&cluster)
+            && self.now.since(*received_at) < 2 * LEASE
         {
             needed = needed.max(*index);
         }
@@ -93,38 +93,42 @@ impl Member {
                 continue;
             }
             let is_here = *active == self.me.name;
-            let is_known = governed.holder == self.me.name && governed.version == *version;
-            let given_up = self.yielded.get(id).map(|(_, since)| self.now.since(*since));
-            let is_held = !decisions.is_leased(governed) || governed.tenancy == Tenancy::Held(self.incarnation);
-            let is_settled = is_known && is_held && given_up.is_none();
+            let is_known = governed.active_cluster == self.me.name && governed.version == *version;
+            let stepped_down_for = self.stepped_down.get(id).map(|(_, since)| self.now.since(*since));
+            let is_held = !decisions.is_leased(governed) || governed.ownership == Ownership::Held(self.incarnation);
+            let is_accepted = is_known && is_held && stepped_down_for.is_none();
             // If no cluster takes over a namespace after this one stepped down, this one reclaims it.
-            if !is_here || *version < governed.version || is_settled || given_up.is_some_and(|ago| ago < YIELDED) {
+            if !is_here
+                || *version < governed.version
+                || is_accepted
+                || stepped_down_for.is_some_and(|ago| ago < RECLAIM_TIMEOUT)
+            {
                 continue;
             }
-            let is_wanted = |wish: &Wish| match &wish.order.what {
-                What::Accept { namespace, revision, .. } | What::Move(Move { namespace, revision, .. }) => {
+            let is_proposed = |proposal: &Proposal| match &proposal.command.action {
+                Action::Accept { namespace, revision, .. } | Action::Failover(Failover { namespace, revision, .. }) => {
                     namespace == id && *revision == governed.revision
                 }
                 _ => false,
             };
-            if self.wishes.values().any(is_wanted) {
+            if self.proposals.values().any(is_proposed) {
                 continue;
             }
             let (namespace, revision, version) = (*id, governed.revision, *version);
-            let is_taken = governed.holder != self.me.name && governed.tenancy != Tenancy::Free;
-            let what = match is_taken {
+            let is_taken = governed.active_cluster != self.me.name && governed.ownership != Ownership::Unleased;
+            let action = match is_taken {
                 // The namespace was failed over without the quorum.
-                true => What::Move(Move {
+                true => Action::Failover(Failover {
                     namespace,
                     revision,
-                    from: governed.holder.clone(),
+                    from: governed.active_cluster.clone(),
                     to: self.me.name.clone(),
                     version,
-                    is_seizure: false,
+                    is_forced_takeover: false,
                     // An operator ordered the failover.
                     is_complete: true,
                 }),
-                false => What::Accept {
+                false => Action::Accept {
                     namespace,
                     revision,
                     by: self.me.name.clone(),
@@ -132,39 +136,47 @@ impl Member {
                     version,
                 },
             };
-            let why = if is_known { String::new() } else { "it was moved without the quorum".to_owned() };
-            let (at, who, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
-            self.want(Order { at, who, why, ticket, what }, false, false);
+            let reason = if is_known { String::new() } else { "it was moved without the quorum".to_owned() };
+            let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
+            self.enqueue_proposal(Command { at, requester, reason, ticket, action }, false, false);
         }
     }
 
     /// Sends this cluster's pending proposals to the leader.
     pub(super) fn resend(&mut self) {
-        let late: Vec<u64> =
-            self.wishes.iter().filter(|(_, wish)| wish.until <= self.now).map(|(ticket, _)| *ticket).collect();
+        let late: Vec<u64> = self
+            .proposals
+            .iter()
+            .filter(|(_, proposal)| proposal.until <= self.now)
+            .map(|(ticket, _)| *ticket)
+            .collect();
         for ticket in late {
             let led = self.leader().is_some();
             let text = match led {
                 true => "the quorum did not decide in time; check whether it decided later",
                 false => "the quorum has no majority now, so nothing can be decided",
             };
-            self.settle(ticket, Err(text.to_owned()));
+            self.complete_proposal(ticket, Err(text.to_owned()));
         }
         let Some(leader) = self.leader().map(|leader| leader.id) else { return };
-        let due = |wish: &Wish| wish.sent.is_none_or(|sent| AGAIN <= self.now.since(sent));
-        let due: Vec<Wish> = self.wishes.values().filter(|wish| due(wish)).cloned().collect();
-        for wish in due {
-            if let Some(known) = self.wishes.get_mut(&wish.order.ticket) {
+        let due = |proposal: &Proposal| proposal.sent.is_none_or(|sent| RETRY_INTERVAL <= self.now.since(sent));
+        let due: Vec<Proposal> = self.proposals.values().filter(|proposal| due(proposal)).cloned().collect();
+        for proposal in due {
+            if let Some(known) = self.proposals.get_mut(&proposal.command.ticket) {
                 known.sent = Some(self.now);
             }
             if leader == self.me.id {
-                self.consider(leader, wish.order, wish.is_yielded);
+                self.handle_proposal(leader, proposal.command, proposal.has_stepped_down);
             } else {
-                let order = Some((&wish.order).into());
-                let body = wire::Wish { ticket: wish.order.ticket, order, is_yielded: wish.is_yielded };
-                match wish.is_yielded {
+                let command = Some((&proposal.command).into());
+                let body = wire::Wish {
+                    ticket: proposal.command.ticket,
+                    order: command,
+                    is_yielded: proposal.has_stepped_down,
+                };
+                match proposal.has_stepped_down {
                     true => self.send(leader, Body::Wish(body)),
-                    false => self.tell(leader, Body::Wish(body)),
+                    false => self.send_now(leader, Body::Wish(body)),
                 }
             }
         }
@@ -186,7 +198,7 @@ mod tests {
         decisions::{Governed, Peer, Versions},
         member::Identity,
         policy::{Mode, Policy},
-        timing::Steady,
+        timing::MonotonicTime,
     };
 
     fn peer(id: u64, name: &str) -> Peer {
@@ -196,38 +208,40 @@ mod tests {
     #[test]
     fn a_cluster_accepts_a_lease_only_when_a_restart_would_not_forget_that_it_needs_one() {
         let me = Peer { versions: Some(Versions { initial: ClusterId(1), increment: 10 }), ..peer(1, "a") };
-        let mut member = Member::new(Identity { me, life: 1, is_restored: false }, None, 7, Steady::default()).unwrap();
-        member.found();
+        let mut member =
+            Member::new(Identity { me, store_incarnation: 1, is_restored: false }, None, 7, MonotonicTime::default())
+                .unwrap();
+        member.bootstrap();
         let (id, version) = (NamespaceId::from_bytes([1; 16]), FailoverVersion(1));
         let governed = Governed {
             name: "shop".into(),
             policy: Policy { mode: Mode::Automatic, ..Policy::default() },
-            holder: "a".into(),
+            active_cluster: "a".into(),
             version,
             revision: 2,
-            tenancy: Tenancy::Free,
+            ownership: Ownership::Unleased,
             since: Timestamp::ZERO,
             is_paused: false,
             governed_from: 2,
-            partner: None,
+            sync_replica: None,
         };
         Arc::make_mut(&mut member.node.mut_store().decisions).namespaces.insert(id, governed);
         member.handle_record(id, Some(("a".into(), version)));
-        assert_eq!(member.decisions().namespaces[&id].tenancy, Tenancy::Free);
+        assert_eq!(member.decisions().namespaces[&id].ownership, Ownership::Unleased);
         member.outbox.decided = member.decisions().clone();
         member.accept();
-        assert_eq!(member.decisions().namespaces[&id].tenancy, Tenancy::Held(member.incarnation));
+        assert_eq!(member.decisions().namespaces[&id].ownership, Ownership::Held(member.incarnation));
     }
 
     #[test]
-    fn a_promise_counts_from_its_answer_however_long_ago_the_last_tick_was() {
-        let identity = Identity { me: peer(1, "witness"), life: 1, is_restored: false };
-        let mut member = Member::new(identity, None, 7, Steady::default()).unwrap();
-        member.found();
+    fn a_grant_counts_from_its_response_however_long_ago_the_last_tick_was() {
+        let identity = Identity { me: peer(1, "witness"), store_incarnation: 1, is_restored: false };
+        let mut member = Member::new(identity, None, 7, MonotonicTime::default()).unwrap();
+        member.bootstrap();
         Arc::make_mut(&mut member.node.mut_store().decisions).members.insert(MemberId(2), peer(2, "a"));
         let body = Some(Body::Renewal(wire::Renewal { cluster: "a".into(), number: 1, applied: 5 }));
-        let asked = Steady(Duration::from_secs(10));
+        let asked = MonotonicTime(Duration::from_secs(10));
         member.handle_packet(asked, &wire::Packet { group: member.group, from: 2, to: 1, body, sender: None }).unwrap();
-        assert!(member.promises.bind(&"a".into(), 6, asked + (LEASE - Duration::from_millis(1))));
+        assert!(member.grants.blocks_takeover(&"a".into(), 6, asked + (LEASE - Duration::from_millis(1))));
     }
 }

@@ -33,17 +33,17 @@ impl Outbox {
     }
 
     /// Marks the state as changed.
-    pub(super) fn change(&mut self) {
+    pub(super) fn mark_changed(&mut self) {
         self.is_changed = true;
     }
 
     /// Queues an output that depends on the state.
-    pub(super) fn later(&mut self, output: Output) {
+    pub(super) fn push_after_write(&mut self, output: Output) {
         self.next.push_back(output);
     }
 
     /// Queues an output that need not wait for a write.
-    pub(super) fn now(&mut self, output: Output) {
+    pub(super) fn push_now(&mut self, output: Output) {
         self.ready.push_back(output);
     }
 

@@ -16,18 +16,18 @@ impl Author {
     /// The subject of a token or certificate, if there was one.
     pub(crate) fn named(subject: Option<String>) -> Self {
         let subject = subject.filter(|subject| !subject.is_empty());
-        Self(subject.map_or_else(|| "an operator".into(), |subject| subject.chars().take(LONGEST).collect()))
+        Self(subject.map_or_else(|| "an operator".into(), |subject| subject.chars().take(MAX_NAME_CHARS).collect()))
     }
 
     /// The author of a request. A request has no subject if it is from another cluster or host, or if no token is
     /// required here.
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
-        let passed_on = || String::from_utf8(request.metadata().get_bin(HEADER)?.to_bytes().ok()?.into()).ok();
-        Self::named(request.extensions().get::<Subject>().map(|subject| subject.0.clone()).or_else(passed_on))
+        let forwarded = || String::from_utf8(request.metadata().get_bin(HEADER)?.to_bytes().ok()?.into()).ok();
+        Self::named(request.extensions().get::<Subject>().map(|subject| subject.0.clone()).or_else(forwarded))
     }
 
     /// Marks a request as forwarded on behalf of this author.
-    pub(crate) fn signs<T>(&self, mut request: Request<T>) -> Request<T> {
+    pub(crate) fn attach_to<T>(&self, mut request: Request<T>) -> Request<T> {
         request.metadata_mut().insert_bin(HEADER, MetadataValue::from_bytes(self.0.as_bytes()));
         request
     }
@@ -40,4 +40,4 @@ impl Author {
 const HEADER: &str = "meridian-author-bin";
 
 /// The maximum length of a name, in characters.
-const LONGEST: usize = 200;
+const MAX_NAME_CHARS: usize = 200;

@@ -13,9 +13,12 @@ use bytes::Bytes;
 use frontend::Clock;
 use metadata::Namespaces;
 use proto::meridian::quorum::v1 as wire;
-use quorum::{Identity, Member, MemberId, Output, Peer, Standing, Steady, Tenure, Trouble, What, timing::TICK};
+use quorum::{
+    Action, ClusterFault, Identity, LeaseState, Member, MemberId, MonotonicTime, NamespaceStatus, Output, Peer,
+    timing::TICK,
+};
 use replicator::{
-    ids::{Life, NamespaceId},
+    ids::{NamespaceId, StoreIncarnation},
     version::{ClusterName, FailoverVersion},
 };
 use store::{Spawner, Store, Unavailable};
@@ -25,34 +28,40 @@ use tokio::{
 };
 use tracing::{error, info, warn};
 
-use super::{Quorum, SteadyClock, follower, ways::Ways};
+use super::{MonotonicClock, Quorum, follower, transport::Transport};
 
 /// An input to the member.
 pub(crate) enum Event {
     /// Packets from other members.
     Packets(Vec<wire::Packet>),
     /// A proposal for the quorum to decide.
-    Wish { who: String, why: String, what: What, is_yielded: bool, answer: oneshot::Sender<Result<(), String>> },
+    Propose {
+        requester: String,
+        reason: String,
+        action: Action,
+        has_stepped_down: bool,
+        reply: oneshot::Sender<Result<(), String>>,
+    },
     /// Bootstrap a group. The reply says whether the member did.
-    Found(oneshot::Sender<bool>),
+    Bootstrap(oneshot::Sender<bool>),
     /// Report the member's view of the group.
-    Look(oneshot::Sender<Look>),
+    Inspect(oneshot::Sender<GroupView>),
     /// A namespace's active cluster and failover version, according to this cluster's record.
     Record(NamespaceId, ClusterName, FailoverVersion),
     /// An operator forced a namespace to this cluster without the quorum.
     Force(NamespaceId, FailoverVersion),
     /// The cluster was restored, and has been removed from the group that its backup belonged to.
-    Dismissed,
+    Removed,
     /// The cluster's health.
-    State(Option<Trouble>, BTreeMap<NamespaceId, Standing>),
+    Health(Option<ClusterFault>, BTreeMap<NamespaceId, NamespaceStatus>),
     /// The shards wait for the requested synchronous replica of a namespace.
-    Paired(NamespaceId),
+    SyncReplicaSet(NamespaceId),
     /// The member's state was persisted, with this document version. `None`: another process owns the member.
     Written(Option<i64>),
 }
 
 /// The member's view of the group.
-pub(crate) struct Look {
+pub(crate) struct GroupView {
     pub(crate) me: Peer,
     pub(crate) group: u64,
     pub(crate) leader: Option<Peer>,
@@ -69,10 +78,10 @@ pub(crate) struct Parts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) me: Peer,
     pub(crate) clock: Clock,
-    pub(crate) steady: SteadyClock,
+    pub(crate) monotonic: MonotonicClock,
     pub(crate) spawn: Spawner,
     pub(crate) seed: u64,
-    pub(crate) ways: Ways,
+    pub(crate) transport: Transport,
     /// The namespace records, in which the synchronous replica is set; `None` for a witness.
     pub(crate) namespaces: Option<Namespaces>,
     /// Starts a graceful handover of a namespace at the quorum's request.
@@ -85,40 +94,41 @@ pub(crate) struct Parts {
 ///
 /// If the store is unavailable, or the stored state cannot be decoded.
 pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
-    let life = parts.store.life().await?;
-    let kept = parts.store.document(DOCUMENT).await?;
-    let (version, bytes) = kept.map_or((None, None), |(version, bytes)| (Some(version), Some(bytes)));
+    let store_incarnation = parts.store.store_incarnation().await?;
+    let stored = parts.store.document(DOCUMENT).await?;
+    let (version, bytes) = stored.map_or((None, None), |(version, bytes)| (Some(version), Some(bytes)));
     let identity = Identity {
         me: parts.me.clone(),
-        life: life.number(),
+        store_incarnation: store_incarnation.number(),
         // Whether the cluster joined a quorum after the backup is learned from the other clusters (`restore`).
-        is_restored: life != Life::FIRST && bytes.as_deref().is_some_and(quorum::belonged),
+        is_restored: store_incarnation != StoreIncarnation::FIRST
+            && bytes.as_deref().is_some_and(quorum::belonged_to_group),
     };
-    let steady = parts.steady.clone();
-    let member = Member::new(identity, bytes.as_deref(), parts.seed, Steady(steady()));
+    let monotonic = parts.monotonic.clone();
+    let member = Member::new(identity, bytes.as_deref(), parts.seed, MonotonicTime(monotonic()));
     let member =
         member.map_err(|malformed| Unavailable(format!("cannot decode the quorum member's state: {malformed}")))?;
     let (events, inbox) = mpsc::unbounded_channel();
-    let tenure = Arc::new(member.tenure());
-    let (said, heard) = watch::channel(tenure.clone());
-    let governs = Arc::new(AtomicBool::new(governs(&tenure)));
+    let lease_state = Arc::new(member.lease_state());
+    let (lease_sender, lease_receiver) = watch::channel(lease_state.clone());
+    let governs = Arc::new(AtomicBool::new(governs(&lease_state)));
     let quorum = Quorum {
         cluster: parts.me.name.clone(),
         events: events.clone(),
-        tenure: heard,
+        lease_state: lease_receiver,
         governs: governs.clone(),
-        steady: steady.clone(),
+        monotonic: monotonic.clone(),
     };
     let spawn = parts.spawn.clone();
-    let logged = tenure.decisions.index;
-    let driver = Driver { member, parts, version, events, said, governs, asked: BTreeMap::new(), logged };
+    let logged = lease_state.decisions.index;
+    let driver = Driver { member, parts, version, events, lease_sender, governs, waiters: BTreeMap::new(), logged };
     spawn(Box::pin(driver.run(inbox)));
     Ok(quorum)
 }
 
 /// Whether the cluster must check its lease before it serves a call.
-fn governs(tenure: &Tenure) -> bool {
-    tenure.is_lost || !tenure.decisions.namespaces.is_empty()
+fn governs(lease_state: &LeaseState) -> bool {
+    lease_state.is_awaiting_readmission || !lease_state.decisions.namespaces.is_empty()
 }
 
 struct Driver {
@@ -127,10 +137,10 @@ struct Driver {
     /// The version of the member's document in the store.
     version: Option<i64>,
     events: mpsc::UnboundedSender<Event>,
-    said: watch::Sender<Arc<Tenure>>,
+    lease_sender: watch::Sender<Arc<LeaseState>>,
     governs: Arc<AtomicBool>,
     /// The callers that wait for the result of a proposal, by ticket.
-    asked: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
+    waiters: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
     /// The last log index whose journal entries have been logged, by this process or an earlier one.
     logged: u64,
 }
@@ -138,7 +148,7 @@ struct Driver {
 impl Driver {
     async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
         let mut next = Instant::now();
-        self.carry_out();
+        self.process_outputs();
         loop {
             let tick = async {
                 match self.member.group() {
@@ -151,14 +161,14 @@ impl Driver {
                 biased;
                 () = tick => {
                     next = Instant::now() + TICK;
-                    self.member.handle_time(Steady((self.parts.steady)()), (self.parts.clock)());
+                    self.member.handle_time(MonotonicTime((self.parts.monotonic)()), (self.parts.clock)());
                 }
                 event = inbox.recv() => match event {
                     Some(event) => if !self.handle(event) { return },
                     None => return,
                 }
             }
-            self.carry_out();
+            self.process_outputs();
         }
     }
 
@@ -167,31 +177,32 @@ impl Driver {
         match event {
             Event::Packets(packets) => {
                 for packet in packets {
-                    if let Err(malformed) = self.member.handle_packet(Steady((self.parts.steady)()), &packet) {
+                    if let Err(malformed) = self.member.handle_packet(MonotonicTime((self.parts.monotonic)()), &packet)
+                    {
                         warn!(%malformed, from = packet.from, "ignoring a malformed quorum packet");
                     }
                 }
             }
-            Event::Wish { who, why, what, is_yielded, answer } => {
+            Event::Propose { requester, reason, action, has_stepped_down, reply } => {
                 if self.member.group() == 0 {
-                    let _ = answer.send(Err("there is no quorum; create one with `meridian quorum add`".to_owned()));
+                    let _ = reply.send(Err("there is no quorum; create one with `meridian quorum add`".to_owned()));
                     return true;
                 }
-                let ticket = self.member.wish(who, why, what, is_yielded);
-                self.asked.insert(ticket, answer);
+                let ticket = self.member.submit(requester, reason, action, has_stepped_down);
+                self.waiters.insert(ticket, reply);
             }
-            Event::Found(answer) => {
-                self.member.handle_time(Steady((self.parts.steady)()), (self.parts.clock)());
-                let _ = answer.send(self.member.found());
+            Event::Bootstrap(reply) => {
+                self.member.handle_time(MonotonicTime((self.parts.monotonic)()), (self.parts.clock)());
+                let _ = reply.send(self.member.bootstrap());
             }
-            Event::Look(answer) => _ = answer.send(self.look()),
+            Event::Inspect(reply) => _ = reply.send(self.group_view()),
             Event::Record(namespace, active, version) => {
                 self.member.handle_record(namespace, Some((active, version)));
             }
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
-            Event::Dismissed => self.member.handle_dismissal(),
-            Event::State(trouble, standings) => self.member.handle_state(trouble, standings),
-            Event::Paired(namespace) => self.member.handle_paired(namespace),
+            Event::Removed => self.member.handle_removal(),
+            Event::Health(fault, statuses) => self.member.handle_state(fault, statuses),
+            Event::SyncReplicaSet(namespace) => self.member.handle_sync_replica_set(namespace),
             Event::Written(Some(version)) => {
                 self.version = Some(version);
                 self.member.handle_written();
@@ -205,45 +216,50 @@ impl Driver {
     }
 
     /// Executes the member's outputs. The lease state is published first, so that the frontend knows what it may serve.
-    fn carry_out(&mut self) {
-        self.say();
+    fn process_outputs(&mut self) {
+        self.publish_lease_state();
         while let Some(output) = self.member.poll() {
-            self.say();
+            self.publish_lease_state();
             match output {
                 Output::Write(bytes) => self.write(bytes),
-                Output::Send(peer, packet) => self.parts.ways.send(&peer, *packet),
+                Output::Send(peer, packet) => self.parts.transport.send(&peer, *packet),
                 Output::Decided(decisions) => {
                     // Several entries may be applied in one step.
                     let logged = std::mem::replace(&mut self.logged, decisions.index);
-                    for deed in decisions.journal.iter().filter(|deed| logged < deed.index) {
-                        info!(index = deed.index, what = deed.what, who = deed.who, why = deed.why, kind = ?deed.kind, "the quorum has decided");
+                    for entry in decisions.journal.iter().filter(|entry| logged < entry.index) {
+                        info!(index = entry.index, what = entry.subject, who = entry.requester, why = entry.reason, kind = ?entry.kind, "the quorum has decided");
                     }
                 }
-                Output::Answer(ticket, verdict) => {
-                    if let Some(answer) = self.asked.remove(&ticket) {
+                Output::ProposalResult(ticket, verdict) => {
+                    if let Some(reply) = self.waiters.remove(&ticket) {
                         // The caller may be gone.
-                        let _ = answer.send(verdict);
+                        let _ = reply.send(verdict);
                     }
                 }
-                Output::Pair(namespace, partner) => {
+                Output::SetSyncReplica(namespace, sync_replica) => {
                     if let Some(namespaces) = self.parts.namespaces.clone() {
                         let events = self.events.clone();
-                        (self.parts.spawn)(Box::pin(follower::pair(namespaces, events, namespace, partner)));
+                        (self.parts.spawn)(Box::pin(follower::set_sync_replica(
+                            namespaces,
+                            events,
+                            namespace,
+                            sync_replica,
+                        )));
                     }
                 }
-                Output::HandOver { namespace, to, why } => {
-                    info!(%namespace, %to, why, "the quorum asks this cluster to hand a namespace over");
+                Output::HandOver { namespace, to, reason } => {
+                    info!(%namespace, %to, why = reason, "the quorum asks this cluster to hand a namespace over");
                     (self.parts.hand_over)(namespace, to);
                 }
             }
         }
     }
 
-    fn say(&self) {
-        let tenure = self.member.tenure();
-        if **self.said.borrow() != tenure {
-            self.governs.store(governs(&tenure), Ordering::Relaxed);
-            self.said.send_replace(Arc::new(tenure));
+    fn publish_lease_state(&self) {
+        let lease_state = self.member.lease_state();
+        if **self.lease_sender.borrow() != lease_state {
+            self.governs.store(governs(&lease_state), Ordering::Relaxed);
+            self.lease_sender.send_replace(Arc::new(lease_state));
         }
     }
 
@@ -255,28 +271,28 @@ impl Driver {
                     Ok(written) => break written,
                     Err(cause) => warn!(%cause, "cannot persist the quorum member's state; retrying"),
                 }
-                sleep(AGAIN).await;
+                sleep(WRITE_RETRY_INTERVAL).await;
             };
             // The member may have stopped.
             let _ = events.send(Event::Written(written));
         }));
     }
 
-    fn look(&self) -> Look {
+    fn group_view(&self) -> GroupView {
         let member = &self.member;
         let decisions = member.decisions();
         let seen = decisions.members.keys().map(|id| {
-            let heard = member.heard(*id);
-            let trouble = heard.and_then(|(report, _)| report.trouble.as_ref()).map(|trouble| trouble.text.clone());
-            (*id, member.is_voter(*id), heard.map(|(_, ago)| ago), trouble)
+            let last_report = member.last_report(*id);
+            let fault = last_report.and_then(|(report, _)| report.fault.as_ref()).map(|fault| fault.text.clone());
+            (*id, member.is_voter(*id), last_report.map(|(_, ago)| ago), fault)
         });
-        let now = Steady((self.parts.steady)());
+        let now = MonotonicTime((self.parts.monotonic)());
         let mode = |namespace| decisions.namespaces.get(namespace).map_or_else(Default::default, |one| one.policy.mode);
-        Look {
+        GroupView {
             me: member.me().clone(),
             group: member.group(),
             leader: member.leader().cloned(),
-            lease: member.tenure().lease.map(|until| until.since(now)).filter(|left| !left.is_zero()),
+            lease: member.lease_state().lease.map(|until| until.since(now)).filter(|left| !left.is_zero()),
             members: seen.collect(),
             findings: member.findings().iter().map(|finding| finding.sentence(mode(&finding.namespace))).collect(),
             silent: member.silent().cloned().collect(),
@@ -290,12 +306,12 @@ async fn write(store: &dyn Store, expected: Option<i64>, bytes: &Bytes) -> Resul
         return Ok(Some(version));
     }
     // An earlier write with an unknown outcome may have succeeded.
-    let there = store.document(DOCUMENT).await?;
-    Ok(there.filter(|(_, there)| there == bytes).map(|(version, _)| version))
+    let stored = store.document(DOCUMENT).await?;
+    Ok(stored.filter(|(_, stored)| stored == bytes).map(|(version, _)| version))
 }
 
 /// The name of the member's document in the store.
 const DOCUMENT: &str = "quorum";
 
 /// The delay before a failed write is retried.
-const AGAIN: Duration = Duration::from_millis(200);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(200);

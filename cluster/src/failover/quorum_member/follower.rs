@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use metadata::Namespaces;
-use quorum::{Governed, Tenure};
+use quorum::{Governed, LeaseState};
 use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, handover::change},
@@ -29,41 +29,41 @@ pub(crate) async fn start(quorum: &Quorum, namespaces: &Namespaces, spawn: &Spaw
         }
     };
     namespaces.listen(Box::new(listener)).await;
-    spawn(Box::pin(follow(quorum.tenure.clone(), namespaces.clone())));
+    spawn(Box::pin(follow(quorum.lease_state.clone(), namespaces.clone())));
 }
 
-async fn follow(mut tenure: watch::Receiver<Arc<Tenure>>, namespaces: Namespaces) {
+async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: Namespaces) {
     let mut seen = 0;
     loop {
-        let decisions = tenure.borrow_and_update().decisions.clone();
+        let decisions = lease_state.borrow_and_update().decisions.clone();
         let mut is_done = true;
         for (id, governed) in decisions.namespaces.iter().filter(|_| seen < decisions.index) {
             let Some(namespace) = namespaces.get_by_id(*id) else { continue };
             if namespace.failover_version < governed.version {
-                is_done &= take_over(&namespaces, &namespace.name, governed.clone()).await;
+                is_done &= apply_decision(&namespaces, &namespace.name, governed.clone()).await;
             }
         }
         if !is_done {
-            sleep(AGAIN).await;
+            sleep(WRITE_RETRY_INTERVAL).await;
             continue;
         }
         seen = decisions.index;
-        if tenure.changed().await.is_err() {
+        if lease_state.changed().await.is_err() {
             return;
         }
     }
 }
 
 /// Sets or clears a namespace's synchronous replica: the cluster that must have every write before it is acknowledged.
-pub(crate) async fn pair(
+pub(crate) async fn set_sync_replica(
     namespaces: Namespaces,
     events: mpsc::UnboundedSender<Event>,
     id: NamespaceId,
-    partner: Option<ClusterName>,
+    sync_replica: Option<ClusterName>,
 ) {
     while let Some(namespace) = namespaces.get_by_id(id) {
-        let partner = partner.clone();
-        let decide = move |old: &Namespace, _, _: &_| Ok(change::paired(old, partner.as_ref()));
+        let sync_replica = sync_replica.clone();
+        let decide = move |old: &Namespace, _, _: &_| Ok(change::set_sync_replica(old, sync_replica.as_ref()));
         match namespaces.change_if(namespace.name.clone(), decide).await {
             Ok(_) => break,
             Err(status) => {
@@ -72,18 +72,18 @@ pub(crate) async fn pair(
                     status = status.message(),
                     "cannot record the synchronous replica; retrying"
                 );
-                sleep(AGAIN).await;
+                sleep(WRITE_RETRY_INTERVAL).await;
             }
         }
     }
     // The member may have stopped.
-    let _ = events.send(Event::Paired(id));
+    let _ = events.send(Event::SyncReplicaSet(id));
 }
 
 /// Writes a decision to the namespace record. Returns whether it was written, or never can be.
-async fn take_over(namespaces: &Namespaces, name: &str, governed: Governed) -> bool {
+async fn apply_decision(namespaces: &Namespaces, name: &str, governed: Governed) -> bool {
     let decide = move |old: &Namespace, _, federation: &_| {
-        Ok(change::decided(old, &governed.holder, governed.version, governed.since, federation))
+        Ok(change::quorum_failover(old, &governed.active_cluster, governed.version, governed.since, federation))
     };
     match namespaces.change_if(name.to_owned(), decide).await {
         Ok(_) => true,
@@ -95,4 +95,4 @@ async fn take_over(namespaces: &Namespaces, name: &str, governed: Governed) -> b
 }
 
 /// The delay before a failed write is retried.
-const AGAIN: Duration = Duration::from_millis(100);
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(100);

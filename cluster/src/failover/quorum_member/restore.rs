@@ -12,19 +12,19 @@ use std::{
 
 use metadata::{Arbiter, Metadata, Peer, Ruling};
 use proto::meridian::quorum::v1::{GreetRequest, Membership};
-use quorum::{Governed, Mode, Tenancy, Tenure, What};
+use quorum::{Action, Governed, LeaseState, Mode, Ownership};
 use replicator::{namespace::Namespace, version::ClusterName};
 use tonic::Code;
 
 use super::{
     Quorum,
-    driver::{Event, Look},
-    ways::Ways,
+    driver::{Event, GroupView},
+    transport::Transport,
 };
 
 /// Returns the arbiter that rules on the namespaces of `metadata`.
-pub(crate) fn arbiter(quorum: Quorum, ways: Ways, metadata: Metadata) -> Arbiter {
-    let restore = Arc::new(Restore { quorum, ways, metadata, answers: Mutex::default() });
+pub(crate) fn arbiter(quorum: Quorum, transport: Transport, metadata: Metadata) -> Arbiter {
+    let restore = Arc::new(Restore { quorum, transport, metadata, responses: Mutex::default() });
     Arc::new(move |namespace, peers| {
         let restore = restore.clone();
         Box::pin(async move { restore.rule(namespace, &peers).await })
@@ -32,16 +32,16 @@ pub(crate) fn arbiter(quorum: Quorum, ways: Ways, metadata: Metadata) -> Arbiter
 }
 
 /// This member's reply to a restored cluster that asks whether it is a member.
-pub(crate) fn membership(cluster: &str, look: &Look, tenure: &Tenure) -> Membership {
-    let decisions = &tenure.decisions;
-    let was_removed = decisions.index != 0 && !decisions.members.contains_key(&look.me.id);
-    if tenure.is_lost {
+pub(crate) fn membership(cluster: &str, view: &GroupView, lease_state: &LeaseState) -> Membership {
+    let decisions = &lease_state.decisions;
+    let was_removed = decisions.index != 0 && !decisions.members.contains_key(&view.me.id);
+    if lease_state.is_awaiting_readmission {
         Membership::Unknown
-    } else if look.group == 0 || was_removed {
+    } else if view.group == 0 || was_removed {
         Membership::Unspecified
     } else if decisions.named(&cluster.into()).is_some() {
         Membership::Member
-    } else if look.leader.is_some() {
+    } else if view.leader.is_some() {
         Membership::NoMember
     } else {
         Membership::Unknown
@@ -50,71 +50,69 @@ pub(crate) fn membership(cluster: &str, look: &Look, tenure: &Tenure) -> Members
 
 struct Restore {
     quorum: Quorum,
-    ways: Ways,
+    transport: Transport,
     metadata: Metadata,
     /// Cached responses of peers, which cannot change while this cluster is not a member.
-    answers: Mutex<BTreeMap<ClusterName, Membership>>,
+    responses: Mutex<BTreeMap<ClusterName, Membership>>,
 }
 
 impl Restore {
     async fn rule(&self, namespace: Arc<Namespace>, peers: &[Peer]) -> Result<Ruling, String> {
-        let tenure = self.quorum.tenure.borrow().clone();
-        if tenure.decisions.index == 0 {
-            return self.check_no_member(&tenure, peers).await.map(|()| Ruling::Ungoverned);
+        let lease_state = self.quorum.lease_state.borrow().clone();
+        if lease_state.decisions.index == 0 {
+            return self.check_not_member(&lease_state, peers).await.map(|()| Ruling::Ungoverned);
         }
-        let Some(governed) = tenure.decisions.namespaces.get(&namespace.id) else { return Ok(Ruling::Ungoverned) };
+        let Some(governed) = lease_state.decisions.namespaces.get(&namespace.id) else { return Ok(Ruling::Ungoverned) };
         if namespace.failover_version < governed.version {
             return Err("a quorum decision has not been recorded yet".into());
         }
         // A cluster that is not a member learns of no further decisions.
-        let is_member = tenure.decisions.named(&self.quorum.cluster).is_some();
+        let is_member = lease_state.decisions.named(&self.quorum.cluster).is_some();
         if governed.policy.mode == Mode::Manual || !is_member {
             return Ok(Ruling::Ungoverned);
         }
         if namespace.is_active_in(&self.quorum.cluster) {
-            self.take_new_version(namespace, governed, tenure.incarnation).await?;
+            self.take_new_version(namespace, governed, lease_state.incarnation).await?;
         }
         Ok(Ruling::Decided)
     }
 
     /// Succeeds if no quorum counts this cluster as a member.
-    async fn check_no_member(&self, tenure: &Tenure, peers: &[Peer]) -> Result<(), String> {
-        let mut is_dismissed = false;
+    async fn check_not_member(&self, lease_state: &LeaseState, peers: &[Peer]) -> Result<(), String> {
+        let mut is_removed = false;
         for peer in peers {
-            match self.ask(peer).await? {
-                Membership::Member => return Err(NOT_TAKEN_BACK.into()),
+            match self.query_membership(peer).await? {
+                Membership::Member => return Err(NOT_READMITTED.into()),
                 Membership::Unknown => return Err(format!("cluster {} does not know the quorum's members", peer.name)),
-                Membership::NoMember => is_dismissed = true,
+                Membership::NoMember => is_removed = true,
                 Membership::Unspecified => {}
             }
         }
-        match (tenure.is_lost, is_dismissed) {
+        match (lease_state.is_awaiting_readmission, is_removed) {
             (false, _) => Ok(()),
-            (true, false) => Err(NOT_TAKEN_BACK.into()),
-            (true, true) => {
-                self.quorum.events.send(Event::Dismissed).map_err(|_| "the quorum member has stopped".into())
-            }
+            (true, false) => Err(NOT_READMITTED.into()),
+            (true, true) => self.quorum.events.send(Event::Removed).map_err(|_| "the quorum member has stopped".into()),
         }
     }
 
-    async fn ask(&self, peer: &Peer) -> Result<Membership, String> {
-        let answers = || self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = answers().get(&peer.name) {
+    async fn query_membership(&self, peer: &Peer) -> Result<Membership, String> {
+        let responses = || self.responses.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = responses().get(&peer.name) {
             return Ok(*known);
         }
         let request = GreetRequest { cluster: self.quorum.cluster.to_string() };
-        let answer = match self.ways.ask(peer.name.as_str(), &peer.address, request).await {
-            Ok(answer) => answer.membership(),
+        let response = match self.transport.greet_with(peer.name.as_str(), &peer.address, request).await {
+            Ok(response) => response.membership(),
             // The peer is Temporal, release 0.1, or a multi-host cluster.
             Err(status) if status.code() == Code::Unimplemented => Membership::Unspecified,
             Err(status) => {
                 return Err(format!("cannot ask cluster {} about the quorum: {}", peer.name, status.message()));
             }
         };
-        if matches!(answer, Membership::Unspecified | Membership::NoMember) {
-            answers().insert(peer.name.clone(), answer);
+        if matches!(response, Membership::Unspecified | Membership::NoMember) {
+            responses().insert(peer.name.clone(), response);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Has the quorum assign a failover version that no lost event has to a namespace that is active here. Waits until
@@ -126,14 +124,15 @@ impl Restore {
         incarnation: u64,
     ) -> Result<(), String> {
         let here = &self.quorum.cluster;
-        if governed.holder != *here && governed.tenancy != Tenancy::Free {
-            return Err(format!("according to the quorum, it is active in cluster {}", governed.holder));
+        if governed.active_cluster != *here && governed.ownership != Ownership::Unleased {
+            return Err(format!("according to the quorum, it is active in cluster {}", governed.active_cluster));
         }
-        let version = self.metadata.clusters().view().federation.topology.leap(here, namespace.failover_version);
+        let version =
+            self.metadata.clusters().view().federation.topology.version_after_restore(here, namespace.failover_version);
         let version = version.expect("a cluster knows itself");
         let (id, revision) = (namespace.id, governed.revision);
-        let accept = What::Accept { namespace: id, revision, by: here.clone(), incarnation, version };
-        let accepted = self.quorum.wish(here.as_str(), "it was restored from a backup", accept, false).await;
+        let accept = Action::Accept { namespace: id, revision, by: here.clone(), incarnation, version };
+        let accepted = self.quorum.propose(here.as_str(), "it was restored from a backup", accept, false).await;
         accepted.map_err(|status| status.message().to_owned())?;
         while namespace.failover_version < version {
             namespace = self.metadata.namespaces().changed(&namespace).await.ok_or("the namespace no longer exists")?;
@@ -142,4 +141,4 @@ impl Restore {
     }
 }
 
-const NOT_TAKEN_BACK: &str = "the quorum has not readmitted this cluster yet";
+const NOT_READMITTED: &str = "the quorum has not readmitted this cluster yet";

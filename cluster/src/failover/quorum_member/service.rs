@@ -10,7 +10,7 @@ use proto::meridian::quorum::v1::{
     member_service_server::MemberService, quorum_service_server::QuorumService,
 };
 use quorum::{
-    Peer, Policy, What,
+    Action, Peer, Policy,
     timing::{DRIFT, LEASE, TICK},
 };
 use replicator::time::proto_duration;
@@ -22,26 +22,26 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     Author, Quorum,
-    driver::{Event, Look},
+    driver::{Event, GroupView},
     restore,
-    ways::Ways,
+    transport::Transport,
 };
 
 /// Implements both services. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) quorum: Quorum,
-    pub(crate) ways: Ways,
+    pub(crate) transport: Transport,
     /// The namespaces and clusters; `None` for a witness.
     pub(crate) metadata: Option<Metadata>,
     /// Whether the cluster has several processes.
-    pub(crate) is_one_of_several: bool,
+    pub(crate) is_multi_host: bool,
 }
 
 impl Service {
-    async fn look(&self) -> Result<Look, Status> {
-        let (answer, look) = oneshot::channel();
-        self.quorum.ask(Event::Look(answer), look).await
+    async fn group_view(&self) -> Result<GroupView, Status> {
+        let (reply, group_view) = oneshot::channel();
+        self.quorum.call_member(Event::Inspect(reply), group_view).await
     }
 
     fn metadata(&self) -> Result<&Metadata, Status> {
@@ -51,16 +51,16 @@ impl Service {
     }
 
     /// Probes the addresses of unresponsive members. A member whose store was restored has a new id, and is readmitted.
-    pub(crate) async fn keep_company(self) {
+    pub(crate) async fn readmit_restored_members(self) {
         loop {
-            sleep(GREETINGS).await;
-            let Ok(look) = self.look().await else { return };
-            for silent in look.silent {
-                let Ok(there) = self.ways.greet(silent.name.as_str(), &silent.address).await else { continue };
-                let Some(Ok(peer)) = there.member.as_ref().map(Peer::try_from) else { continue };
-                if there.group == 0 && peer.name == silent.name && peer.id != silent.id {
+            sleep(PROBE_INTERVAL).await;
+            let Ok(group_view) = self.group_view().await else { return };
+            for silent in group_view.silent {
+                let Ok(greeting) = self.transport.greet(silent.name.as_str(), &silent.address).await else { continue };
+                let Some(Ok(peer)) = greeting.member.as_ref().map(Peer::try_from) else { continue };
+                if greeting.group == 0 && peer.name == silent.name && peer.id != silent.id {
                     let why = "its store was restored from a backup";
-                    let joined = self.quorum.wish("the quorum", why, What::Join(peer), false).await;
+                    let joined = self.quorum.propose("the quorum", why, Action::Join(peer), false).await;
                     if let Err(status) = joined {
                         tracing::warn!(member = %silent.name, status = status.message(), "cannot readmit a member yet");
                     }
@@ -73,13 +73,13 @@ impl Service {
 #[async_trait]
 impl MemberService for Service {
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
-        if self.is_one_of_several {
+        if self.is_multi_host {
             return Err(Status::unimplemented("a multi-host cluster cannot be a quorum member yet"));
         }
-        let look = self.look().await?;
-        let tenure = self.quorum.tenure.borrow().clone();
-        let membership = restore::membership(&request.into_inner().cluster, &look, &tenure).into();
-        Ok(Response::new(GreetResponse { member: Some((&look.me).into()), group: look.group, membership }))
+        let group_view = self.group_view().await?;
+        let lease_state = self.quorum.lease_state.borrow().clone();
+        let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
+        Ok(Response::new(GreetResponse { member: Some((&group_view.me).into()), group: group_view.group, membership }))
     }
 
     async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {
@@ -92,67 +92,69 @@ impl MemberService for Service {
 #[async_trait]
 impl QuorumService for Service {
     async fn get_quorum(&self, _: Request<GetQuorumRequest>) -> Result<Response<GetQuorumResponse>, Status> {
-        let look = self.look().await?;
-        let decisions = self.quorum.tenure.borrow().decisions.clone();
-        let members = look.members.into_iter().map(|(id, is_voter, heard, trouble)| MemberStatus {
+        let group_view = self.group_view().await?;
+        let decisions = self.quorum.lease_state.borrow().decisions.clone();
+        let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| MemberStatus {
             name: decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string()),
             is_voter,
-            heard: heard.map(proto_duration),
-            trouble: trouble.unwrap_or_default(),
+            heard: last_contact.map(proto_duration),
+            trouble: fault.unwrap_or_default(),
         });
         Ok(Response::new(GetQuorumResponse {
-            group: look.group,
+            group: group_view.group,
             members: members.collect(),
             decisions: Some((&*decisions).into()),
-            leader: look.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
-            lease: look.lease.map(proto_duration),
-            findings: look.findings,
+            leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
+            lease: group_view.lease.map(proto_duration),
+            findings: group_view.findings,
         }))
     }
 
     async fn add_member(&self, request: Request<AddMemberRequest>) -> Result<Response<AddMemberResponse>, Status> {
         let author = Author::of(&request);
         let AddMemberRequest { cluster, address } = request.into_inner();
-        if self.is_one_of_several {
+        if self.is_multi_host {
             return Err(Status::unimplemented("a multi-host cluster cannot be a quorum member yet"));
         }
         let (greeted, address) = match (cluster.as_str(), address.as_str()) {
             ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
-            ("", address) => (self.ways.greet_witness(address).await, address.to_owned()),
+            ("", address) => (self.transport.greet_witness(address).await, address.to_owned()),
             (name, "") => {
                 let view = self.metadata()?.clusters().view();
                 let peer = view.peers.get(&name.into());
                 let peer = peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
-                (self.ways.greet(name, &peer.address).await, peer.address.clone())
+                (self.transport.greet(name, &peer.address).await, peer.address.clone())
             }
             _ => return Err(Status::invalid_argument("cluster and address are mutually exclusive")),
         };
-        let there = greeted.map_err(|status| {
+        let greeting = greeted.map_err(|status| {
             Status::new(status.code(), format!("{address} cannot become a member: {}", status.message()))
         })?;
-        let peer =
-            there.member.as_ref().ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
+        let peer = greeting
+            .member
+            .as_ref()
+            .ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
         let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
-        let look = self.look().await?;
-        if there.group != 0 && there.group != look.group {
+        let group_view = self.group_view().await?;
+        if greeting.group != 0 && greeting.group != group_view.group {
             return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
         }
-        if look.group == 0 {
-            let (answer, founded) = oneshot::channel();
-            self.quorum.ask(Event::Found(answer), founded).await?;
+        if group_view.group == 0 {
+            let (reply, bootstrapped) = oneshot::channel();
+            self.quorum.call_member(Event::Bootstrap(reply), bootstrapped).await?;
         }
         // The address that the operator gave overrides the one that the member reports.
         let peer = Peer { address, ..peer };
-        let told = (&peer).into();
-        self.quorum.wish(author.as_str(), "", What::Join(peer.clone()), false).await?;
+        let encoded = (&peer).into();
+        self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
         // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
-        let until = Instant::now() + LONGEST_GREETING;
+        let until = Instant::now() + CATCH_UP_TIMEOUT;
         while Instant::now() < until
-            && !self.look().await?.members.iter().any(|(id, votes, ..)| *id == peer.id && *votes)
+            && !self.group_view().await?.members.iter().any(|(id, votes, ..)| *id == peer.id && *votes)
         {
             sleep(TICK).await;
         }
-        Ok(Response::new(AddMemberResponse { member: Some(told) }))
+        Ok(Response::new(AddMemberResponse { member: Some(encoded) }))
     }
 
     async fn remove_member(
@@ -161,9 +163,9 @@ impl QuorumService for Service {
     ) -> Result<Response<RemoveMemberResponse>, Status> {
         let author = Author::of(&request);
         let name = request.into_inner().name;
-        let member = self.quorum.tenure.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
+        let member = self.quorum.lease_state.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
         let member = member.ok_or_else(|| Status::not_found(format!("{name} is not a member of the quorum")))?;
-        self.quorum.wish(author.as_str(), "", What::Leave(member), false).await?;
+        self.quorum.propose(author.as_str(), "", Action::Leave(member), false).await?;
         Ok(Response::new(RemoveMemberResponse {}))
     }
 
@@ -189,14 +191,14 @@ impl QuorumService for Service {
             policy.order.push(namespace.active.clone());
             policy.order.extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.active).cloned());
         }
-        if let Some(stranger) = policy.order.iter().find(|cluster| !namespace.is_on(cluster)) {
-            let text = format!("policy.order: namespace {} is not in cluster {stranger}", namespace.name);
+        if let Some(unknown) = policy.order.iter().find(|cluster| !namespace.is_on(cluster)) {
+            let text = format!("policy.order: namespace {} is not in cluster {unknown}", namespace.name);
             return Err(Status::invalid_argument(text));
         }
-        let told = (&policy).into();
+        let encoded = (&policy).into();
         self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
         let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
-        Ok(Response::new(SetPolicyResponse { policy: Some(told), governed, notice }))
+        Ok(Response::new(SetPolicyResponse { policy: Some(encoded), governed, notice }))
     }
 
     async fn set_paused(&self, request: Request<SetPausedRequest>) -> Result<Response<SetPausedResponse>, Status> {
@@ -206,7 +208,7 @@ impl QuorumService for Service {
             "" => None,
             name => Some(self.metadata()?.namespaces().resolve(name)?.id),
         };
-        self.quorum.wish(author.as_str(), &reason, What::Pause { namespace, is_paused }, false).await?;
+        self.quorum.propose(author.as_str(), &reason, Action::Pause { namespace, is_paused }, false).await?;
         Ok(Response::new(SetPausedResponse {}))
     }
 
@@ -214,7 +216,7 @@ impl QuorumService for Service {
         let metadata = self.metadata()?;
         let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
         let here = metadata.clusters().view().current().clone();
-        if !self.quorum.moves(namespace.id) {
+        if !self.quorum.controls_failover(namespace.id) {
             let text = format!("the quorum does not govern namespace {}: use failover --force", namespace.name);
             return Err(Status::failed_precondition(text));
         }
@@ -225,7 +227,7 @@ impl QuorumService for Service {
         // The active cluster may have just been granted a lease.
         let until = Instant::now() + LEASE + DRIFT;
         while Instant::now() < until {
-            if self.look().await?.leader.is_some() {
+            if self.group_view().await?.leader.is_some() {
                 let text = format!(
                     "the quorum has a majority, so it can fail over namespace {}: use failover --force",
                     namespace.name
@@ -240,7 +242,7 @@ impl QuorumService for Service {
 }
 
 /// How long `add_member` waits for a new member to catch up with the log.
-const LONGEST_GREETING: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often unresponsive members are probed.
-const GREETINGS: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,8 +1,8 @@
-//! Nexus traffic to and from this cluster. `courier` sends the requests of runs: to workers and runs through the
+//! Nexus traffic to and from this cluster. `dispatcher` sends the requests of runs: to workers and runs through the
 //! frontend, and to web servers through `outside`. The `system` endpoint is served by the server itself. `service`
 //! handles inbound requests, from other clusters and over HTTP.
 
-mod courier;
+mod dispatcher;
 mod outside;
 mod service;
 mod system;
@@ -11,7 +11,7 @@ use nexus::failures::handler_error;
 use proto::temporal::api::failure::v1::Failure;
 use tonic::{Code, Status};
 
-pub(crate) use self::{courier::Courier, service::NexusService};
+pub(crate) use self::{dispatcher::NexusDispatcher, service::NexusService};
 
 /// The handler error for a status from the frontend.
 pub(crate) fn error_of(status: &Status) -> Failure {
@@ -30,4 +30,4 @@ pub(crate) fn error_of(status: &Status) -> Failure {
 }
 
 /// The maximum size of a request or response body, in bytes.
-const LARGEST_BODY: usize = 3 << 20;
+const MAX_BODY_BYTES: usize = 3 << 20;

@@ -12,19 +12,19 @@ use nexus::{calling, failures::handler_error};
 use replicator::{io::Delivery, nexus::origin};
 use tokio::time::timeout;
 
-use super::LARGEST_BODY;
-use crate::network::web::{self, Broken};
+use super::MAX_BODY_BYTES;
+use crate::network::web::{self, HttpError};
 
 /// Sends one HTTP request on behalf of a namespace.
-pub(crate) struct Outside<'a> {
+pub(crate) struct HttpSender<'a> {
     pub(crate) client: &'a web::Client,
     pub(crate) allowed: &'a Destinations,
     pub(crate) namespace: &'a str,
     /// The total timeout: name resolution, connections, redirects and the body.
-    pub(crate) patience: Duration,
+    pub(crate) time_limit: Duration,
 }
 
-impl Outside<'_> {
+impl HttpSender<'_> {
     /// Sends a request whose URL is allowed, if the request could be built. A forbidden destination is retried later,
     /// because the operator may have allowed it by then.
     pub(crate) async fn send(&self, request: Result<Request<Bytes>, String>, is_start: bool) -> Delivery {
@@ -33,36 +33,36 @@ impl Outside<'_> {
             Err(why) => return Delivery::Refused(handler_error(400, format!("the request cannot be sent: {why}"))),
         };
         let to = origin(&request.uri().to_string()).to_owned();
-        match timeout(self.patience, self.follow(request, is_start)).await {
+        match timeout(self.time_limit, self.follow(request, is_start)).await {
             Ok(Ok(delivery)) => delivery,
-            Ok(Err(large @ Broken::TooLarge(_))) => Delivery::Refused(handler_error(400, format!("{to} {large}"))),
-            Ok(Err(Broken::Other(why))) => Delivery::Failed(handler_error(503, format!("{to}: {why}"))),
+            Ok(Err(large @ HttpError::TooLarge(_))) => Delivery::Refused(handler_error(400, format!("{to} {large}"))),
+            Ok(Err(HttpError::Other(why))) => Delivery::Failed(handler_error(503, format!("{to}: {why}"))),
             Err(_) => Delivery::Failed(handler_error(
                 520,
-                format!("{to} does not answer within {} s", self.patience.as_secs()),
+                format!("{to} does not answer within {} s", self.time_limit.as_secs()),
             )),
         }
     }
 
-    async fn follow(&self, mut request: Request<Bytes>, is_start: bool) -> Result<Delivery, Broken> {
-        for _ in 0..=MOST_REDIRECTS {
+    async fn follow(&self, mut request: Request<Bytes>, is_start: bool) -> Result<Delivery, HttpError> {
+        for _ in 0..=MAX_REDIRECTS {
             // Only the addresses that were checked are dialled: the name may resolve differently a moment later.
-            let mut addresses = web::resolve(request.uri()).await.map_err(Broken::Other)?;
+            let mut addresses = web::resolve(request.uri()).await.map_err(HttpError::Other)?;
             let mut forbidden = "it has no address".to_owned();
             addresses.retain(|address| self.allowed.check_address(*address).map_err(|why| forbidden = why).is_ok());
             if addresses.is_empty() {
-                return Err(Broken::Other(forbidden));
+                return Err(HttpError::Other(forbidden));
             }
-            let response = self.client.exchange(request.clone(), &addresses, LARGEST_BODY).await?;
+            let response = self.client.exchange(request.clone(), &addresses, MAX_BODY_BYTES).await?;
             // Other redirects would turn the request into a GET.
             if ![StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT].contains(&response.status()) {
                 return Ok(calling::delivery(&response, is_start));
             }
             let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
             self.redirect(&mut request, location.unwrap_or_default())
-                .map_err(|why| Broken::Other(format!("a redirect is not followed: {why}")))?;
+                .map_err(|why| HttpError::Other(format!("a redirect is not followed: {why}")))?;
         }
-        Err(Broken::Other(format!("it redirects more than {MOST_REDIRECTS} times")))
+        Err(HttpError::Other(format!("it redirects more than {MAX_REDIRECTS} times")))
     }
 
     fn redirect(&self, request: &mut Request<Bytes>, location: &str) -> Result<(), String> {
@@ -79,4 +79,4 @@ impl Outside<'_> {
     }
 }
 
-const MOST_REDIRECTS: usize = 3;
+const MAX_REDIRECTS: usize = 3;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use frontend::{Asker, Frontend};
+use frontend::{Frontend, NexusCaller};
 use http::{Method, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -28,7 +28,7 @@ use replicator::ids::NamespaceId;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
-use super::{LARGEST_BODY, error_of};
+use super::{MAX_BODY_BYTES, error_of};
 
 /// A value, or a handler error.
 type Handled<T> = Result<T, Box<Failure>>;
@@ -42,7 +42,7 @@ pub(crate) struct NexusService {
 
 impl NexusService {
     /// Dispatches a request to one of these workers.
-    pub(crate) async fn dispatch(&self, asker: Asker, to: &Worker, request: api::Request) -> Handled<Answer> {
+    pub(crate) async fn dispatch(&self, asker: NexusCaller, to: &Worker, request: api::Request) -> Handled<Answer> {
         let task_queue = Some(TaskQueue { name: to.task_queue.clone(), ..TaskQueue::default() });
         let request = wire::DispatchRequest { namespace: to.namespace.clone(), task_queue, request: Some(request) };
         let response = self.frontend.dispatch_nexus_task(asker, &request).await.map_err(|status| error_of(&status))?;
@@ -50,7 +50,12 @@ impl NexusService {
     }
 
     /// Delivers an operation's completion to the run that waits for it.
-    pub(crate) async fn complete(&self, asker: Asker, operation: Reference, completion: Completion) -> Handled<()> {
+    pub(crate) async fn complete(
+        &self,
+        asker: NexusCaller,
+        operation: Reference,
+        completion: Completion,
+    ) -> Handled<()> {
         let id =
             NamespaceId::parse(&operation.namespace_id).map_err(|_| handler_error(400, "invalid callback token"))?;
         let namespace = match self.metadata.namespaces().get_by_id(id) {
@@ -68,33 +73,39 @@ impl NexusService {
     }
 
     /// Handles a request that arrived over HTTP.
-    pub(crate) async fn answer(&self, route: Route, head: Parts, body: Incoming) -> Handled<http::Response<Bytes>> {
+    pub(crate) async fn handle_http(
+        &self,
+        route: Route,
+        head: Parts,
+        body: Incoming,
+    ) -> Handled<http::Response<Bytes>> {
         if head.method != Method::POST {
             return Err(handler_error(400, "invalid request method: expected POST").into());
         }
-        if LARGEST_HEAD < head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum() {
-            return Err(handler_error(400, format!("the headers have more than {LARGEST_HEAD} bytes")).into());
+        if MAX_HEADER_BYTES < head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum() {
+            return Err(handler_error(400, format!("the headers have more than {MAX_HEADER_BYTES} bytes")).into());
         }
-        let patience = match head.headers.get("request-timeout") {
-            None => PATIENCE,
-            Some(said) => said
+        let time_limit = match head.headers.get("request-timeout") {
+            None => DEFAULT_TIMEOUT,
+            Some(header) => header
                 .to_str()
                 .ok()
                 .and_then(duration)
                 .ok_or_else(|| handler_error(400, "invalid request timeout header"))?,
         };
-        let body = timeout(PATIENCE, Limited::new(body, LARGEST_BODY).collect()).await;
+        let body = timeout(DEFAULT_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
         let body = body.map_err(|_| handler_error(408, "timed out reading the body"))?;
         let body = body.map_err(|error| handler_error(400, format!("the body cannot be read: {error}")))?.to_bytes();
-        let asker = Asker::Stranger(MetadataMap::from_headers(head.headers.clone()), head.extensions.clone(), patience);
+        let asker =
+            NexusCaller::Http(MetadataMap::from_headers(head.headers.clone()), head.extensions.clone(), time_limit);
         let Route::Handler(handler, path) = route else {
             let (operation, completion) = serving::completion(&head, body)?;
             return self.complete(asker, operation, completion).await.map(|()| http::Response::default());
         };
         let (endpoint, workers) = self.find(handler)?;
         let request = api::Request { endpoint, ..serving::request(&path, &head, body)? };
-        let knows_causes = request.capabilities.is_some_and(|caller| caller.temporal_failure_responses);
-        Ok(serving::response(self.dispatch(asker, &workers, request).await?, knows_causes))
+        let supports_causes = request.capabilities.is_some_and(|caller| caller.temporal_failure_responses);
+        Ok(serving::response(self.dispatch(asker, &workers, request).await?, supports_causes))
     }
 
     /// The name of a handler's endpoint, if it is addressed through one, and its workers.
@@ -126,7 +137,7 @@ impl nexus_service_server::NexusService for NexusService {
         request: Request<wire::DispatchRequest>,
     ) -> Result<Response<wire::DispatchResponse>, Status> {
         let (headers, _, request) = request.into_parts();
-        self.frontend.dispatch_nexus_task(Asker::Admitted(headers), &request).await.map(Response::new)
+        self.frontend.dispatch_nexus_task(NexusCaller::Authorized(headers), &request).await.map(Response::new)
     }
 
     async fn complete_nexus_operation(
@@ -134,19 +145,19 @@ impl nexus_service_server::NexusService for NexusService {
         request: Request<wire::CompleteRequest>,
     ) -> Result<Response<wire::CompleteResponse>, Status> {
         let (headers, _, request) = request.into_parts();
-        self.frontend.complete_nexus_operation(Asker::Admitted(headers), &request).await.map(Response::new)
+        self.frontend.complete_nexus_operation(NexusCaller::Authorized(headers), &request).await.map(Response::new)
     }
 
     async fn tell_endpoints(
         &self,
         request: Request<wire::TellEndpointsRequest>,
     ) -> Result<Response<wire::TellEndpointsResponse>, Status> {
-        self.metadata.nexus_endpoints().hear(request.into_inner()).await.map(Response::new)
+        self.metadata.nexus_endpoints().receive(request.into_inner()).await.map(Response::new)
     }
 }
 
 /// The timeout of a caller that specifies none.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a request's headers, in bytes.
-const LARGEST_HEAD: usize = 64 << 10;
+const MAX_HEADER_BYTES: usize = 64 << 10;

@@ -24,14 +24,14 @@ pub(crate) async fn start(
     namespace: &str,
     operation: &Scheduled,
     caller: &Link,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Delivery {
     let mut request = match system_request(operation, namespace) {
         Ok(request) => request,
         Err(why) => return refused(why),
     };
     request.links = vec![caller.clone()];
-    match frontend.signal_with_start(patience, &request).await {
+    match frontend.signal_with_start(time_limit, &request).await {
         Ok(response) => {
             let metadata = [("encoding", "binary/protobuf".to_owned()), ("messageType", Response::full_name())];
             let metadata = metadata.map(|(name, value)| (name.to_owned(), value.into())).into();

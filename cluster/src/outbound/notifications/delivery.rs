@@ -4,23 +4,23 @@ use std::{fs, process::Stdio, time::Duration};
 
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use config::Receiver;
+use config::NotificationTarget;
 use proto::meridian::persistence::v1::Notice;
 use replicator::time::Timestamp;
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 
-use crate::network::web::{self, Question};
+use crate::network::web::{self, Post};
 
 /// The loggable form of a receiver's [`name`]: only a URL's origin, or a command's executable.
-pub(crate) fn shown(name: &str) -> String {
-    web::shown(name.split(' ').next().unwrap_or_default())
+pub(crate) fn redacted(name: &str) -> String {
+    web::redacted(name.split(' ').next().unwrap_or_default())
 }
 
 /// The name of a receiver in the outbox.
-pub(crate) fn name(receiver: &Receiver) -> String {
+pub(crate) fn name(receiver: &NotificationTarget) -> String {
     match receiver {
-        Receiver::Url { url, .. } => url.clone(),
-        Receiver::Command(words) => words.join(" "),
+        NotificationTarget::Url { url, .. } => url.clone(),
+        NotificationTarget::Command(words) => words.join(" "),
     }
 }
 
@@ -29,21 +29,21 @@ pub(crate) fn name(receiver: &Receiver) -> String {
 /// # Errors
 ///
 /// Why delivery failed. The receiver may have processed the notification anyway.
-pub(crate) async fn deliver(receiver: &Receiver, notice: &Notice, now: Timestamp) -> Result<(), String> {
+pub(crate) async fn deliver(receiver: &NotificationTarget, notice: &Notice, now: Timestamp) -> Result<(), String> {
     match receiver {
-        Receiver::Url { url, secret } => {
+        NotificationTarget::Url { url, secret } => {
             let time = now.seconds().to_string();
             let mut headers = vec![("webhook-id", notice.id.clone()), ("webhook-timestamp", time.clone())];
             if let Some(file) = secret {
                 let secret = fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
                 headers.push(("webhook-signature", sign(&secret, &notice.id, &time, &notice.body)?));
             }
-            let question = Question { headers, body: notice.body.to_vec() };
-            web::ask(url, Some(question), PATIENCE).await.map(drop)
+            let post = Post { headers, body: notice.body.to_vec() };
+            web::call(url, Some(post), DELIVERY_TIMEOUT).await.map(drop)
         }
-        Receiver::Command(words) => {
-            let outcome = timeout(PATIENCE, run(words, &notice.body)).await;
-            outcome.unwrap_or_else(|_| Err(format!("did not exit within {} s", PATIENCE.as_secs())))
+        NotificationTarget::Command(words) => {
+            let outcome = timeout(DELIVERY_TIMEOUT, run(words, &notice.body)).await;
+            outcome.unwrap_or_else(|_| Err(format!("did not exit within {} s", DELIVERY_TIMEOUT.as_secs())))
         }
     }
 }
@@ -77,12 +77,12 @@ async fn run(words: &[String], body: &[u8]) -> Result<(), String> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("failed with {}: {}", output.status, said.trim().lines().next_back().unwrap_or_default()))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(format!("failed with {}: {}", output.status, stderr.trim().lines().next_back().unwrap_or_default()))
 }
 
 /// How long a receiver may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -98,13 +98,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_fails_has_not_taken_the_message() {
+    async fn a_command_that_fails_is_a_failed_delivery() {
         let notice = Notice { body: "{}".into(), ..Notice::default() };
-        let shell = |script: &str| Receiver::Command(vec!["sh".into(), "-c".into(), script.into()]);
-        let told = async |script| deliver(&shell(script), &notice, Timestamp::ZERO).await;
-        assert_eq!(told("test \"$(cat)\" = {}").await, Ok(()));
-        assert_eq!(told("echo no >&2; exit 3").await, Err("ends with exit status: 3: no".to_owned()));
-        let nothing = deliver(&Receiver::Command(vec!["/no/such/program".into()]), &notice, Timestamp::ZERO).await;
+        let shell = |script: &str| NotificationTarget::Command(vec!["sh".into(), "-c".into(), script.into()]);
+        let deliver_to = async |script| deliver(&shell(script), &notice, Timestamp::ZERO).await;
+        assert_eq!(deliver_to("test \"$(cat)\" = {}").await, Ok(()));
+        assert_eq!(deliver_to("echo no >&2; exit 3").await, Err("ends with exit status: 3: no".to_owned()));
+        let nothing =
+            deliver(&NotificationTarget::Command(vec!["/no/such/program".into()]), &notice, Timestamp::ZERO).await;
         assert!(nothing.is_err_and(|problem| problem.starts_with("cannot be started: ")));
     }
 }

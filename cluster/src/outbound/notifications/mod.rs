@@ -8,13 +8,13 @@ mod outbox;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use config::Receiver;
+use config::NotificationTarget;
 use futures_util::future::join_all;
 use hosts::Hosts;
 use metadata::{Clusters, Namespaces};
 use prost::Message as _;
 use proto::meridian::{drill::v1::Drill, persistence::v1::Outbox};
-use quorum::{Decisions, Deed, Kind};
+use quorum::{Decisions, JournalEntry, Kind};
 use replicator::{
     ids::NamespaceId,
     namespace::Namespace,
@@ -33,10 +33,10 @@ use crate::{failover::quorum_member::Quorum, ports::Clock};
 
 /// Accepts events to notify about. Clones share all state.
 #[derive(Clone)]
-pub(crate) struct Notifications(Option<mpsc::UnboundedSender<News>>);
+pub(crate) struct Notifications(Option<mpsc::UnboundedSender<NotificationEvent>>);
 
 /// An event that may require a notification.
-pub(crate) enum News {
+pub(crate) enum NotificationEvent {
     /// A namespace has changed.
     Namespace(Arc<Namespace>),
     /// A drill failed.
@@ -45,7 +45,7 @@ pub(crate) enum News {
 
 /// The notifier's dependencies.
 pub(crate) struct Parts {
-    pub(crate) receivers: Vec<Receiver>,
+    pub(crate) receivers: Vec<NotificationTarget>,
     pub(crate) cluster: ClusterName,
     pub(crate) clusters: Clusters,
     pub(crate) store: Arc<dyn Store>,
@@ -61,81 +61,82 @@ impl Notifications {
         if parts.receivers.is_empty() {
             return Self(None);
         }
-        let (news, inbox) = mpsc::unbounded_channel();
-        let changes = news.clone();
+        let (sender, inbox) = mpsc::unbounded_channel();
+        let changes = sender.clone();
         let listener = move |namespace: &Arc<Namespace>| {
             if namespace.is_global {
-                let _ = changes.send(News::Namespace(namespace.clone()));
+                let _ = changes.send(NotificationEvent::Namespace(namespace.clone()));
             }
         };
         namespaces.listen(Box::new(listener)).await;
         let names = parts.receivers.iter().map(delivery::name).collect();
         let known = namespaces.list().into_iter().map(|namespace| (namespace.id, namespace)).collect();
-        let teller = Teller { parts, names, kept: None, known, resting: BTreeMap::new() };
-        spawn(Box::pin(teller.run(inbox)));
-        Self(Some(news))
+        let notifier = Notifier { parts, names, stored: None, known, backoffs: BTreeMap::new() };
+        spawn(Box::pin(notifier.run(inbox)));
+        Self(Some(sender))
     }
 
     /// Submits an event.
-    pub(crate) fn tell(&self, news: News) {
+    pub(crate) fn notify(&self, event: NotificationEvent) {
         if let Some(sender) = &self.0 {
-            let _ = sender.send(news);
+            let _ = sender.send(event);
         }
     }
 }
 
-struct Teller {
+struct Notifier {
     parts: Parts,
     /// The names of the receivers, in the same order.
     names: Vec<String>,
     /// The version of the outbox's document and the outbox, while this host is the notifier.
-    kept: Option<(Option<i64>, Outbox)>,
+    stored: Option<(Option<i64>, Outbox)>,
     known: BTreeMap<NamespaceId, Arc<Namespace>>,
     /// Receivers whose last delivery failed: when to retry, and the current backoff.
-    resting: BTreeMap<String, (Instant, Duration)>,
+    backoffs: BTreeMap<String, (Instant, Duration)>,
 }
 
-impl Teller {
-    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<News>) {
+impl Notifier {
+    async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<NotificationEvent>) {
         let mut decided = self.parts.quorum.watch();
-        let mut looked = Instant::now();
+        let mut checked_at = Instant::now();
         loop {
-            let again = self.resting.values().map(|(again, _)| *again).min();
-            let next = again.map_or(looked + LOOK, |again| again.min(looked + LOOK));
+            let retry_at = self.backoffs.values().map(|(retry_at, _)| *retry_at).min();
+            let next =
+                retry_at.map_or(checked_at + CHECK_INTERVAL, |retry_at| retry_at.min(checked_at + CHECK_INTERVAL));
             tokio::select! {
-                news = inbox.recv() => match news {
-                    Some(news) => self.hear(news).await,
+                event = inbox.recv() => match event {
+                    Some(event) => self.handle_event(event).await,
                     None => return,
                 },
                 changed = decided.changed() => if changed.is_err() { return },
-                () = sleep_until(next) => looked = Instant::now(),
+                () = sleep_until(next) => checked_at = Instant::now(),
             }
-            if self.take_duty().await {
-                self.look_at_journal().await;
+            if self.acquire_singleton().await {
+                self.scan_journal().await;
                 self.deliver().await;
             }
         }
     }
 
     /// Returns whether this host is the notifier. A host that takes on the role checks for failovers that were missed.
-    async fn take_duty(&mut self) -> bool {
-        if self.parts.hosts.as_ref().is_some_and(|hosts| !hosts.is_my_duty(DUTY)) {
-            self.kept = None;
+    async fn acquire_singleton(&mut self) -> bool {
+        if self.parts.hosts.as_ref().is_some_and(|hosts| !hosts.is_my_singleton(SINGLETON)) {
+            self.stored = None;
             return false;
         }
-        if self.kept.is_some() {
+        if self.stored.is_some() {
             return true;
         }
-        let kept = loop {
+        let stored = loop {
             match load(&*self.parts.store).await {
-                Ok(kept) => break kept,
+                Ok(stored) => break stored,
                 Err(cause) => warn!(%cause, "cannot read the notification outbox; retrying"),
             }
-            sleep(AGAIN).await;
+            sleep(STORE_RETRY_INTERVAL).await;
         };
-        let is_first = kept.0.is_none();
-        let since = kept.1.looked.as_ref().map(Timestamp::from).unwrap_or_default() - MARGIN;
-        self.kept = Some(kept);
+        let is_first = stored.0.is_none();
+        let since = stored.1.looked.as_ref().map(Timestamp::from).unwrap_or_default() - CLOCK_SKEW_MARGIN;
+        self.stored = Some(stored);
         if is_first {
             let (now, index) = ((self.parts.clock)(), self.decisions().index);
             self.change(move |outbox| (outbox.looked, outbox.journal_index) = (Some(now.into()), index)).await;
@@ -143,17 +144,18 @@ impl Teller {
         }
         let topology = self.parts.clusters.view().federation.topology.clone();
         let is_missed = |namespace: &&Arc<Namespace>| {
-            namespace.active == self.parts.cluster && last_move(namespace, &topology).is_some_and(|at| since < at)
+            namespace.active == self.parts.cluster
+                && last_failover_time(namespace, &topology).is_some_and(|at| since < at)
         };
         for namespace in self.known.values().filter(is_missed).cloned().collect::<Vec<_>>() {
-            self.note_move(None, &namespace).await;
+            self.enqueue_failover(None, &namespace).await;
         }
         true
     }
 
-    async fn hear(&mut self, news: News) {
-        match news {
-            News::Namespace(namespace) => {
+    async fn handle_event(&mut self, event: NotificationEvent) {
+        match event {
+            NotificationEvent::Namespace(namespace) => {
                 let before = self.known.insert(namespace.id, namespace.clone());
                 // A change of its clusters also starts a failover history. After a restart, that would look like a
                 // failover.
@@ -163,55 +165,55 @@ impl Teller {
                 };
                 if before.as_ref().is_some_and(stays)
                     && !namespace.failover_history.is_empty()
-                    && self.take_duty().await
+                    && self.acquire_singleton().await
                 {
-                    let id = id_of_move(&namespace, namespace.failover_version);
-                    self.change(move |outbox| _ = outbox::notice(outbox, &id)).await;
+                    let id = failover_id(&namespace, namespace.failover_version);
+                    self.change(move |outbox| _ = outbox::mark_seen(outbox, &id)).await;
                 }
-                let moved = before.filter(|before| before.active != namespace.active);
-                if let Some(before) = moved.filter(|_| namespace.active == self.parts.cluster)
-                    && self.take_duty().await
+                let previous = before.filter(|before| before.active != namespace.active);
+                if let Some(before) = previous.filter(|_| namespace.active == self.parts.cluster)
+                    && self.acquire_singleton().await
                 {
-                    self.note_move(Some(&before.active), &namespace).await;
+                    self.enqueue_failover(Some(&before.active), &namespace).await;
                 }
             }
-            News::Drill(drill) => {
-                if self.take_duty().await {
-                    self.note_drill(&drill).await;
+            NotificationEvent::Drill(drill) => {
+                if self.acquire_singleton().await {
+                    self.enqueue_drill(&drill).await;
                 }
             }
         }
     }
 
     /// Queues a notification for the failover that a namespace's record shows.
-    async fn note_move(&mut self, from: Option<&ClusterName>, namespace: &Namespace) {
+    async fn enqueue_failover(&mut self, from: Option<&ClusterName>, namespace: &Namespace) {
         let (name, version) = (&namespace.name, namespace.failover_version);
         let decisions = self.decisions();
-        let is_this = |kind: &Kind| matches!(kind, Kind::Moved { version: decided, .. } if *decided == version);
-        let deed = decisions.journal.iter().rev().find(|deed| deed.what == *name && is_this(&deed.kind));
+        let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version: decided, .. } if *decided == version);
+        let entry = decisions.journal.iter().rev().find(|entry| entry.subject == *name && is_this(&entry.kind));
         let at = namespace.failover_history.last().map_or_else(|| (self.parts.clock)(), |(at, _)| *at);
-        self.note(self.moved(namespace, from, version, at, deed), at).await;
+        self.enqueue(self.failover_message(namespace, from, version, at, entry), at).await;
     }
 
     /// The notification that a namespace failed over to this cluster. Its id is the same whether it is derived from the
     /// record or from the journal.
-    fn moved(
+    fn failover_message(
         &self,
         namespace: &Namespace,
         from: Option<&ClusterName>,
         version: FailoverVersion,
         at: Timestamp,
-        deed: Option<&Deed>,
+        entry: Option<&JournalEntry>,
     ) -> Message {
         let (name, to) = (&namespace.name, &self.parts.cluster);
-        let (who, why) = deed.map_or_else(Default::default, |deed| (deed.who.clone(), deed.why.clone()));
-        let way = from.map_or_else(|| format!("to {to}"), |from| format!("from {from} to {to}"));
+        let (who, why) = entry.map_or_else(Default::default, |entry| (entry.requester.clone(), entry.reason.clone()));
+        let direction = from.map_or_else(|| format!("to {to}"), |from| format!("from {from} to {to}"));
         let reason = if why.is_empty() { String::new() } else { format!(", because {why}") };
         let by = if who.is_empty() { String::new() } else { format!(" by {who}") };
         Message {
-            id: id_of_move(namespace, version),
+            id: failover_id(namespace, version),
             event: "moved",
-            text: format!("Namespace {name} was moved {way}{by}{reason}."),
+            text: format!("Namespace {name} was moved {direction}{by}{reason}."),
             from: from.map(ToString::to_string),
             to: Some(to.to_string()),
             failover_version: Some(version.0),
@@ -221,7 +223,7 @@ impl Teller {
         }
     }
 
-    async fn note_drill(&mut self, drill: &Drill) {
+    async fn enqueue_drill(&mut self, drill: &Drill) {
         let now = (self.parts.clock)();
         let message = Message {
             id: format!("drill-{}", drill.id),
@@ -230,34 +232,34 @@ impl Teller {
             why: drill.finding.clone(),
             ..self.message(now, drill.namespaces.clone())
         };
-        self.note(message, now).await;
+        self.enqueue(message, now).await;
     }
 
     /// Queues notifications for the failovers that the quorum made or advised. A record shows only the last of several
     /// quick failovers.
-    async fn look_at_journal(&mut self) {
+    async fn scan_journal(&mut self) {
         let decisions = self.decisions();
-        let seen = self.kept.as_ref().map_or(0, |(_, outbox)| outbox.journal_index);
-        for deed in decisions.journal.iter().filter(|deed| seen < deed.index) {
-            let (name, why, index) = (&deed.what, &deed.why, deed.index);
-            let message = match &deed.kind {
-                Kind::Moved { from, to, version } if *to == self.parts.cluster => {
+        let seen = self.stored.as_ref().map_or(0, |(_, outbox)| outbox.journal_index);
+        for entry in decisions.journal.iter().filter(|entry| seen < entry.index) {
+            let (name, why, index) = (&entry.subject, &entry.reason, entry.index);
+            let message = match &entry.kind {
+                Kind::FailedOver { from, to, version } if *to == self.parts.cluster => {
                     // The notification is sent once the namespace is known here.
                     let Some(namespace) = self.known.values().find(|known| known.name == *name) else { continue };
-                    self.moved(namespace, Some(from), *version, deed.at, Some(deed))
+                    self.failover_message(namespace, Some(from), *version, entry.at, Some(entry))
                 }
                 Kind::Advised(to) if *to == self.parts.cluster => Message {
                     id: format!("advised-{index}"),
                     event: "should-move",
                     text: format!("Namespace {name} should be moved to {to}, because {why}."),
                     to: Some(to.to_string()),
-                    who: deed.who.clone(),
+                    who: entry.requester.clone(),
                     why: why.clone(),
-                    ..self.message(deed.at, vec![name.clone()])
+                    ..self.message(entry.at, vec![name.clone()])
                 },
                 _ => continue,
             };
-            self.note(message, deed.at).await;
+            self.enqueue(message, entry.at).await;
             self.change(|outbox| outbox.journal_index = index).await;
         }
     }
@@ -278,12 +280,12 @@ impl Teller {
         }
     }
 
-    async fn note(&mut self, message: Message, at: Timestamp) {
+    async fn enqueue(&mut self, message: Message, at: Timestamp) {
         let (names, now) = (self.names.clone(), (self.parts.clock)());
         self.change(move |outbox| {
             if outbox::add(outbox, &message, now, &names) {
-                let looked = outbox.looked.as_ref().map(Timestamp::from).unwrap_or_default();
-                outbox.looked = Some(looked.max(at).into());
+                let watermark = outbox.looked.as_ref().map(Timestamp::from).unwrap_or_default();
+                outbox.looked = Some(watermark.max(at).into());
             }
         })
         .await;
@@ -292,45 +294,46 @@ impl Teller {
     /// Attempts delivery to every receiver that has pending notifications and is not in backoff.
     async fn deliver(&mut self) {
         let now = (self.parts.clock)();
-        let Some((_, outbox)) = &self.kept else { return };
+        let Some((_, outbox)) = &self.stored else { return };
         if outbox.notices.is_empty() {
             return;
         }
-        let (outbox, resting) = (outbox.clone(), &self.resting);
-        let is_due = |name: &String| resting.get(name).is_none_or(|(again, _)| *again <= Instant::now());
+        let (outbox, backoffs) = (outbox.clone(), &self.backoffs);
+        let is_due = |name: &String| backoffs.get(name).is_none_or(|(retry_at, _)| *retry_at <= Instant::now());
         let due = self.parts.receivers.iter().zip(&self.names).filter(|(_, name)| is_due(name));
         let rounds = due.map(async |(receiver, name)| {
-            let mut taken = Vec::new();
+            let mut delivered = Vec::new();
             for notice in outbox.notices.iter().filter(|notice| notice.receivers.contains(name)) {
                 match delivery::deliver(receiver, notice, now).await {
-                    Ok(()) => taken.push(notice.id.clone()),
-                    Err(problem) => return (name.clone(), taken, Some(problem)),
+                    Ok(()) => delivered.push(notice.id.clone()),
+                    Err(problem) => return (name.clone(), delivered, Some(problem)),
                 }
             }
-            (name.clone(), taken, None)
+            (name.clone(), delivered, None)
         });
         let rounds = join_all(rounds).await;
         for (name, _, problem) in &rounds {
             match problem {
                 None => {
-                    if self.resting.remove(name).is_some() {
-                        info!(receiver = delivery::shown(name), "notification delivery has recovered");
+                    if self.backoffs.remove(name).is_some() {
+                        info!(receiver = delivery::redacted(name), "notification delivery has recovered");
                     }
                 }
                 Some(problem) => {
-                    let pause = self.resting.get(name).map_or(SHORTEST, |(_, pause)| (*pause * 2).min(LONGEST));
-                    if pause == SHORTEST {
-                        warn!(receiver = delivery::shown(name), problem, "cannot deliver a notification; retrying");
+                    let backoff =
+                        self.backoffs.get(name).map_or(INITIAL_BACKOFF, |(_, backoff)| (*backoff * 2).min(MAX_BACKOFF));
+                    if backoff == INITIAL_BACKOFF {
+                        warn!(receiver = delivery::redacted(name), problem, "cannot deliver a notification; retrying");
                     }
-                    self.resting.insert(name.clone(), (Instant::now() + pause, pause));
+                    self.backoffs.insert(name.clone(), (Instant::now() + backoff, backoff));
                 }
             }
         }
         let names = self.names.clone();
         self.change(move |outbox| {
-            rounds.iter().for_each(|(name, taken, _)| outbox::taken(outbox, name, taken));
-            for lost in outbox::tidy(outbox, &names, now) {
-                let receivers: Vec<_> = lost.receivers.iter().map(|name| delivery::shown(name)).collect();
+            rounds.iter().for_each(|(name, delivered, _)| outbox::mark_delivered(outbox, name, delivered));
+            for lost in outbox::prune(outbox, &names, now) {
+                let receivers: Vec<_> = lost.receivers.iter().map(|name| delivery::redacted(name)).collect();
                 warn!(id = lost.id, ?receivers, "dropping a notification that was undeliverable for a day");
             }
         })
@@ -339,11 +342,11 @@ impl Teller {
 
     /// Changes the outbox and persists it. If another host has become the notifier, that host makes the same change.
     async fn change(&mut self, change: impl FnOnce(&mut Outbox)) {
-        let Some((version, mut outbox)) = self.kept.take() else { return };
+        let Some((version, mut outbox)) = self.stored.take() else { return };
         let before = outbox.clone();
         change(&mut outbox);
         if outbox == before {
-            self.kept = Some((version, outbox));
+            self.stored = Some((version, outbox));
             return;
         }
         let bytes = bytes::Bytes::from(outbox.encode_to_vec());
@@ -352,14 +355,14 @@ impl Teller {
                 Ok(written) => break written,
                 Err(cause) => warn!(%cause, "cannot write the notification outbox; retrying"),
             }
-            sleep(AGAIN).await;
+            sleep(STORE_RETRY_INTERVAL).await;
         };
         match written {
-            Some(version) => self.kept = Some((Some(version), outbox)),
+            Some(version) => self.stored = Some((Some(version), outbox)),
             // An earlier write with an unknown outcome may have succeeded.
             None => {
-                let there = load(&*self.parts.store).await.ok();
-                self.kept = there.filter(|(_, there)| *there == outbox);
+                let current = load(&*self.parts.store).await.ok();
+                self.stored = current.filter(|(_, current)| *current == outbox);
             }
         }
     }
@@ -369,20 +372,20 @@ impl Teller {
     }
 }
 
-fn id_of_move(namespace: &Namespace, version: FailoverVersion) -> String {
+fn failover_id(namespace: &Namespace, version: FailoverVersion) -> String {
     format!("moved-{}-{version}", namespace.id)
 }
 
 /// When a namespace got its failover version, if that was a failover. A restored cluster takes a new version without
 /// one.
-fn last_move(namespace: &Namespace, topology: &Topology) -> Option<Timestamp> {
+fn last_failover_time(namespace: &Namespace, topology: &Topology) -> Option<Timestamp> {
     let ((at, version), earlier) = namespace.failover_history.split_last()?;
-    let has_moved = match earlier.last() {
+    let has_failed_over = match earlier.last() {
         Some((_, before)) => topology.owner(*before) != topology.owner(*version),
         // A namespace starts at a cluster's initial version, and its first failover stays within two increments.
-        None => *version < topology.leap(topology.current(), FailoverVersion::EMPTY)?,
+        None => *version < topology.version_after_restore(topology.current(), FailoverVersion::EMPTY)?,
     };
-    (has_moved && *version == namespace.failover_version).then_some(*at)
+    (has_failed_over && *version == namespace.failover_version).then_some(*at)
 }
 
 async fn load(store: &dyn Store) -> Result<(Option<i64>, Outbox), Unavailable> {
@@ -396,17 +399,17 @@ async fn load(store: &dyn Store) -> Result<(Option<i64>, Outbox), Unavailable> {
 const DOCUMENT: &str = "notifications";
 
 /// The singleton key of the host that sends notifications.
-const DUTY: &str = "notifications";
+const SINGLETON: &str = "notifications";
 
 /// How often this host checks whether it is the notifier.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The allowed clock skew between clusters. A failover may therefore be detected twice, but is still notified once.
-const MARGIN: Duration = Duration::from_secs(60);
+const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(60);
 
 /// The delay before a failed store operation is retried.
-const AGAIN: Duration = Duration::from_secs(1);
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The initial and the maximum backoff of a receiver after a failed delivery.
-const SHORTEST: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(300);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);

@@ -32,30 +32,30 @@ pub(crate) struct Message {
 }
 
 /// Records an id, so that no later notification with it is sent. Returns whether the id is new.
-pub(crate) fn notice(outbox: &mut Outbox, id: &str) -> bool {
+pub(crate) fn mark_seen(outbox: &mut Outbox, id: &str) -> bool {
     if outbox.noticed.iter().any(|known| known == id) {
         return false;
     }
     outbox.noticed.push(id.into());
-    let surplus = outbox.noticed.len().saturating_sub(NOTICED);
+    let surplus = outbox.noticed.len().saturating_sub(MAX_SEEN_IDS);
     outbox.noticed.drain(..surplus);
     true
 }
 
 /// Adds a notification for all receivers. Returns whether it is new.
 pub(crate) fn add(outbox: &mut Outbox, message: &Message, at: Timestamp, receivers: &[String]) -> bool {
-    if !notice(outbox, &message.id) {
+    if !mark_seen(outbox, &message.id) {
         return false;
     }
     let body = serde_json::to_vec(message).expect("strings are serializable").into();
     outbox.notices.push(Notice { id: message.id.clone(), at: Some(at.into()), body, receivers: receivers.to_vec() });
-    let surplus = outbox.notices.len().saturating_sub(MOST);
+    let surplus = outbox.notices.len().saturating_sub(MAX_PENDING);
     outbox.notices.drain(..surplus);
     true
 }
 
 /// Records that these notifications were delivered to a receiver.
-pub(crate) fn taken(outbox: &mut Outbox, receiver: &str, ids: &[String]) {
+pub(crate) fn mark_delivered(outbox: &mut Outbox, receiver: &str, ids: &[String]) {
     for notice in outbox.notices.iter_mut().filter(|notice| ids.contains(&notice.id)) {
         notice.receivers.retain(|waiting| waiting != receiver);
     }
@@ -63,23 +63,23 @@ pub(crate) fn taken(outbox: &mut Outbox, receiver: &str, ids: &[String]) {
 }
 
 /// Removes receivers that are not configured any more, and expired notifications. Returns the expired notifications.
-pub(crate) fn tidy(outbox: &mut Outbox, receivers: &[String], now: Timestamp) -> Vec<Notice> {
+pub(crate) fn prune(outbox: &mut Outbox, receivers: &[String], now: Timestamp) -> Vec<Notice> {
     for notice in &mut outbox.notices {
         notice.receivers.retain(|waiting| receivers.contains(waiting));
     }
     outbox.notices.retain(|notice| !notice.receivers.is_empty());
-    let is_old = |notice: &mut Notice| now.since(notice.at.as_ref().map(Timestamp::from).unwrap_or_default()) > OLDEST;
+    let is_old = |notice: &mut Notice| now.since(notice.at.as_ref().map(Timestamp::from).unwrap_or_default()) > MAX_AGE;
     outbox.notices.extract_if(.., is_old).collect()
 }
 
 /// How many ids are remembered.
-const NOTICED: usize = 200;
+const MAX_SEEN_IDS: usize = 200;
 
 /// The maximum number of pending notifications. Beyond it, the oldest are dropped.
-const MOST: usize = 1_000;
+const MAX_PENDING: usize = 1_000;
 
 /// Notifications older than this are dropped.
-const OLDEST: Duration = Duration::from_secs(24 * 3600);
+const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]
 mod tests {
@@ -102,24 +102,24 @@ mod tests {
     }
 
     #[test]
-    fn a_message_stays_until_everybody_has_taken_it() {
+    fn a_message_stays_until_delivered_to_all_receivers() {
         let (mut outbox, both) = (Outbox::default(), ["one".to_owned(), "two".to_owned()]);
         assert!(add(&mut outbox, &message("1"), Timestamp::ZERO, &both));
         assert!(!add(&mut outbox, &message("1"), Timestamp::ZERO, &both), "it is told once");
-        taken(&mut outbox, "one", &["1".into()]);
+        mark_delivered(&mut outbox, "one", &["1".into()]);
         assert_eq!(outbox.notices[0].receivers, ["two"]);
-        taken(&mut outbox, "two", &["1".into()]);
+        mark_delivered(&mut outbox, "two", &["1".into()]);
         assert_eq!(outbox.notices, []);
     }
 
     #[test]
-    fn what_nobody_takes_goes_after_a_day() {
+    fn undelivered_messages_expire_after_a_day() {
         let (mut outbox, both) = (Outbox::default(), ["one".to_owned(), "two".to_owned()]);
         let _ = add(&mut outbox, &message("1"), Timestamp::ZERO, &both[1..]);
         let _ = add(&mut outbox, &message("2"), Timestamp::ZERO, &both[..1]);
-        assert_eq!(tidy(&mut outbox, &both[..1], Timestamp::ZERO + OLDEST), []);
+        assert_eq!(prune(&mut outbox, &both[..1], Timestamp::ZERO + MAX_AGE), []);
         assert_eq!(outbox.notices.len(), 1, "one has no receiver any more");
-        let late = Timestamp::ZERO + OLDEST + Duration::from_secs(1);
-        assert_eq!(tidy(&mut outbox, &both, late)[0].id, "2");
+        let late = Timestamp::ZERO + MAX_AGE + Duration::from_secs(1);
+        assert_eq!(prune(&mut outbox, &both, late)[0].id, "2");
     }
 }

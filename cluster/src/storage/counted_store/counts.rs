@@ -8,16 +8,16 @@ use replicator::{
     ids::NamespaceId,
     io::{CommitOutcome, Loaded},
 };
-use store::{Answer, HistoryError, Unavailable, visibility::VisibilityError};
+use store::{HistoryError, StoreFuture, Unavailable, visibility::VisibilityError};
 use tokio::time::Instant;
 
-use crate::observability::metrics::{Metrics, counter, times};
+use crate::observability::metrics::{Metrics, counter, histogram};
 
 /// The counters. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Counts {
     runs: Family,
-    lists: Family,
+    visibility: Family,
     /// Set as soon as the namespaces are loaded.
     namespaces: Arc<OnceLock<Namespaces>>,
 }
@@ -38,25 +38,25 @@ pub(crate) struct Operation {
     pub(crate) name: &'static str,
     /// The service that uses it.
     pub(crate) service: &'static str,
-    pub(crate) about: About,
+    pub(crate) scope: Scope,
 }
 
 /// The namespace of an operation.
 #[derive(Clone, Copy)]
-pub(crate) enum About {
+pub(crate) enum Scope {
     /// No namespace: the operation is for the cluster itself.
     System,
     /// Runs of a namespace.
     Runs(NamespaceId),
     /// The visibility records of a namespace.
-    Lists(NamespaceId),
+    Visibility(NamespaceId),
 }
 
 impl Counts {
     /// Creates the metrics, all at zero.
     pub(crate) fn new(metrics: &Metrics) -> Self {
-        let family = |prefix: &str, what: &str| Family {
-            requests: counter(metrics.registry(), &format!("{prefix}persistence_requests"), what, &LABELS),
+        let family = |prefix: &str, help: &str| Family {
+            requests: counter(metrics.registry(), &format!("{prefix}persistence_requests"), help, &LABELS),
             errors: counter(metrics.registry(), &format!("{prefix}persistence_errors"), "Failed requests", &LABELS),
             errors_with_type: counter(
                 metrics.registry(),
@@ -64,7 +64,7 @@ impl Counts {
                 "Unsuccessful requests, by error type",
                 &["operation", "namespace", "service_name", "error_type"],
             ),
-            latency: times(
+            latency: histogram(
                 metrics.registry(),
                 &format!("{prefix}persistence_latency"),
                 "Request latency, in seconds",
@@ -73,13 +73,13 @@ impl Counts {
         };
         Self {
             runs: family("", "Database requests"),
-            lists: family("visibility_", "Visibility list and count requests"),
+            visibility: family("visibility_", "Visibility list and count requests"),
             namespaces: Arc::default(),
         }
     }
 
     /// Supplies the namespaces whose names are used as labels.
-    pub(crate) fn know(&self, namespaces: Namespaces) {
+    pub(crate) fn set_namespaces(&self, namespaces: Namespaces) {
         // This is called only once.
         let _ = self.namespaces.set(namespaces);
     }
@@ -88,41 +88,41 @@ impl Counts {
     pub(crate) fn measured<'a, T: Send + 'a>(
         &self,
         operation: Operation,
-        answer: Answer<'a, T>,
+        result: StoreFuture<'a, T>,
         error_type: fn(&T) -> Option<&'static str>,
-    ) -> Answer<'a, T> {
-        let family = match operation.about {
-            About::System | About::Runs(_) => self.runs.clone(),
-            About::Lists(_) => self.lists.clone(),
+    ) -> StoreFuture<'a, T> {
+        let family = match operation.scope {
+            Scope::System | Scope::Runs(_) => self.runs.clone(),
+            Scope::Visibility(_) => self.visibility.clone(),
         };
-        let namespace = self.namespace(operation.about);
+        let namespace = self.namespace(operation.scope);
         Box::pin(async move {
             let labels = [operation.name, &namespace, operation.service];
             family.requests.with_label_values(&labels).inc();
             let began = Instant::now();
-            let answer = answer.await;
+            let result = result.await;
             family.latency.with_label_values(&labels).observe(began.elapsed().as_secs_f64());
-            if let Some(kind) = error_type(&answer) {
+            if let Some(kind) = error_type(&result) {
                 let [name, namespace, service] = labels;
                 family.errors_with_type.with_label_values(&[name, namespace, service, kind]).inc();
                 if [UNAVAILABLE, TIMEOUT, DATA_LOSS].contains(&kind) {
                     family.errors.with_label_values(&labels).inc();
                 }
             }
-            answer
+            result
         })
     }
 
-    fn namespace(&self, about: About) -> String {
-        let (About::Runs(id) | About::Lists(id)) = about else { return SYSTEM.to_owned() };
+    fn namespace(&self, scope: Scope) -> String {
+        let (Scope::Runs(id) | Scope::Visibility(id)) = scope else { return SYSTEM.to_owned() };
         let known = self.namespaces.get().and_then(|namespaces| namespaces.get_by_id(id));
         known.map_or_else(|| UNKNOWN.to_owned(), |namespace| namespace.name.clone())
     }
 }
 
 /// The error type of a commit, if it failed.
-pub(crate) fn of_commit(answer: &Result<CommitOutcome, Unavailable>) -> Option<&'static str> {
-    match answer {
+pub(crate) fn commit_error_type(result: &Result<CommitOutcome, Unavailable>) -> Option<&'static str> {
+    match result {
         Ok(CommitOutcome::Committed) => None,
         Ok(CommitOutcome::ConditionFailed) => Some("persistence_WorkflowConditionFailedError"),
         Ok(CommitOutcome::ShardOwnershipLost) => Some("persistence_ShardOwnershipLostError"),
@@ -132,8 +132,8 @@ pub(crate) fn of_commit(answer: &Result<CommitOutcome, Unavailable>) -> Option<&
 }
 
 /// The error type of a shard's read, if it failed or found nothing.
-pub(crate) fn of_load(answer: &Loaded) -> Option<&'static str> {
-    match answer {
+pub(crate) fn load_error_type(result: &Loaded) -> Option<&'static str> {
+    match result {
         Loaded::Current(None) | Loaded::NoRuns | Loaded::Run(None) => Some(NOT_FOUND),
         Loaded::Failed(_) => Some(UNAVAILABLE),
         _ => None,
@@ -141,8 +141,8 @@ pub(crate) fn of_load(answer: &Loaded) -> Option<&'static str> {
 }
 
 /// The error type of a history read, if it failed.
-pub(crate) fn of_history<T>(answer: &Result<T, HistoryError>) -> Option<&'static str> {
-    answer.as_ref().err().map(|error| match error {
+pub(crate) fn history_error_type<T>(result: &Result<T, HistoryError>) -> Option<&'static str> {
+    result.as_ref().err().map(|error| match error {
         HistoryError::NotFound => NOT_FOUND,
         HistoryError::DataLoss(_) => DATA_LOSS,
         HistoryError::Unavailable(_) => UNAVAILABLE,
@@ -150,16 +150,16 @@ pub(crate) fn of_history<T>(answer: &Result<T, HistoryError>) -> Option<&'static
 }
 
 /// The error type of a visibility query, if it failed.
-pub(crate) fn of_list<T>(answer: &Result<T, VisibilityError>) -> Option<&'static str> {
-    answer.as_ref().err().map(|error| match error {
+pub(crate) fn visibility_error_type<T>(result: &Result<T, VisibilityError>) -> Option<&'static str> {
+    result.as_ref().err().map(|error| match error {
         VisibilityError::InvalidArgument(_) => "serviceerror_InvalidArgument",
         VisibilityError::Unavailable(_) => UNAVAILABLE,
     })
 }
 
 /// The error type of any other operation, if it failed.
-pub(crate) fn failed<T>(answer: &Result<T, Unavailable>) -> Option<&'static str> {
-    answer.as_ref().err().map(|_| UNAVAILABLE)
+pub(crate) fn default_error_type<T>(result: &Result<T, Unavailable>) -> Option<&'static str> {
+    result.as_ref().err().map(|_| UNAVAILABLE)
 }
 
 const LABELS: [&str; 3] = ["operation", "namespace", "service_name"];
@@ -185,13 +185,14 @@ mod tests {
     async fn names_are_those_that_dashboards_know() {
         let metrics = Metrics::new("a");
         let counts = Counts::new(&metrics);
-        let write = Operation { name: "UpdateWorkflowExecution", service: "history", about: About::System };
+        let write = Operation { name: "UpdateWorkflowExecution", service: "history", scope: Scope::System };
         for outcome in [CommitOutcome::Committed, CommitOutcome::ShardOwnershipLost, CommitOutcome::Unknown] {
-            let _ = counts.measured(write, Box::pin(ready(Ok(outcome))), of_commit).await;
+            let _ = counts.measured(write, Box::pin(ready(Ok(outcome))), commit_error_type).await;
         }
         let namespace = NamespaceId::parse("00000000-0000-0000-0000-000000000001").expect("an id");
-        let list = Operation { name: "ListWorkflowExecutions", service: "frontend", about: About::Lists(namespace) };
-        let _ = counts.measured(list, Box::pin(ready(Ok(()))), of_list).await;
+        let list =
+            Operation { name: "ListWorkflowExecutions", service: "frontend", scope: Scope::Visibility(namespace) };
+        let _ = counts.measured(list, Box::pin(ready(Ok(()))), visibility_error_type).await;
 
         let text = metrics.render();
         let of_write = r#"namespace="system",operation="UpdateWorkflowExecution",service_name="history",cluster="a""#;

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use config::Setting::{FrontendQps, HistoryQps};
 use replicator::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, RunChange, Transaction},
     task::Category,
 };
 use store::{
-    Answer, ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
+    ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
+    NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use uuid::Uuid;
@@ -21,7 +21,9 @@ mod counts;
 mod throttle;
 
 pub(crate) use counts::Counts;
-use counts::{About, Operation, failed, of_commit, of_history, of_list, of_load};
+use counts::{
+    Operation, Scope, commit_error_type, default_error_type, history_error_type, load_error_type, visibility_error_type,
+};
 pub(crate) use throttle::Throttle;
 
 /// A store with its metrics and rate limits.
@@ -36,27 +38,27 @@ impl Counted {
     fn system<'a, T>(
         &self,
         name: &'static str,
-        answer: Answer<'a, Result<T, Unavailable>>,
-    ) -> Answer<'a, Result<T, Unavailable>>
+        future: StoreFuture<'a, Result<T, Unavailable>>,
+    ) -> StoreFuture<'a, Result<T, Unavailable>>
     where
         T: Send + 'a,
     {
-        self.counts.measured(Operation { name, service: "server", about: About::System }, answer, failed)
+        self.counts.measured(Operation { name, service: "server", scope: Scope::System }, future, default_error_type)
     }
 }
 
 impl Store for Counted {
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
-        self.throttle.pass(HistoryQps, move || {
-            let operation = writing(&transaction);
-            self.counts.measured(operation, self.store.commit(transaction), of_commit)
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
+        self.throttle.admit(HistoryQps, move || {
+            let operation = write_operation(&transaction);
+            self.counts.measured(operation, self.store.commit(transaction), commit_error_type)
         })
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
-        self.throttle.pass(HistoryQps, move || {
-            let operation = reading(&load);
-            self.counts.measured(operation, self.store.load(shard, load), of_load)
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
+        self.throttle.admit(HistoryQps, move || {
+            let operation = read_operation(&load);
+            self.counts.measured(operation, self.store.load(shard, load), load_error_type)
         })
     }
 
@@ -68,10 +70,10 @@ impl Store for Counted {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        self.throttle.pass(HistoryQps, move || {
-            let answer = self.store.read_history(shard, workflow, branch, first, end, max_events);
-            self.counts.measured(of_runs("ReadHistoryBranch", workflow.namespace), answer, of_history)
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        self.throttle.admit(HistoryQps, move || {
+            let future = self.store.read_history(shard, workflow, branch, first, end, max_events);
+            self.counts.measured(run_operation("ReadHistoryBranch", workflow.namespace), future, history_error_type)
         })
     }
 
@@ -83,10 +85,14 @@ impl Store for Counted {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        self.throttle.pass(HistoryQps, move || {
-            let answer = self.store.read_history_reverse(shard, workflow, branch, first, end, max_events);
-            self.counts.measured(of_runs("ReadHistoryBranchReverse", workflow.namespace), answer, of_history)
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        self.throttle.admit(HistoryQps, move || {
+            let future = self.store.read_history_reverse(shard, workflow, branch, first, end, max_events);
+            self.counts.measured(
+                run_operation("ReadHistoryBranchReverse", workflow.namespace),
+                future,
+                history_error_type,
+            )
         })
     }
 
@@ -96,17 +102,29 @@ impl Store for Counted {
         query: &'a Query,
         page_size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
-        self.throttle.pass(FrontendQps, move || {
-            let answer = self.store.list(namespace, query, page_size, token);
-            self.counts.measured(of_lists("ListWorkflowExecutions", namespace), answer, of_list)
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
+        self.throttle.admit(FrontendQps, move || {
+            let future = self.store.list(namespace, query, page_size, token);
+            self.counts.measured(
+                visibility_operation("ListWorkflowExecutions", namespace),
+                future,
+                visibility_error_type,
+            )
         })
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
-        self.throttle.pass(FrontendQps, move || {
-            let answer = self.store.count(namespace, query);
-            self.counts.measured(of_lists("CountWorkflowExecutions", namespace), answer, of_list)
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
+        self.throttle.admit(FrontendQps, move || {
+            let future = self.store.count(namespace, query);
+            self.counts.measured(
+                visibility_operation("CountWorkflowExecutions", namespace),
+                future,
+                visibility_error_type,
+            )
         })
     }
 
@@ -115,16 +133,16 @@ impl Store for Counted {
         namespace: NamespaceId,
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
-        let answer = self.store.scan(namespace, after, limit);
-        self.counts.measured(of_runs("ListConcreteExecutions", namespace), answer, failed)
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
+        let future = self.store.scan(namespace, after, limit);
+        self.counts.measured(run_operation("ListConcreteExecutions", namespace), future, default_error_type)
     }
 
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         self.system("ListNamespaces", self.store.namespaces())
     }
 
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>> {
         self.system("GetNamespace", self.store.namespace(id))
     }
 
@@ -133,35 +151,35 @@ impl Store for Counted {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
         self.system("UpdateNamespace", self.store.write_namespaces(expected, writes, publish))
     }
 
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
         self.system("EnqueueMessage", self.store.publish(messages))
     }
 
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
         self.system("ReadQueueMessages", self.store.published(after, limit))
     }
 
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>> {
         self.system("ReadQueueMessages", self.store.last_published())
     }
 
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>> {
         self.system("GetAckLevels", self.store.published_acks())
     }
 
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
         self.system("UpdateAckLevel", self.store.ack_published(cluster, id))
     }
 
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
         self.system("DeleteQueueMessagesBefore", self.store.forget_published(id))
     }
 
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>> {
         self.system("ListClusterMetadata", self.store.clusters())
     }
 
@@ -170,11 +188,11 @@ impl Store for Counted {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         self.system("SaveClusterMetadata", self.store.put_cluster(name, expected, record))
     }
 
-    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         self.system("GetDocument", self.store.document(name))
     }
 
@@ -183,45 +201,45 @@ impl Store for Counted {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         self.system("SaveDocument", self.store.put_document(name, expected, record))
     }
 
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         self.system("DeleteClusterMetadata", self.store.delete_cluster(name))
     }
 
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         self.system("GetClusterMembers", self.store.members())
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
         self.system("UpsertClusterMembership", self.store.put_member(member))
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
         self.system("PruneClusterMembership", self.store.remove_members(ids))
     }
 
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        self.system("GetCurrentClusterMetadata", self.store.life())
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
+        self.system("GetCurrentClusterMetadata", self.store.store_incarnation())
     }
 
-    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
+    fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         self.system("SaveClusterMetadata", self.store.begin_incarnation(fresh))
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         self.store.close()
     }
 }
 
 /// Temporal's name for a write. One write here may be several in Temporal; the most important one then gives the name.
-fn writing(transaction: &Transaction) -> Operation {
+fn write_operation(transaction: &Transaction) -> Operation {
     let Some(run) = transaction.runs.first() else {
         return match transaction.tasks.is_empty() {
-            true => of_shard("UpdateShard"),
-            false => of_shard("AddHistoryTasks"),
+            true => shard_operation("UpdateShard"),
+            false => shard_operation("AddHistoryTasks"),
         };
     };
     let is_gone = transaction.runs.iter().any(|run| matches!(run.change, RunChange::Delete { .. }));
@@ -231,16 +249,16 @@ fn writing(transaction: &Transaction) -> Operation {
         (false, true) => "CreateWorkflowExecution",
         (false, false) => "UpdateWorkflowExecution",
     };
-    of_runs(name, run.run.workflow.namespace)
+    run_operation(name, run.run.workflow.namespace)
 }
 
 /// Temporal's name for a read.
-fn reading(load: &Load) -> Operation {
+fn read_operation(load: &Load) -> Operation {
     match load {
-        Load::AcquireShard { .. } => of_shard("GetOrCreateShard"),
-        Load::Current(workflow) => of_runs("GetCurrentExecution", workflow.namespace),
-        Load::Run(run) => of_runs("GetWorkflowExecution", run.workflow.namespace),
-        Load::Tasks { category, .. } => of_shard(match category {
+        Load::AcquireShard { .. } => shard_operation("GetOrCreateShard"),
+        Load::Current(workflow) => run_operation("GetCurrentExecution", workflow.namespace),
+        Load::Run(run) => run_operation("GetWorkflowExecution", run.workflow.namespace),
+        Load::Tasks { category, .. } => shard_operation(match category {
             Category::Transfer => "GetTransferTasks",
             Category::Timer => "GetTimerTasks",
             Category::Replication => "GetReplicationTasks",
@@ -249,21 +267,21 @@ fn reading(load: &Load) -> Operation {
             Category::Divergence => "GetDivergenceTasks",
             Category::Tombstone => "GetTombstoneTasks",
         }),
-        Load::Backlog { .. } => of_shard("GetReplicationTasks"),
-        Load::Runs { namespace, .. } => of_runs("ListConcreteExecutions", *namespace),
-        Load::Branch { workflow, .. } => of_runs("ReadHistoryBranch", workflow.namespace),
-        Load::PeerHistory { run, .. } => of_runs("ReadHistoryBranch", run.workflow.namespace),
+        Load::Backlog { .. } => shard_operation("GetReplicationTasks"),
+        Load::Runs { namespace, .. } => run_operation("ListConcreteExecutions", *namespace),
+        Load::Branch { workflow, .. } => run_operation("ReadHistoryBranch", workflow.namespace),
+        Load::PeerHistory { run, .. } => run_operation("ReadHistoryBranch", run.workflow.namespace),
     }
 }
 
-fn of_shard(name: &'static str) -> Operation {
-    Operation { name, service: "history", about: About::System }
+fn shard_operation(name: &'static str) -> Operation {
+    Operation { name, service: "history", scope: Scope::System }
 }
 
-fn of_runs(name: &'static str, namespace: NamespaceId) -> Operation {
-    Operation { name, service: "history", about: About::Runs(namespace) }
+fn run_operation(name: &'static str, namespace: NamespaceId) -> Operation {
+    Operation { name, service: "history", scope: Scope::Runs(namespace) }
 }
 
-fn of_lists(name: &'static str, namespace: NamespaceId) -> Operation {
-    Operation { name, service: "frontend", about: About::Lists(namespace) }
+fn visibility_operation(name: &'static str, namespace: NamespaceId) -> Operation {
+    Operation { name, service: "frontend", scope: Scope::Visibility(namespace) }
 }

@@ -9,33 +9,33 @@ use std::{
 
 use config::Setting;
 use frontend::Limits;
-use store::Answer;
+use store::StoreFuture;
 use tokio::time::{Instant, sleep_until};
 
 /// Spaces operations out, after a burst of one second's worth.
 pub(crate) struct Throttle {
     limits: Limits,
     /// For each limit, the time until which the rate is reserved by the operations so far.
-    paid: Mutex<BTreeMap<Setting, Instant>>,
+    reserved_until: Mutex<BTreeMap<Setting, Instant>>,
 }
 
 impl Throttle {
     pub(crate) fn new(limits: Limits) -> Self {
-        Self { limits, paid: Mutex::default() }
+        Self { limits, reserved_until: Mutex::default() }
     }
 
     /// Starts an operation as soon as a limit allows it.
-    pub(crate) fn pass<'a, T: 'a>(
+    pub(crate) fn admit<'a, T: 'a>(
         &self,
         limit: Setting,
-        begin: impl FnOnce() -> Answer<'a, T> + Send + 'a,
-    ) -> Answer<'a, T> {
+        begin: impl FnOnce() -> StoreFuture<'a, T> + Send + 'a,
+    ) -> StoreFuture<'a, T> {
         let Some(rate) = (self.limits)(limit, "").filter(|rate| *rate > 0) else { return begin() };
-        let (now, mut all) = (Instant::now(), self.paid.lock().unwrap_or_else(PoisonError::into_inner));
-        let paid = all.entry(limit).or_insert(now);
+        let (now, mut all) = (Instant::now(), self.reserved_until.lock().unwrap_or_else(PoisonError::into_inner));
+        let reserved_until = all.entry(limit).or_insert(now);
         // Callers that gave up have left their reservations unused, so the wait is capped.
-        *paid = (*paid).clamp(now, now + BURST + LONGEST_WAIT) + BURST / rate;
-        let Some(turn) = paid.checked_sub(BURST).filter(|turn| now < *turn) else { return begin() };
+        *reserved_until = (*reserved_until).clamp(now, now + BURST + MAX_WAIT) + BURST / rate;
+        let Some(turn) = reserved_until.checked_sub(BURST).filter(|turn| now < *turn) else { return begin() };
         Box::pin(async move {
             sleep_until(turn).await;
             begin().await
@@ -44,7 +44,7 @@ impl Throttle {
 }
 
 const BURST: Duration = Duration::from_secs(1);
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
+const MAX_WAIT: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -55,11 +55,11 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_second_at_once_and_then_one_after_the_other() {
+    async fn a_burst_of_one_second_and_then_a_steady_rate() {
         let throttle = Throttle::new(Arc::new(|limit, _| (limit == Setting::HistoryQps).then_some(2)));
         let began = Instant::now();
-        let pass = |limit| throttle.pass(limit, move || Box::pin(async move { began.elapsed().as_millis() }));
-        assert_eq!(join_all([Setting::HistoryQps; 4].map(pass)).await, [0, 0, 500, 1000]);
-        assert_eq!(join_all([Setting::FrontendQps; 3].map(pass)).await, [1000; 3]);
+        let admit = |limit| throttle.admit(limit, move || Box::pin(async move { began.elapsed().as_millis() }));
+        assert_eq!(join_all([Setting::HistoryQps; 4].map(admit)).await, [0, 0, 500, 1000]);
+        assert_eq!(join_all([Setting::FrontendQps; 3].map(admit)).await, [1000; 3]);
     }
 }

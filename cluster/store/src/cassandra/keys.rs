@@ -17,7 +17,7 @@ pub(super) type Kind = i8;
 /// Identifies a record within its kind.
 pub(super) type Key = Vec<u8>;
 
-/// The shard's own record, at [`ONLY`].
+/// The shard's own record, at [`SINGLETON`].
 pub(super) const STATE: Kind = 0;
 /// A workflow's current-run pointer at [`workflow`], followed by its runs at [`run`].
 pub(super) const RUN: Kind = 1;
@@ -30,7 +30,7 @@ pub(super) const BRANCH: Kind = 3;
 pub(super) const STAGED: Kind = 4;
 
 /// The key of a kind that has one record.
-pub(super) const ONLY: [u8; 1] = [0];
+pub(super) const SINGLETON: [u8; 1] = [0];
 
 /// The kind that holds the tasks of a queue.
 pub(super) fn queue(category: Category) -> Kind {
@@ -38,13 +38,13 @@ pub(super) fn queue(category: Category) -> Kind {
 }
 
 /// The partition key of a shard.
-pub(super) fn part(shard: ShardId) -> String {
+pub(super) fn partition(shard: ShardId) -> String {
     format!("shard {}", shard.0)
 }
 
 /// The shard of a partition; `None` if it is not a shard partition.
-pub(super) fn shard_of(part: &str) -> Option<ShardId> {
-    part.strip_prefix("shard ")?.parse().ok().map(ShardId)
+pub(super) fn shard_of(partition: &str) -> Option<ShardId> {
+    partition.strip_prefix("shard ")?.parse().ok().map(ShardId)
 }
 
 /// Namespace, workflow id, then the bytes 0, 1. A 0 in the id is escaped as 0, 2, so no workflow's key is a prefix of
@@ -122,14 +122,14 @@ pub(super) fn next(key: &[u8]) -> Key {
 }
 
 /// The range of all keys with this prefix.
-pub(super) fn below(prefix: &[u8]) -> Range<Key> {
+pub(super) fn prefix_range(prefix: &[u8]) -> Range<Key> {
     // Ids are shorter than 17 bytes, and UTF-8 never contains 0xff.
     prefix.to_vec()..[prefix, &[u8::MAX; 17]].concat()
 }
 
 /// All keys.
 pub(super) fn all() -> Range<Key> {
-    vec![0]..below(&[]).end
+    vec![0]..prefix_range(&[]).end
 }
 
 /// Convert to a fixed-length array.
@@ -159,7 +159,7 @@ mod tests {
             let (a, b) = (named(0), named(1));
             let key = run(&a.0, a.1);
             prop_assert_eq!(key.cmp(&run(&b.0, b.1)), a.cmp(&b));
-            prop_assert_eq!(below(&workflow(&b.0)).contains(&key), a.0 == b.0);
+            prop_assert_eq!(prefix_range(&workflow(&b.0)).contains(&key), a.0 == b.0);
             prop_assert!(all().contains(&key));
             prop_assert_eq!(read_run(&key), Ok((a.0, Some(a.1))));
         }

@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RangeId, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
     time::Timestamp,
 };
@@ -38,18 +38,18 @@ mod writer;
 
 pub use self::options::{Consistency, Options, SerialConsistency};
 use self::{
-    keys::{ONLY, STATE},
+    keys::{SINGLETON, STATE},
     nodes::Nodes,
     records::{Changes, Records},
-    shared::{ACKS, CLUSTER, CLUSTERS, DOCUMENT, ENTRY, Found, MEMBERS, MESSAGE},
+    shared::{ACKS, CLUSTER, CLUSTERS, DOCUMENT, ENTRY, MEMBERS, MESSAGE, RecordMap},
     writer::Writer,
 };
 use crate::{
-    Answer, ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, Unavailable,
-    copy::{Counters, Inventory, Whole},
+    ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
+    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable,
+    copy::{CopyableStore, Counters, Inventory},
     group::{self, Job, Queue},
-    page::{self, HISTORY_BYTES, Wanted},
+    page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
     reads,
     server::{self, writer::Never},
     table::counter::Counter,
@@ -64,11 +64,12 @@ use crate::{
 /// release does not support.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<CassandraStore, Failed> {
     let tables = Arc::new(Tables::open(options).await?);
-    let life = tables.life(false).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+    let store_incarnation =
+        tables.store_incarnation(false).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
     spawner(Box::pin(sweep::run(Arc::downgrade(&tables))));
     Ok(CassandraStore {
         tables,
-        life: Life::counted(life),
+        store_incarnation: StoreIncarnation::from_number(store_incarnation),
         spawner: spawner.clone(),
         writers: Mutex::new(Some(BTreeMap::new())),
     })
@@ -79,24 +80,34 @@ struct Tables {
     records: Records,
     nodes: Nodes,
     /// A fingerprint that differs in a copy of the keyspace.
-    place: i64,
+    fingerprint: i64,
     /// One lock per shared partition, which serializes this process's writes to it.
-    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    partition_locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl Tables {
     async fn open(options: &Options) -> Result<Self, Failed> {
         let failed = |cause: Unavailable| Failed(format!("{options} cannot be opened: {cause}"));
         let session = Arc::new(session::connect_to_one_datacenter(options).await?);
-        let (found, place) = schema::look(&session, options).await?;
-        server::schema::known(options, found, schema::VERSION)?;
+        let (found, fingerprint) = schema::read_state(&session, options).await?;
+        server::schema::check_version(options, found, schema::VERSION)?;
         session.use_keyspace(&options.keyspace, true).await.map_err(session::unavailable).map_err(failed)?;
         let records = Records::prepare(session.clone(), options.serial_consistency).await.map_err(failed)?;
-        Ok(Self { records, nodes: Nodes::prepare(session).await.map_err(failed)?, place, turns: Mutex::default() })
+        Ok(Self {
+            records,
+            nodes: Nodes::prepare(session).await.map_err(failed)?,
+            fingerprint,
+            partition_locks: Mutex::default(),
+        })
     }
 
-    fn turn(&self, part: &str) -> Arc<tokio::sync::Mutex<()>> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner).entry(part.to_owned()).or_default().clone()
+    fn partition_lock(&self, partition: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.partition_locks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(partition.to_owned())
+            .or_default()
+            .clone()
     }
 }
 
@@ -105,7 +116,7 @@ type Jobs = mpsc::Sender<Job<Never>>;
 /// The store.
 pub struct CassandraStore {
     tables: Arc<Tables>,
-    life: Life,
+    store_incarnation: StoreIncarnation,
     spawner: Spawner,
     /// `None`: the store is closed.
     writers: Mutex<Option<BTreeMap<ShardId, Jobs>>>,
@@ -125,7 +136,7 @@ impl CassandraStore {
     fn writer(&self, shard: ShardId) -> Result<Jobs, Unavailable> {
         let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
         let jobs = writers.as_mut().ok_or_else(reads::closed)?.entry(shard).or_insert_with(|| {
-            let (jobs, queue) = mpsc::channel(group::QUEUE);
+            let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
             (self.spawner)(Box::pin(Writer::new(self.tables.clone(), shard).run(Queue::new(queue))));
             jobs
         });
@@ -134,22 +145,24 @@ impl CassandraStore {
 
     fn change<'a, T: Send + 'a>(
         &'a self,
-        part: &'a str,
-        decide: impl Fn(&Found, &mut Changes) -> T + Send + Sync + 'a,
-    ) -> Answer<'a, Result<T, Unavailable>> {
-        Box::pin(async move { Ok(self.tables.change(part, ENTRY, decide).await?) })
+        partition: &'a str,
+        decide: impl Fn(&RecordMap, &mut Changes) -> T + Send + Sync + 'a,
+    ) -> StoreFuture<'a, Result<T, Unavailable>> {
+        Box::pin(async move { Ok(self.tables.change(partition, ENTRY, decide).await?) })
     }
 }
 
 impl Store for CassandraStore {
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         Box::pin(async move { reads::commit(&self.writer(transaction.shard)?, transaction).await })
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
         let loaded = async move {
             match load {
-                Load::AcquireShard { leaps } => reads::acquire(&self.writer(shard)?, self.life, shard, leaps).await,
+                Load::AcquireShard { skip_ahead } => {
+                    reads::acquire(&self.writer(shard)?, self.store_incarnation, shard, skip_ahead).await
+                }
                 load => self.tables.load(shard, load).await,
             }
         };
@@ -164,10 +177,10 @@ impl Store for CassandraStore {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         let mut tree = self.tables.nodes.tree(shard, keys::run(workflow, branch.tree));
-        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
-        Box::pin(async move { page::forward(&mut tree, branch, wanted).await })
+        let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
+        Box::pin(async move { page::forward(&mut tree, branch, request).await })
     }
 
     fn read_history_reverse<'a>(
@@ -178,10 +191,10 @@ impl Store for CassandraStore {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         let mut tree = self.tables.nodes.tree(shard, keys::run(workflow, branch.tree));
-        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
-        Box::pin(async move { page::backward(&mut tree, branch, wanted).await })
+        let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
+        Box::pin(async move { page::backward(&mut tree, branch, request).await })
     }
 
     fn list<'a>(
@@ -190,12 +203,12 @@ impl Store for CassandraStore {
         _: &'a Query,
         _: usize,
         _: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
-        Box::pin(ready(Err(no_lists())))
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
+        Box::pin(ready(Err(visibility_unsupported())))
     }
 
-    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
-        Box::pin(ready(Err(no_lists())))
+    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> StoreFuture<'a, Result<Count, VisibilityError>> {
+        Box::pin(ready(Err(visibility_unsupported())))
     }
 
     fn scan<'a>(
@@ -203,16 +216,16 @@ impl Store for CassandraStore {
         namespace: NamespaceId,
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         let after = after.map(|(workflow, run)| (workflow.clone(), run));
         Box::pin(async move { self.tables.scan(self.tables.shards().await?, namespace, after, limit).await })
     }
 
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(self.tables.namespaces())
     }
 
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>> {
         Box::pin(async move {
             let found = self.tables.records.one(CLUSTER, ENTRY, id.as_bytes()).await?;
             Ok(found.map(|found| NamespaceRecord { id, record: found.value, notification: found.version }))
@@ -224,35 +237,35 @@ impl Store for CassandraStore {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
         Box::pin(self.tables.write_namespaces(expected, writes, publish))
     }
 
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(async move {
-            Ok(self.tables.count(|counters, changes| shared::append(counters, changes, &messages)).await?)
+            Ok(self.tables.change_counters(|counters, changes| shared::append(counters, changes, &messages)).await?)
         })
     }
 
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
         Box::pin(async move {
             let later = keys::next(&keys::number(after))..keys::all().end;
-            let found = self.tables.records.stretch(CLUSTER, &[MESSAGE], later, limit).await?;
+            let found = self.tables.records.read_range(CLUSTER, &[MESSAGE], later, limit).await?;
             Ok(found.into_iter().map(|(.., message)| (message.version, message.value)).collect())
         })
     }
 
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(async { Ok(shared::value(&self.tables.counters().await?, Counter::LastMessage)) })
     }
 
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>> {
         Box::pin(async {
             Ok(self.tables.all(ACKS, ENTRY).await?.iter().map(|(key, ack)| (name(key), ack.version)).collect())
         })
     }
 
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
         self.change(ACKS, move |acks, changes| match id {
             None => changes.delete(ENTRY, cluster),
             Some(id) if acks.get(cluster.as_bytes()).is_some_and(|ack| id <= ack.version) => {}
@@ -260,14 +273,14 @@ impl Store for CassandraStore {
         })
     }
 
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
         let earlier = keys::all().start..keys::next(&keys::number(id));
-        Box::pin(
-            async move { Ok(self.tables.count(|_, changes| changes.cleared.push((MESSAGE, earlier.clone()))).await?) },
-        )
+        Box::pin(async move {
+            Ok(self.tables.change_counters(|_, changes| changes.cleared.push((MESSAGE, earlier.clone()))).await?)
+        })
     }
 
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>> {
         Box::pin(async {
             let all = self.tables.all(CLUSTERS, ENTRY).await?.into_iter();
             Ok(all
@@ -281,20 +294,20 @@ impl Store for CassandraStore {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         Box::pin(self.tables.compare_and_put(CLUSTERS, name.as_bytes(), expected, record))
     }
 
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         self.change(CLUSTERS, move |clusters, changes| {
             changes.delete(ENTRY, name);
             clusters.contains_key(name.as_bytes())
         })
     }
 
-    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         Box::pin(async move {
-            let found = self.tables.records.one(&format!("{DOCUMENT}{name}"), ENTRY, &ONLY).await?;
+            let found = self.tables.records.one(&format!("{DOCUMENT}{name}"), ENTRY, &SINGLETON).await?;
             Ok(found.map(|found| (found.version, found.value)))
         })
     }
@@ -304,13 +317,13 @@ impl Store for CassandraStore {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
-        Box::pin(
-            async move { self.tables.compare_and_put(&format!("{DOCUMENT}{name}"), &ONLY, expected, record).await },
-        )
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
+        Box::pin(async move {
+            self.tables.compare_and_put(&format!("{DOCUMENT}{name}"), &SINGLETON, expected, record).await
+        })
     }
 
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         Box::pin(async {
             let members = self.tables.all(MEMBERS, ENTRY).await?.into_iter().map(|(id, found)| {
                 Ok(MemberRecord {
@@ -323,25 +336,25 @@ impl Store for CassandraStore {
         })
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
         self.change(MEMBERS, move |_, changes| {
             changes.put(ENTRY, member.id.as_bytes(), member.heartbeat.0, member.record.clone())
         })
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
         self.change(MEMBERS, move |_, changes| ids.iter().for_each(|id| changes.delete(ENTRY, id.as_bytes())))
     }
 
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        Box::pin(ready(Ok(self.life)))
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
+        Box::pin(ready(Ok(self.store_incarnation)))
     }
 
-    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
+    fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         Box::pin(self.tables.begin_incarnation(fresh))
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         let writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner).take();
         Box::pin(async {
             for jobs in writers.unwrap_or_default().into_values() {
@@ -354,18 +367,18 @@ impl Store for CassandraStore {
     }
 }
 
-impl Whole for CassandraStore {
-    fn inventory(&self) -> Answer<'_, Result<Inventory, Unavailable>> {
+impl CopyableStore for CassandraStore {
+    fn inventory(&self) -> StoreFuture<'_, Result<Inventory, Unavailable>> {
         Box::pin(async {
             let records = &self.tables.records;
             let identity = shared::identity(&self.tables.counters().await?);
             let mut inventory = Inventory { identity, ..Inventory::default() };
-            for part in records.parts().await? {
-                let head = records.settled_head(&part).await?;
+            for partition in records.partitions().await? {
+                let head = records.linearizable_head(&partition).await?;
                 inventory.writes += head.serial;
-                inventory.documents.extend(part.strip_prefix(DOCUMENT).map(str::to_owned));
-                if let Some(shard) = keys::shard_of(&part) {
-                    let state = records.one(&part, STATE, &ONLY).await?.unwrap_or_default().value;
+                inventory.documents.extend(partition.strip_prefix(DOCUMENT).map(str::to_owned));
+                if let Some(shard) = keys::shard_of(&partition) {
+                    let state = records.one(&partition, STATE, &SINGLETON).await?.unwrap_or_default().value;
                     inventory.shards.insert(shard, (RangeId(head.range), state));
                 }
             }
@@ -373,10 +386,10 @@ impl Whole for CassandraStore {
         })
     }
 
-    fn set_counters(&self, counters: Counters) -> Answer<'_, Result<(), Unavailable>> {
-        let set = self
-            .tables
-            .count(move |_, changes| counters.each().for_each(|(counter, value)| shared::set(changes, counter, value)));
+    fn set_counters(&self, counters: Counters) -> StoreFuture<'_, Result<(), Unavailable>> {
+        let set = self.tables.change_counters(move |_, changes| {
+            counters.entries().for_each(|(counter, value)| shared::set(changes, counter, value))
+        });
         Box::pin(async { Ok(set.await?) })
     }
 }
@@ -385,7 +398,7 @@ fn name(key: &[u8]) -> String {
     String::from_utf8_lossy(key).into_owned()
 }
 
-fn no_lists() -> VisibilityError {
+fn visibility_unsupported() -> VisibilityError {
     VisibilityError::Unavailable(Unavailable(
         "Cassandra does not support visibility queries: configure a visibilityStore".into(),
     ))

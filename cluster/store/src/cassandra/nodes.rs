@@ -19,7 +19,7 @@ use super::{
     keys::Key,
     session::{self, limit, prepare, unavailable},
 };
-use crate::{Unavailable, page, table::node::Found};
+use crate::{Unavailable, page, table::node::StoredNode};
 
 /// The table.
 pub(super) struct Nodes {
@@ -29,8 +29,8 @@ pub(super) struct Nodes {
     descending: PreparedStatement,
     ends: PreparedStatement,
     put: PreparedStatement,
-    cut: PreparedStatement,
-    fell: PreparedStatement,
+    truncate: PreparedStatement,
+    delete_tree: PreparedStatement,
 }
 
 /// The partition of one tree.
@@ -55,9 +55,12 @@ impl Nodes {
             descending: prepare(&session, &format!("{read} ORDER BY branch DESC, node DESC, txn DESC LIMIT ?")).await?,
             ends: prepare(&session, &format!("SELECT branch, next FROM nodes {TREE}")).await?,
             put: prepare(&session, put).await?,
-            cut: prepare(&session, &format!("DELETE FROM nodes USING TIMESTAMP ? {TREE} AND branch = ? AND node >= ?"))
-                .await?,
-            fell: prepare(&session, &format!("DELETE FROM nodes USING TIMESTAMP ? {TREE}")).await?,
+            truncate: prepare(
+                &session,
+                &format!("DELETE FROM nodes USING TIMESTAMP ? {TREE} AND branch = ? AND node >= ?"),
+            )
+            .await?,
+            delete_tree: prepare(&session, &format!("DELETE FROM nodes USING TIMESTAMP ? {TREE}")).await?,
             session,
         })
     }
@@ -88,12 +91,12 @@ impl Tree<'_> {
     }
 
     /// Delete a branch from a node onwards, or the whole tree. Affects only rows written up to `stamp`.
-    pub(super) async fn cut(self, from: Option<(BranchId, i64)>, stamp: i64) -> Result<(), Unavailable> {
+    pub(super) async fn truncate(self, from: Option<(BranchId, i64)>, stamp: i64) -> Result<(), Unavailable> {
         match from {
             Some((branch, node)) => {
-                self.nodes.change(&self.nodes.cut, (stamp, self.shard, self.key, branch.0, node)).await
+                self.nodes.change(&self.nodes.truncate, (stamp, self.shard, self.key, branch.0, node)).await
             }
-            None => self.nodes.change(&self.nodes.fell, (stamp, self.shard, self.key)).await,
+            None => self.nodes.change(&self.nodes.delete_tree, (stamp, self.shard, self.key)).await,
         }
     }
 
@@ -108,11 +111,12 @@ impl Tree<'_> {
         branch: BranchId,
         after: (i64, i64),
         before: (i64, i64),
-        most: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
-        let values = (self.shard, &self.key, branch.0, after.0, after.1, before.0, before.1, limit(most));
+        max_rows: usize,
+    ) -> Result<Vec<StoredNode>, Unavailable> {
+        let values = (self.shard, &self.key, branch.0, after.0, after.1, before.0, before.1, limit(max_rows));
         let rows = session::rows(&self.nodes.session, statement, values).await?;
-        let found = |(node, transaction, next, previous, events)| Found { node, transaction, next, previous, events };
+        let found =
+            |(node, transaction, next, previous, events)| StoredNode { node, transaction, next, previous, events };
         Ok(rows.into_iter().map(found).collect())
     }
 }
@@ -123,9 +127,9 @@ impl page::Tree for Tree<'_> {
         branch: BranchId,
         after: (i64, i64),
         end: i64,
-        most: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
-        self.between(&self.nodes.ascending, branch, after, (end, i64::MIN), most).await
+        max_rows: usize,
+    ) -> Result<Vec<StoredNode>, Unavailable> {
+        self.between(&self.nodes.ascending, branch, after, (end, i64::MIN), max_rows).await
     }
 
     async fn descending(
@@ -133,8 +137,8 @@ impl page::Tree for Tree<'_> {
         branch: BranchId,
         first: i64,
         before: (i64, i64),
-        most: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
-        self.between(&self.nodes.descending, branch, (first, i64::MIN), before, most).await
+        max_rows: usize,
+    ) -> Result<Vec<StoredNode>, Unavailable> {
+        self.between(&self.nodes.descending, branch, (first, i64::MIN), before, max_rows).await
     }
 }

@@ -13,33 +13,33 @@ use replicator_types::{
 
 use super::{
     Tables,
-    keys::{self, BRANCH, ITEM, Key, Kind, ONLY, RUN, STAGED, STATE},
+    keys::{self, BRANCH, ITEM, Key, Kind, RUN, SINGLETON, STAGED, STATE},
     records::{Changes, Record},
-    session::each,
+    session::run_concurrently,
 };
 use crate::{
     Unavailable, plan,
-    tree::{Line, Tree},
+    tree::{BranchNodes, Tree},
 };
 
 /// A cache of what the shard's owner has read or written. It stays valid because the owner is the only writer.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct Cache {
     /// Current-run pointers, branches, and runs without their state. `None`: there is no such record.
     records: HashMap<(Kind, Key), Option<Record>>,
     /// Branches known to have no leftover nodes of failed writes beyond their end.
     clean: HashSet<Key>,
 }
 
-impl Known {
+impl Cache {
     /// Read the records that these transactions need and that are not cached.
     pub(super) async fn look_up(
         &mut self,
         tables: &Tables,
-        part: &str,
+        partition: &str,
         group: &[&Transaction],
     ) -> Result<(), Unavailable> {
-        if self.records.len() > MOST_KNOWN {
+        if self.records.len() > MAX_CACHED_RECORDS {
             *self = Self::default();
         }
         let (mut runs, mut branches) = (Vec::new(), Vec::new());
@@ -58,9 +58,9 @@ impl Known {
         }
         for (kind, mut keys) in [(RUN, runs), (BRANCH, branches)] {
             keys.retain(|key| !self.records.contains_key(&(kind, key.clone())));
-            let found = tables.records.get(part, kind, &keys).await?;
+            let found = tables.records.get(partition, kind, &keys).await?;
             self.records.extend(keys.into_iter().map(|key| ((kind, key), None)));
-            found.into_iter().for_each(|(key, record)| self.note(kind, key, Some(&record)));
+            found.into_iter().for_each(|(key, record)| self.insert(kind, key, Some(&record)));
         }
         Ok(())
     }
@@ -69,7 +69,7 @@ impl Known {
         self.records.get(&(kind, key)).expect("looked up before").as_ref()
     }
 
-    fn note(&mut self, kind: Kind, key: Key, record: Option<&Record>) {
+    fn insert(&mut self, kind: Kind, key: Key, record: Option<&Record>) {
         let short = |record: &Record| Record {
             version: record.version,
             value: if record.value.len() <= size_of::<RunId>() { record.value.clone() } else { Bytes::new() },
@@ -83,7 +83,7 @@ impl Known {
 }
 
 /// Enough for the workflows that are active in a shard at one time.
-const MOST_KNOWN: usize = 4096;
+const MAX_CACHED_RECORDS: usize = 4096;
 
 /// The value of a branch that belongs to no run.
 const DROPPED: Bytes = Bytes::from_static(b"dropped");
@@ -100,16 +100,16 @@ pub(super) async fn trees(
             named.extend(branches.iter().map(|branch| keys::run(&write.run.workflow, branch.tree)));
         }
     }
-    Ok(each(named.into_iter().map(|key| tree(tables, shard, key)).collect()).await?.into_iter().collect())
+    Ok(run_concurrently(named.into_iter().map(|key| tree(tables, shard, key)).collect()).await?.into_iter().collect())
 }
 
 async fn tree(tables: &Tables, shard: ShardId, key: Key) -> Result<(Key, Tree), Unavailable> {
     let mut tree = Tree::default();
     for (_, branch, record) in
-        tables.records.stretch(&keys::part(shard), &[BRANCH], keys::below(&key), usize::MAX).await?
+        tables.records.read_range(&keys::partition(shard), &[BRANCH], keys::prefix_range(&key), usize::MAX).await?
     {
         let branch = BranchId::from_bytes(keys::fixed(&branch[key.len()..])?);
-        tree.branches.insert(branch, Line { first: record.version, ends: BTreeSet::new() });
+        tree.branches.insert(branch, BranchNodes { first: record.version, ends: BTreeSet::new() });
         tree.dropped.extend((record.value == DROPPED).then_some(branch));
     }
     if tree.branches.len() > 1 {
@@ -140,18 +140,18 @@ impl<'t> Plan<'t> {
     /// Check a transaction's conditions on its workflow and, if they hold, add it to the plan.
     pub(super) fn admit(
         &mut self,
-        known: &mut Known,
+        cache: &mut Cache,
         trees: &mut BTreeMap<Key, Tree>,
         transaction: &'t Transaction,
     ) -> CommitOutcome {
         if let Some(workflow) = plan::workflow(transaction) {
-            let stored = |run| known.get(RUN, keys::run(workflow, run)).map(|run| RecordVersion(run.version));
-            let outcome = plan::check(transaction, stored, || known.pointer(workflow));
+            let stored = |run| cache.get(RUN, keys::run(workflow, run)).map(|run| RecordVersion(run.version));
+            let outcome = plan::check(transaction, stored, || cache.pointer(workflow));
             if outcome != CommitOutcome::Committed {
                 return outcome;
             }
-            transaction.history.iter().for_each(|write| self.node(known, trees, workflow, write));
-            self.runs(known, trees, workflow, transaction);
+            transaction.history.iter().for_each(|write| self.node(cache, trees, workflow, write));
+            self.runs(cache, trees, workflow, transaction);
         }
         for task in &transaction.tasks {
             self.changes.put(keys::queue(task.kind.category()), keys::task(task.key), 0, task.encode());
@@ -164,42 +164,42 @@ impl<'t> Plan<'t> {
             self.changes.cleared.push((keys::queue(Category::Replication), keys::all().start..end));
         }
         if let Some(state) = &transaction.shard_state {
-            self.changes.put(STATE, ONLY, 0, state.clone());
+            self.changes.put(STATE, SINGLETON, 0, state.clone());
         }
         CommitOutcome::Committed
     }
 
-    fn set(&mut self, known: &mut Known, kind: Kind, key: Key, record: Option<Record>) {
-        known.note(kind, key.clone(), record.as_ref());
+    fn set(&mut self, cache: &mut Cache, kind: Kind, key: Key, record: Option<Record>) {
+        cache.insert(kind, key.clone(), record.as_ref());
         self.changes.records.insert((kind, key), record);
     }
 
     fn node(
         &mut self,
-        known: &mut Known,
+        cache: &mut Cache,
         trees: &mut BTreeMap<Key, Tree>,
         workflow: &WorkflowKey,
         write: &'t HistoryWrite,
     ) {
         let tree = keys::run(workflow, write.tree);
         let branch = keys::branch(&tree, write.branch);
-        let is_clean = !known.clean.insert(branch.clone());
-        if known.get(BRANCH, branch.clone()).is_none() {
-            self.set(known, BRANCH, branch, Some(Record { version: write.node.0, value: Bytes::new() }));
+        let is_clean = !cache.clean.insert(branch.clone());
+        if cache.get(BRANCH, branch.clone()).is_none() {
+            self.set(cache, BRANCH, branch, Some(Record { version: write.node.0, value: Bytes::new() }));
         } else if !is_clean {
             self.leftovers.push((tree.clone(), Some((write.branch, write.node.0))));
         }
         // The same transaction deletes a run of this tree. Batch ends were not read if the tree had a single branch.
         if let Some(tree) = trees.get_mut(&tree) {
             tree.branches.values_mut().for_each(|line| _ = line.ends.insert(write.node.0));
-            tree.branches.entry(write.branch).or_insert(Line { first: write.node.0, ends: BTreeSet::new() });
+            tree.branches.entry(write.branch).or_insert(BranchNodes { first: write.node.0, ends: BTreeSet::new() });
         }
         self.nodes.push((tree, write));
     }
 
     fn runs(
         &mut self,
-        known: &mut Known,
+        cache: &mut Cache,
         trees: &mut BTreeMap<Key, Tree>,
         workflow: &WorkflowKey,
         transaction: &Transaction,
@@ -212,28 +212,28 @@ impl<'t> Plan<'t> {
                         .iter()
                         .for_each(|(item, value)| self.changes.put(ITEM, keys::item(&run, item), 0, value.clone()));
                     deletes.iter().for_each(|item| self.changes.delete(ITEM, keys::item(&run, item)));
-                    self.set(known, RUN, run, Some(Record { version: record.0, value: state.clone() }));
+                    self.set(cache, RUN, run, Some(Record { version: record.0, value: state.clone() }));
                 }
                 RunChange::Delete { .. } if write.expected.is_none() => {}
                 RunChange::Delete { branches } => {
-                    self.changes.cleared.extend([ITEM, STAGED].map(|kind| (kind, keys::below(&run))));
-                    self.set(known, RUN, run, None);
-                    if known.pointer(workflow) == Some(write.run.run) {
-                        self.set(known, RUN, keys::workflow(workflow), None);
+                    self.changes.cleared.extend([ITEM, STAGED].map(|kind| (kind, keys::prefix_range(&run))));
+                    self.set(cache, RUN, run, None);
+                    if cache.pointer(workflow) == Some(write.run.run) {
+                        self.set(cache, RUN, keys::workflow(workflow), None);
                     }
-                    self.prune(known, trees, workflow, branches);
+                    self.prune(cache, trees, workflow, branches);
                 }
             }
         }
         if let Some(current) = &transaction.current {
             let pointer = current.next.map(|run| Record { version: 0, value: Bytes::copy_from_slice(run.as_bytes()) });
-            self.set(known, RUN, keys::workflow(workflow), pointer);
+            self.set(cache, RUN, keys::workflow(workflow), pointer);
         }
     }
 
     fn prune(
         &mut self,
-        known: &mut Known,
+        cache: &mut Cache,
         trees: &mut BTreeMap<Key, Tree>,
         workflow: &WorkflowKey,
         branches: &[Branch],
@@ -243,13 +243,13 @@ impl<'t> Plan<'t> {
             let tree = trees.get_mut(&key).expect("looked up before");
             tree.dropped.extend(&own);
             let Some(cuts) = tree.cuts(&own) else {
-                tree.branches.keys().for_each(|branch| self.set(known, BRANCH, keys::branch(&key, *branch), None));
+                tree.branches.keys().for_each(|branch| self.set(cache, BRANCH, keys::branch(&key, *branch), None));
                 self.cuts.push((key, None));
                 continue;
             };
             for (branch, from) in cuts {
                 let rest = (from > 0).then(|| Record { version: tree.branches[&branch].first, value: DROPPED });
-                self.set(known, BRANCH, keys::branch(&key, branch), rest);
+                self.set(cache, BRANCH, keys::branch(&key, branch), rest);
                 self.cuts.push((key.clone(), Some((branch, from))));
             }
         }

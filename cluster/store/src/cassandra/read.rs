@@ -12,32 +12,33 @@ use replicator_types::{
 use super::{
     Tables,
     keys::{self, ITEM, Key, RUN, STAGED},
-    session::each,
+    session::run_concurrently,
     staging,
 };
 use crate::{
     ScannedRun, Unavailable,
-    page::{self, HISTORY_BYTES, Wanted},
+    page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
     stored_task,
 };
 
 impl Tables {
     /// Serve a shard's read request.
     pub(super) async fn load(&self, shard: ShardId, load: Load) -> Result<Loaded, Unavailable> {
-        let part = keys::part(shard);
+        let partition = keys::partition(shard);
         match load {
-            Load::Current(workflow) => self.current(&part, workflow).await,
-            Load::Run(run) => self.run(&part, run).await.map(Loaded::Run),
+            Load::Current(workflow) => self.current(&partition, workflow).await,
+            Load::Run(run) => self.run(&partition, run).await.map(Loaded::Run),
             Load::Tasks { category, after, limit } => {
-                self.tasks(&part, category, after, limit).await.map(Loaded::Tasks)
+                self.tasks(&partition, category, after, limit).await.map(Loaded::Tasks)
             }
             Load::Backlog { after, limit } => {
                 let after = Some(TaskKey { fire_time: Timestamp::ZERO, id: after });
-                let tasks = self.tasks(&part, Category::Replication, after, limit).await?.into_iter().map(|task| {
-                    let workflow = task.run.workflow.clone();
-                    stored_task::with_events(task, move |tree| self.nodes.tree(shard, keys::run(&workflow, tree)))
-                });
-                each(Vec::from_iter(tasks)).await.map(Loaded::Backlog)
+                let tasks =
+                    self.tasks(&partition, Category::Replication, after, limit).await?.into_iter().map(|task| {
+                        let workflow = task.run.workflow.clone();
+                        stored_task::with_events(task, move |tree| self.nodes.tree(shard, keys::run(&workflow, tree)))
+                    });
+                run_concurrently(Vec::from_iter(tasks)).await.map(Loaded::Backlog)
             }
             // Scan only this shard: the caller would skip the runs of other shards.
             Load::Runs { namespace, after, limit } => {
@@ -49,9 +50,9 @@ impl Tables {
                 Ok(Loaded::Runs(runs.into_iter().map(key).collect()))
             }
             Load::Branch { workflow, branch, first, end } => {
-                let wanted = Wanted { first, end, max_events: usize::MAX, max_bytes: HISTORY_BYTES };
+                let request = PageRequest { first, end, max_events: usize::MAX, max_bytes: MAX_HISTORY_PAGE_BYTES };
                 let mut tree = self.nodes.tree(shard, keys::run(&workflow, branch.tree));
-                page::loaded(page::forward(&mut tree, &branch, wanted).await)
+                page::loaded(page::forward(&mut tree, &branch, request).await)
             }
             Load::AcquireShard { .. } | Load::PeerHistory { .. } => {
                 Err(Unavailable("this request is not a store read".into()))
@@ -59,27 +60,28 @@ impl Tables {
         }
     }
 
-    async fn current(&self, part: &str, workflow: WorkflowKey) -> Result<Loaded, Unavailable> {
+    async fn current(&self, partition: &str, workflow: WorkflowKey) -> Result<Loaded, Unavailable> {
         let pointer = keys::workflow(&workflow);
-        match self.records.stretch(part, &[RUN], keys::below(&pointer), 1).await?.pop() {
+        match self.records.read_range(partition, &[RUN], keys::prefix_range(&pointer), 1).await?.pop() {
             None => Ok(Loaded::NoRuns),
             Some((_, key, _)) if key != pointer => Ok(Loaded::Current(None)),
             Some((.., record)) => {
                 let run = RunId::from_bytes(keys::fixed(&record.value)?);
-                self.run(part, RunKey { workflow, run }).await.map(Loaded::Current)
+                self.run(partition, RunKey { workflow, run }).await.map(Loaded::Current)
             }
         }
     }
 
-    async fn run(&self, part: &str, run: RunKey) -> Result<Option<StoredRun>, Unavailable> {
+    async fn run(&self, partition: &str, run: RunKey) -> Result<Option<StoredRun>, Unavailable> {
         let key = keys::run(&run.workflow, run.run);
-        let mut records = self.records.stretch(part, &[RUN, ITEM], keys::below(&key), usize::MAX).await?.into_iter();
+        let mut records =
+            self.records.read_range(partition, &[RUN, ITEM], keys::prefix_range(&key), usize::MAX).await?.into_iter();
         let Some((RUN, _, record)) = records.next() else { return Ok(None) };
         let mut items = Vec::new();
         for (_, item, mut record) in records {
             let item = &item[key.len()..];
             if record.version != 0 {
-                let staged = self.records.one(part, STAGED, &staging::key(&key, item, record.version)).await?;
+                let staged = self.records.one(partition, STAGED, &staging::key(&key, item, record.version)).await?;
                 record = staged.ok_or_else(|| Unavailable("a run was changed while it was read".into()))?;
             }
             items.push((keys::read_item(item)?, record.value));
@@ -89,13 +91,14 @@ impl Tables {
 
     async fn tasks(
         &self,
-        part: &str,
+        partition: &str,
         category: Category,
         after: Option<TaskKey>,
         limit: usize,
     ) -> Result<Vec<HistoryTask>, Unavailable> {
         let start = after.map_or(keys::all().start, |after| keys::next(&keys::task(after)));
-        let records = self.records.stretch(part, &[keys::queue(category)], start..keys::all().end, limit).await?;
+        let records =
+            self.records.read_range(partition, &[keys::queue(category)], start..keys::all().end, limit).await?;
         let tasks = records.into_iter().map(|(_, key, record)| {
             stored_task::decode(category, keys::read_task(&key)?, record.value).ok_or_else(keys::malformed)
         });
@@ -104,7 +107,7 @@ impl Tables {
 
     /// The shards that have ever been acquired.
     pub(super) async fn shards(&self) -> Result<Vec<ShardId>, Unavailable> {
-        Ok(self.records.parts().await?.iter().filter_map(|part| keys::shard_of(part)).collect())
+        Ok(self.records.partitions().await?.iter().filter_map(|partition| keys::shard_of(partition)).collect())
     }
 
     /// Runs of a namespace in these shards, merged in order. Each shard is read in pages of about its share of `limit`.
@@ -115,22 +118,24 @@ impl Tables {
         after: Option<(WorkflowId, RunId)>,
         limit: usize,
     ) -> Result<Vec<ScannedRun>, Unavailable> {
-        let all = keys::below(namespace.as_bytes());
+        let all = keys::prefix_range(namespace.as_bytes());
         let start = after
             .map_or(all.start, |(workflow, run)| keys::next(&keys::run(&WorkflowKey { namespace, workflow }, run)));
         // Most runs also have a pointer record.
         let stride = (limit / shards.len().max(1)).saturating_add(2).saturating_mul(2);
         let cursors = shards.into_iter().map(|shard| {
             let (next, end) = (Some(start.clone()), all.end.clone());
-            Cursor { part: keys::part(shard), next, end, pointer: None, runs: VecDeque::new() }.filled(self, stride)
+            Cursor { partition: keys::partition(shard), next, end, pointer: None, runs: VecDeque::new() }
+                .refill(self, stride)
         });
-        let mut cursors: BTreeMap<_, _> = each(Vec::from_iter(cursors)).await?.into_iter().flatten().collect();
+        let mut cursors: BTreeMap<_, _> =
+            run_concurrently(Vec::from_iter(cursors)).await?.into_iter().flatten().collect();
         let mut runs = Vec::new();
         while runs.len() < limit
             && let Some((_, mut cursor)) = cursors.pop_first()
         {
             runs.extend(cursor.runs.pop_front());
-            cursors.extend(cursor.filled(self, stride).await?);
+            cursors.extend(cursor.refill(self, stride).await?);
         }
         Ok(runs)
     }
@@ -138,7 +143,7 @@ impl Tables {
 
 /// The scan position in one shard.
 struct Cursor {
-    part: String,
+    partition: String,
     /// `None`: everything was read.
     next: Option<Key>,
     end: Key,
@@ -149,7 +154,7 @@ struct Cursor {
 
 impl Cursor {
     /// Refill the cursor and return it with the sort key of its next run; `None` if it is exhausted.
-    async fn filled(
+    async fn refill(
         mut self,
         tables: &Tables,
         stride: usize,
@@ -157,7 +162,7 @@ impl Cursor {
         while self.runs.is_empty()
             && let Some(start) = self.next.take()
         {
-            let records = tables.records.stretch(&self.part, &[RUN], start..self.end.clone(), stride).await?;
+            let records = tables.records.read_range(&self.partition, &[RUN], start..self.end.clone(), stride).await?;
             self.next = records.get(stride - 1).map(|(_, key, _)| keys::next(key));
             for (_, key, record) in records {
                 let (workflow, run) = keys::read_run(&key)?;
@@ -167,7 +172,7 @@ impl Cursor {
                 };
                 // The scan may have started after the pointer.
                 if self.pointer.is_none() {
-                    let pointer = tables.records.one(&self.part, RUN, &keys::workflow(&workflow)).await?;
+                    let pointer = tables.records.one(&self.partition, RUN, &keys::workflow(&workflow)).await?;
                     self.pointer = Some((workflow.clone(), pointer.unwrap_or_default().value));
                 }
                 let is_current =

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     Unavailable,
-    group::{Trouble, TroubleKind},
+    group::{WriteError, WriteErrorKind},
 };
 
 /// The version of a partition, changed by every write. Both fields are 0 before the first write.
@@ -82,14 +82,14 @@ impl Changes {
 /// The table.
 pub(super) struct Records {
     session: Arc<Session>,
-    parts: PreparedStatement,
+    partitions: PreparedStatement,
     head: PreparedStatement,
-    settled_head: PreparedStatement,
+    linearizable_head: PreparedStatement,
     get: PreparedStatement,
-    stretch: PreparedStatement,
+    read_range: PreparedStatement,
     keys: PreparedStatement,
     last_key: PreparedStatement,
-    take: PreparedStatement,
+    acquire: PreparedStatement,
     advance: PreparedStatement,
     put: PreparedStatement,
     delete: PreparedStatement,
@@ -98,134 +98,155 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) async fn prepare(session: Arc<Session>, serial: SerialConsistency) -> Result<Self, Unavailable> {
-        const STRETCH: &str = "FROM records WHERE part = ? AND kind = ? AND key >= ? AND key < ?";
+        const KEY_RANGE: &str = "FROM records WHERE part = ? AND kind = ? AND key >= ? AND key < ?";
         const SET: &str = "UPDATE records SET range_id = ?, serial = ? WHERE part = ? IF range_id = ?";
         let head = prepare(&session, "SELECT DISTINCT range_id, serial FROM records WHERE part = ?").await?;
-        let mut settled_head = head.clone();
-        settled_head.set_consistency(match serial {
+        let mut linearizable_head = head.clone();
+        linearizable_head.set_consistency(match serial {
             SerialConsistency::Serial => Consistency::Serial,
             SerialConsistency::LocalSerial => Consistency::LocalSerial,
         });
-        let stretch = "SELECT kind, key, version, value FROM records WHERE part = ? AND kind IN ? AND key >= ? AND key < ? LIMIT ?";
+        let read_range = "SELECT kind, key, version, value FROM records WHERE part = ? AND kind IN ? AND key >= ? AND key < ? LIMIT ?";
         Ok(Self {
-            parts: prepare(&session, "SELECT DISTINCT part FROM records").await?,
+            partitions: prepare(&session, "SELECT DISTINCT part FROM records").await?,
             get: prepare(&session, "SELECT key, version, value FROM records WHERE part = ? AND kind = ? AND key IN ?")
                 .await?,
-            stretch: prepare(&session, stretch).await?,
-            keys: prepare(&session, &format!("SELECT key {STRETCH} LIMIT ?")).await?,
-            last_key: prepare(&session, &format!("SELECT key {STRETCH} ORDER BY kind DESC, key DESC LIMIT 1")).await?,
-            take: prepare(&session, SET).await?,
+            read_range: prepare(&session, read_range).await?,
+            keys: prepare(&session, &format!("SELECT key {KEY_RANGE} LIMIT ?")).await?,
+            last_key: prepare(&session, &format!("SELECT key {KEY_RANGE} ORDER BY kind DESC, key DESC LIMIT 1"))
+                .await?,
+            acquire: prepare(&session, SET).await?,
             advance: prepare(&session, &format!("{SET} AND serial = ?")).await?,
             put: prepare(&session, "INSERT INTO records (part, kind, key, version, value) VALUES (?, ?, ?, ?, ?)")
                 .await?,
             delete: prepare(&session, "DELETE FROM records WHERE part = ? AND kind = ? AND key = ?").await?,
-            clear: prepare(&session, &format!("DELETE {STRETCH}")).await?,
+            clear: prepare(&session, &format!("DELETE {KEY_RANGE}")).await?,
             head,
-            settled_head,
+            linearizable_head,
             session,
         })
     }
 
     /// The names of all partitions.
-    pub(super) async fn parts(&self) -> Result<Vec<String>, Unavailable> {
-        Ok(session::rows(&self.session, &self.parts, ()).await?.into_iter().map(|(part,)| part).collect())
+    pub(super) async fn partitions(&self) -> Result<Vec<String>, Unavailable> {
+        Ok(session::rows(&self.session, &self.partitions, ())
+            .await?
+            .into_iter()
+            .map(|(partition,)| partition)
+            .collect())
     }
 
     /// Read the head for use in a condition. The condition may fail if a write is in flight.
-    pub(super) async fn head(&self, part: &str) -> Result<Head, Unavailable> {
-        Ok(Head::of(session::rows(&self.session, &self.head, (part,)).await?.pop().unwrap_or_default()))
+    pub(super) async fn head(&self, partition: &str) -> Result<Head, Unavailable> {
+        Ok(Head::of(session::rows(&self.session, &self.head, (partition,)).await?.pop().unwrap_or_default()))
     }
 
     /// Read the head at serial consistency, so that every later read sees its write. This completes a partially applied
     /// write.
-    pub(super) async fn settled_head(&self, part: &str) -> Result<Head, Unavailable> {
-        Ok(Head::of(session::rows(&self.session, &self.settled_head, (part,)).await?.pop().unwrap_or_default()))
+    pub(super) async fn linearizable_head(&self, partition: &str) -> Result<Head, Unavailable> {
+        Ok(Head::of(
+            session::rows(&self.session, &self.linearizable_head, (partition,)).await?.pop().unwrap_or_default(),
+        ))
     }
 
     /// The records that exist at these keys.
-    pub(super) async fn get(&self, part: &str, kind: Kind, keys: &[Key]) -> Result<Vec<(Key, Record)>, Unavailable> {
+    pub(super) async fn get(
+        &self,
+        partition: &str,
+        kind: Kind,
+        keys: &[Key],
+    ) -> Result<Vec<(Key, Record)>, Unavailable> {
         let mut found = Vec::new();
-        for keys in keys.chunks(KEYS_AT_ONCE) {
-            let rows = session::rows(&self.session, &self.get, (part, kind, keys)).await?;
+        for keys in keys.chunks(MAX_IN_KEYS) {
+            let rows = session::rows(&self.session, &self.get, (partition, kind, keys)).await?;
             found.extend(rows.into_iter().map(|(key, version, value)| (key, record(version, value))));
         }
         Ok(found)
     }
 
     /// One record.
-    pub(super) async fn one(&self, part: &str, kind: Kind, key: &[u8]) -> Result<Option<Record>, Unavailable> {
-        Ok(self.get(part, kind, &[key.to_vec()]).await?.pop().map(|(_, record)| record))
+    pub(super) async fn one(&self, partition: &str, kind: Kind, key: &[u8]) -> Result<Option<Record>, Unavailable> {
+        Ok(self.get(partition, kind, &[key.to_vec()]).await?.pop().map(|(_, record)| record))
     }
 
     /// The first records of the given kinds in a key range. Each page of the result is a consistent snapshot.
-    pub(super) async fn stretch(
+    pub(super) async fn read_range(
         &self,
-        part: &str,
+        partition: &str,
         kinds: &[Kind],
         keys: Range<Key>,
-        most: usize,
+        max_rows: usize,
     ) -> Result<Vec<(Kind, Key, Record)>, Unavailable> {
         let rows =
-            session::rows(&self.session, &self.stretch, (part, kinds, keys.start, keys.end, limit(most))).await?;
-        Ok(rows.into_iter().take(most).map(|(kind, key, version, value)| (kind, key, record(version, value))).collect())
+            session::rows(&self.session, &self.read_range, (partition, kinds, keys.start, keys.end, limit(max_rows)))
+                .await?;
+        Ok(rows
+            .into_iter()
+            .take(max_rows)
+            .map(|(kind, key, version, value)| (kind, key, record(version, value)))
+            .collect())
     }
 
     /// The first keys in a key range.
     pub(super) async fn keys(
         &self,
-        part: &str,
+        partition: &str,
         kind: Kind,
         keys: Range<Key>,
-        most: usize,
+        max_rows: usize,
     ) -> Result<Vec<Key>, Unavailable> {
-        let rows = session::rows(&self.session, &self.keys, (part, kind, keys.start, keys.end, limit(most))).await?;
+        let rows =
+            session::rows(&self.session, &self.keys, (partition, kind, keys.start, keys.end, limit(max_rows))).await?;
         Ok(rows.into_iter().map(|(key,)| key).collect())
     }
 
     /// The keys immediately before and after `key`, where they exist.
-    pub(super) async fn neighbours(&self, part: &str, kind: Kind, key: &[u8]) -> Result<Vec<Key>, Unavailable> {
+    pub(super) async fn neighbours(&self, partition: &str, kind: Kind, key: &[u8]) -> Result<Vec<Key>, Unavailable> {
         let all = keys::all();
-        let before = session::rows(&self.session, &self.last_key, (part, kind, all.start, key)).await?;
-        let after = self.keys(part, kind, keys::next(key)..all.end, 1).await?;
+        let before = session::rows(&self.session, &self.last_key, (partition, kind, all.start, key)).await?;
+        let after = self.keys(partition, kind, keys::next(key)..all.end, 1).await?;
         Ok(before.into_iter().map(|(key,)| key).chain(after).collect())
     }
 
     /// Set a new range id, regardless of concurrent writes under the current one. Returns whether this call set it.
-    pub(super) async fn take(&self, part: &str, from: Head, to: Head) -> Result<bool, Unavailable> {
-        let values = (to.range, to.serial, part, expected(from, from.range));
-        let answer = self.session.execute_unpaged(&self.take, values).await.map_err(unavailable)?;
-        Ok(refusal(answer)?.is_none())
+    pub(super) async fn acquire(&self, partition: &str, from: Head, to: Head) -> Result<bool, Unavailable> {
+        let values = (to.range, to.serial, partition, expected(from, from.range));
+        let response = self.session.execute_unpaged(&self.acquire, values).await.map_err(unavailable)?;
+        Ok(conflicting_head(response)?.is_none())
     }
 
     /// Change a partition if its head is `from`. Otherwise returns the actual head.
     pub(super) async fn write(
         &self,
-        part: &str,
+        partition: &str,
         from: Head,
         to: Head,
         changes: &Changes,
-    ) -> Result<Option<Head>, Trouble> {
+    ) -> Result<Option<Head>, WriteError> {
         // A single-partition batch is atomic without the batch log.
         let mut batch = Batch::new(BatchType::Unlogged);
         batch.set_retry_policy(Some(Arc::new(FallthroughRetryPolicy)));
         batch.append_statement(self.advance.clone());
-        let condition = (to.range, to.serial, part, expected(from, from.range), expected(from, from.serial));
+        let condition = (to.range, to.serial, partition, expected(from, from.range), expected(from, from.serial));
         let mut values: Vec<Box<dyn SerializeRow + Send + Sync + '_>> = vec![Box::new(condition)];
         for ((kind, key), record) in &changes.records {
             batch.append_statement(if record.is_some() { &self.put } else { &self.delete }.clone());
             values.push(match record {
-                Some(record) => Box::new((part, kind, key, record.version, &record.value[..])),
-                None => Box::new((part, kind, key)),
+                Some(record) => Box::new((partition, kind, key, record.version, &record.value[..])),
+                None => Box::new((partition, kind, key)),
             });
         }
         for (kind, keys) in &changes.cleared {
             batch.append_statement(self.clear.clone());
-            values.push(Box::new((part, kind, &keys.start, &keys.end)));
+            values.push(Box::new((partition, kind, &keys.start, &keys.end)));
         }
-        let trouble = |kind, cause: Unavailable| Trouble { text: cause.0, kind, reconnect: false };
-        let answer =
-            self.session.batch(&batch, values).await.map_err(|error| trouble(certainty(&error), unavailable(error)))?;
-        refusal(answer).map_err(|cause| trouble(TroubleKind::Unknown, cause))
+        let write_error = |kind, cause: Unavailable| WriteError { text: cause.0, kind, reconnect: false };
+        let response = self
+            .session
+            .batch(&batch, values)
+            .await
+            .map_err(|error| write_error(error_kind(&error), unavailable(error)))?;
+        conflicting_head(response).map_err(|cause| write_error(WriteErrorKind::Unknown, cause))
     }
 }
 
@@ -236,29 +257,31 @@ fn record(version: i64, value: Vec<u8>) -> Record {
 
 /// Classify the error of a failed batch. Even "not enough replicas" may be reported after the replicas have accepted
 /// it.
-fn certainty(error: &ExecutionError) -> TroubleKind {
+fn error_kind(error: &ExecutionError) -> WriteErrorKind {
     match error {
         // A batch that is too large is invalid.
         ExecutionError::BadQuery(_)
-        | ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Invalid, _)) => TroubleKind::Rows,
+        | ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Invalid, _)) => {
+            WriteErrorKind::InvalidRow
+        }
         ExecutionError::ConnectionPoolError(_)
         | ExecutionError::EmptyPlan
         | ExecutionError::LastAttemptError(RequestAttemptError::DbError(DbError::Unauthorized, _)) => {
-            TroubleKind::World
+            WriteErrorKind::Environment
         }
-        _ => TroubleKind::Unknown,
+        _ => WriteErrorKind::Unknown,
     }
 }
 
 /// The head that made a conditional write fail, if it failed. Cassandra and ScyllaDB return different columns.
-fn refusal(answer: QueryResult) -> Result<Option<Head>, Unavailable> {
-    let answer = answer.into_rows_result().map_err(unavailable)?;
-    let row: Row = answer.first_row().map_err(unavailable)?;
-    let column = |name| row.columns.get(answer.column_specs().get_by_name(name)?.0)?.as_ref();
+fn conflicting_head(response: QueryResult) -> Result<Option<Head>, Unavailable> {
+    let response = response.into_rows_result().map_err(unavailable)?;
+    let row: Row = response.first_row().map_err(unavailable)?;
+    let column = |name| row.columns.get(response.column_specs().get_by_name(name)?.0)?.as_ref();
     let number = |name| column(name).and_then(CqlValue::as_bigint);
     let is_applied = column("[applied]").and_then(CqlValue::as_boolean).ok_or_else(|| unavailable("no outcome"))?;
     Ok((!is_applied).then(|| Head::of((number("range_id"), number("serial")))))
 }
 
 /// ScyllaDB's limit for one `IN` clause.
-const KEYS_AT_ONCE: usize = 100;
+const MAX_IN_KEYS: usize = 100;

@@ -6,7 +6,7 @@ use scylla::client::session::Session;
 use uuid::Uuid;
 
 use super::{Options, Tables, session};
-pub use crate::server::schema::Found;
+pub use crate::server::schema::SchemaState;
 use crate::{Failed, Unavailable, server};
 
 /// The schema version that this binary creates and requires.
@@ -30,15 +30,15 @@ const TABLES: [(&str, &str); 2] = [
 ];
 
 /// The prefix of our tables' comment. The schema version follows it.
-const MARK: &str = "meridian schema ";
+const COMMENT_PREFIX: &str = "meridian schema ";
 
 /// Inspect the schema of a keyspace.
 ///
 /// # Errors
 ///
 /// The keyspace is unreachable.
-pub async fn inspect(options: &Options) -> Result<Found, Failed> {
-    Ok(look(&session::connect(options).await?, options).await?.0)
+pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
+    Ok(read_state(&session::connect(options).await?, options).await?.0)
 }
 
 /// Create the tables unless they exist. With `replicas`, also create the keyspace. Returns the schema version.
@@ -48,9 +48,9 @@ pub async fn inspect(options: &Options) -> Result<Found, Failed> {
 /// The keyspace is unreachable, is missing, or holds other tables.
 pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Failed> {
     let session = session::connect(options).await?;
-    match look(&session, options).await?.0 {
-        Found::Empty => {}
-        found => return server::schema::known(options, found, VERSION),
+    match read_state(&session, options).await?.0 {
+        SchemaState::Empty => {}
+        found => return server::schema::check_version(options, found, VERSION),
     }
     let keyspace = format!("\"{}\"", options.keyspace.replace('"', "\"\""));
     let datacenter = options.datacenter.as_deref().unwrap_or("replication_factor").replace('\'', "''");
@@ -61,7 +61,7 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
         )
     });
     let tables = TABLES.map(|(name, rest)| {
-        format!("CREATE TABLE IF NOT EXISTS {keyspace}.{name} {rest} AND comment = '{MARK}{VERSION}'")
+        format!("CREATE TABLE IF NOT EXISTS {keyspace}.{name} {rest} AND comment = '{COMMENT_PREFIX}{VERSION}'")
     });
     for statement in first.into_iter().chain(tables) {
         let done = session.query_unpaged(statement, ()).await;
@@ -77,7 +77,7 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
 ///
 /// The keyspace is unreachable, or has no schema that this binary supports.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
-    server::schema::known(options, inspect(options).await?, VERSION)
+    server::schema::check_version(options, inspect(options).await?, VERSION)
 }
 
 /// Start a new store incarnation after the keyspace was restored from a backup. Returns its number.
@@ -88,13 +88,13 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     Tables::open(options)
         .await?
-        .life(true)
+        .store_incarnation(true)
         .await
         .map_err(|cause| Failed(format!("{options} cannot be changed: {cause}")))
 }
 
 /// The schema state of a keyspace, and a fingerprint that differs in a copy of it.
-pub(super) async fn look(session: &Session, options: &Options) -> Result<(Found, i64), Failed> {
+pub(super) async fn read_state(session: &Session, options: &Options) -> Result<(SchemaState, i64), Failed> {
     let failed = |cause: Unavailable| Failed(format!("{options} cannot be read: {cause}"));
     let text = "SELECT table_name, comment, id FROM system_schema.tables WHERE keyspace_name = ?";
     let statement = session::prepare(session, text).await.map_err(failed)?;
@@ -102,10 +102,11 @@ pub(super) async fn look(session: &Session, options: &Options) -> Result<(Found,
         session::rows(session, &statement, (&options.keyspace,)).await.map_err(failed)?;
     // ScyllaDB may keep tables of its own beside ours.
     let tables = rows.into_iter().filter(|(name, ..)| !name.contains('$'));
-    let ours = tables.map(|(name, comment, id)| Some((name, (comment.strip_prefix(MARK)?.parse().ok()?, id))));
-    let Some(tables) = ours.collect::<Option<BTreeMap<_, _>>>() else { return Ok((Found::Foreign, 0)) };
+    let ours =
+        tables.map(|(name, comment, id)| Some((name, (comment.strip_prefix(COMMENT_PREFIX)?.parse().ok()?, id))));
+    let Some(tables) = ours.collect::<Option<BTreeMap<_, _>>>() else { return Ok((SchemaState::Foreign, 0)) };
     // This table is created last.
-    Ok(tables.get("records").map_or((Found::Empty, 0), |(version, id)| {
-        (Found::Ours(*version), farmhash::fingerprint64(id.as_bytes()).cast_signed() | 1)
+    Ok(tables.get("records").map_or((SchemaState::Empty, 0), |(version, id)| {
+        (SchemaState::Ours(*version), farmhash::fingerprint64(id.as_bytes()).cast_signed() | 1)
     }))
 }

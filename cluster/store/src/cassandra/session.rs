@@ -91,15 +91,17 @@ pub(super) async fn page<R>(
 where
     R: for<'frame> DeserializeRow<'frame, 'frame>,
 {
-    let (answer, next) = session.execute_single_page(statement, values, state).await.map_err(unavailable)?;
-    let answer = answer.into_rows_result().map_err(unavailable)?;
-    let rows = answer.rows().map_err(unavailable)?.collect::<Result<_, _>>().map_err(unavailable)?;
+    let (response, next) = session.execute_single_page(statement, values, state).await.map_err(unavailable)?;
+    let response = response.into_rows_result().map_err(unavailable)?;
+    let rows = response.rows().map_err(unavailable)?.collect::<Result<_, _>>().map_err(unavailable)?;
     Ok((rows, next.into_paging_control_flow().continue_value()))
 }
 
 /// Run many calls with bounded concurrency. Results are in the order of the calls.
-pub(super) async fn each<T>(calls: Vec<impl Future<Output = Result<T, Unavailable>>>) -> Result<Vec<T>, Unavailable> {
-    futures_util::StreamExt::buffered(futures_util::stream::iter(calls), AT_ONCE).try_collect().await
+pub(super) async fn run_concurrently<T>(
+    calls: Vec<impl Future<Output = Result<T, Unavailable>>>,
+) -> Result<Vec<T>, Unavailable> {
+    futures_util::StreamExt::buffered(futures_util::stream::iter(calls), MAX_CONCURRENT_CALLS).try_collect().await
 }
 
 pub(super) fn unavailable(error: impl Display) -> Unavailable {
@@ -112,5 +114,5 @@ pub(super) fn limit(rows: usize) -> i32 {
 }
 
 const PAGE: i32 = 1000;
-const AT_ONCE: usize = 64;
+const MAX_CONCURRENT_CALLS: usize = 64;
 const KEEP_ALIVE: Duration = Duration::from_secs(10);

@@ -9,12 +9,12 @@ use uuid::Uuid;
 
 use super::{
     Tables,
-    keys::{self, Key, Kind, ONLY},
+    keys::{self, Key, Kind, SINGLETON},
     records::{Changes, Head, Record},
 };
 use crate::{
     Identity, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten, Unavailable,
-    group::{Trouble, TroubleKind},
+    group::{WriteError, WriteErrorKind},
     table::counter::Counter,
 };
 
@@ -33,51 +33,55 @@ pub(super) const ENTRY: Kind = 1;
 pub(super) const MESSAGE: Kind = 2;
 
 /// The records of one kind.
-pub(super) type Found = BTreeMap<Key, Record>;
+pub(super) type RecordMap = BTreeMap<Key, Record>;
 
 impl Tables {
-    pub(super) async fn all(&self, part: &str, kind: Kind) -> Result<Found, Unavailable> {
-        let records = self.records.stretch(part, &[kind], keys::all(), usize::MAX).await?;
+    pub(super) async fn all(&self, partition: &str, kind: Kind) -> Result<RecordMap, Unavailable> {
+        let records = self.records.read_range(partition, &[kind], keys::all(), usize::MAX).await?;
         Ok(records.into_iter().map(|(_, key, record)| (key, record)).collect())
     }
 
     /// Read-modify-write a partition, given its records of one kind. `decide` is called again after a concurrent write.
     pub(super) async fn change<T>(
         &self,
-        part: &str,
+        partition: &str,
         kind: Kind,
-        decide: impl Fn(&Found, &mut Changes) -> T,
-    ) -> Result<T, Trouble> {
-        let unread = |cause: Unavailable| Trouble { text: cause.0, kind: TroubleKind::World, reconnect: false };
+        decide: impl Fn(&RecordMap, &mut Changes) -> T,
+    ) -> Result<T, WriteError> {
+        let read_error =
+            |cause: Unavailable| WriteError { text: cause.0, kind: WriteErrorKind::Environment, reconnect: false };
         // Contending conditional writes slow each other down, so each process serializes its own.
-        let turn = self.turn(part);
-        let _turn = turn.lock().await;
-        for attempt in 0..ATTEMPTS {
-            let head = self.records.head(part).await.map_err(unread)?;
+        let lock = self.partition_lock(partition);
+        let _guard = lock.lock().await;
+        for attempt in 0..MAX_ATTEMPTS {
+            let head = self.records.head(partition).await.map_err(read_error)?;
             let mut changes = Changes::default();
-            let answer = decide(&self.all(part, kind).await.map_err(unread)?, &mut changes);
+            let result = decide(&self.all(partition, kind).await.map_err(read_error)?, &mut changes);
             if changes.records.is_empty() && changes.cleared.is_empty() {
-                return Ok(answer);
+                return Ok(result);
             }
-            match self.records.write(part, head, Head { serial: head.serial + 1, ..head }, &changes).await {
-                Ok(None) => return Ok(answer),
-                Ok(Some(_)) => tokio::time::sleep(PAUSE * attempt).await,
-                Err(trouble) => {
+            match self.records.write(partition, head, Head { serial: head.serial + 1, ..head }, &changes).await {
+                Ok(None) => return Ok(result),
+                Ok(Some(_)) => tokio::time::sleep(BACKOFF_STEP * attempt).await,
+                Err(error) => {
                     // Complete a pending write, so that a later read sees its outcome.
-                    let _ = self.records.settled_head(part).await;
-                    return Err(trouble);
+                    let _ = self.records.linearizable_head(partition).await;
+                    return Err(error);
                 }
             }
         }
-        Err(unread(Unavailable(format!("other processes keep changing the partition {part:?}"))))
+        Err(read_error(Unavailable(format!("other processes keep changing the partition {partition:?}"))))
     }
 
-    pub(super) async fn counters(&self) -> Result<Found, Unavailable> {
+    pub(super) async fn counters(&self) -> Result<RecordMap, Unavailable> {
         self.all(CLUSTER, COUNTER).await
     }
 
     /// Change counters, and the records whose writes they order.
-    pub(super) async fn count<T>(&self, decide: impl Fn(&Found, &mut Changes) -> T) -> Result<T, Trouble> {
+    pub(super) async fn change_counters<T>(
+        &self,
+        decide: impl Fn(&RecordMap, &mut Changes) -> T,
+    ) -> Result<T, WriteError> {
         self.change(CLUSTER, COUNTER, decide).await
     }
 
@@ -100,7 +104,7 @@ impl Tables {
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
     ) -> Result<NamespacesWritten, Unavailable> {
-        let written = self.count(|counters, changes| {
+        let written = self.change_counters(|counters, changes| {
             if value(counters, Counter::Notification) != expected {
                 return NamespacesWritten::Conflict;
             }
@@ -116,7 +120,7 @@ impl Tables {
             NamespacesWritten::Committed { notification }
         });
         match written.await {
-            Err(trouble) if trouble.kind == TroubleKind::Unknown => Ok(NamespacesWritten::Unknown),
+            Err(error) if error.kind == WriteErrorKind::Unknown => Ok(NamespacesWritten::Unknown),
             written => Ok(written?),
         }
     }
@@ -124,12 +128,12 @@ impl Tables {
     /// Write an entry if it has the expected version. Returns the new version.
     pub(super) async fn compare_and_put(
         &self,
-        part: &str,
+        partition: &str,
         key: &[u8],
         expected: Option<i64>,
         record: Bytes,
     ) -> Result<Option<i64>, Unavailable> {
-        let written = self.change(part, ENTRY, |found, changes| {
+        let written = self.change(partition, ENTRY, |found, changes| {
             let version = (found.get(key).map(|found| found.version) == expected).then(|| expected.unwrap_or(0) + 1)?;
             changes.put(ENTRY, key, version, record.clone());
             Some(version)
@@ -138,7 +142,7 @@ impl Tables {
     }
 
     pub(super) async fn begin_incarnation(&self, fresh: Uuid) -> Result<Identity, Unavailable> {
-        let begun = self.count(|counters, changes| {
+        let begun = self.change_counters(|counters, changes| {
             let id = identity(counters).map_or(fresh, |identity| identity.id);
             let incarnation = value(counters, Counter::Incarnation) + 1;
             changes.put(COUNTER, key(Counter::Cluster), 0, Bytes::copy_from_slice(id.as_bytes()));
@@ -150,27 +154,28 @@ impl Tables {
 
     /// The store incarnation number. It is incremented if the table id has changed, which means that the rows are a
     /// copy.
-    pub(super) async fn life(&self, is_restored: bool) -> Result<i64, Unavailable> {
-        let life = self.count(|counters, changes| {
-            let before = value(counters, Counter::Place);
-            let life = value(counters, Counter::Life) + i64::from(is_restored || ![0, self.place].contains(&before));
-            if is_restored || before != self.place {
-                set(changes, Counter::Life, life);
-                set(changes, Counter::Place, self.place);
+    pub(super) async fn store_incarnation(&self, is_restored: bool) -> Result<i64, Unavailable> {
+        let store_incarnation = self.change_counters(|counters, changes| {
+            let before = value(counters, Counter::Fingerprint);
+            let store_incarnation = value(counters, Counter::StoreIncarnation)
+                + i64::from(is_restored || ![0, self.fingerprint].contains(&before));
+            if is_restored || before != self.fingerprint {
+                set(changes, Counter::StoreIncarnation, store_incarnation);
+                set(changes, Counter::Fingerprint, self.fingerprint);
             }
-            life
+            store_incarnation
         });
-        Ok(life.await?)
+        Ok(store_incarnation.await?)
     }
 
     /// Whether this process should sweep: true if no process has started a sweep since its last check.
     pub(super) async fn claim_sweep(&self, seen: &mut Option<i64>) -> Result<bool, Unavailable> {
         let before = *seen;
         let claim = self.change(SWEEPS, ENTRY, |found, changes| {
-            let sweeps = found.get(&ONLY[..]).map_or(0, |found| found.version);
+            let sweeps = found.get(&SINGLETON[..]).map_or(0, |found| found.version);
             let is_ours = before == Some(sweeps);
             if is_ours {
-                changes.put(ENTRY, ONLY, sweeps + 1, Bytes::new());
+                changes.put(ENTRY, SINGLETON, sweeps + 1, Bytes::new());
             }
             (sweeps + i64::from(is_ours), is_ours)
         });
@@ -184,10 +189,10 @@ fn key(counter: Counter) -> Key {
     keys::number(counter.number())
 }
 
-pub(super) fn value(counters: &Found, counter: Counter) -> i64 {
+pub(super) fn value(counters: &RecordMap, counter: Counter) -> i64 {
     let fresh = match counter {
         Counter::LastMessage => -1,
-        Counter::Life => 1,
+        Counter::StoreIncarnation => 1,
         _ => 0,
     };
     counters.get(&key(counter)).map_or(fresh, |found| found.version)
@@ -197,13 +202,13 @@ pub(super) fn set(changes: &mut Changes, counter: Counter, value: i64) {
     changes.put(COUNTER, key(counter), value, Bytes::new());
 }
 
-pub(super) fn identity(counters: &Found) -> Option<Identity> {
+pub(super) fn identity(counters: &RecordMap) -> Option<Identity> {
     let id = Uuid::from_slice(&counters.get(&key(Counter::Cluster))?.value).ok()?;
     Some(Identity { id, incarnation: value(counters, Counter::Incarnation) })
 }
 
 /// Append messages. Returns the id of the last message in the queue.
-pub(super) fn append(counters: &Found, changes: &mut Changes, messages: &[Bytes]) -> i64 {
+pub(super) fn append(counters: &RecordMap, changes: &mut Changes, messages: &[Bytes]) -> i64 {
     let mut last = value(counters, Counter::LastMessage);
     for message in messages {
         last += 1;
@@ -213,5 +218,5 @@ pub(super) fn append(counters: &Found, changes: &mut Changes, messages: &[Bytes]
     last
 }
 
-const ATTEMPTS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(5);
+const MAX_ATTEMPTS: u32 = 20;
+const BACKOFF_STEP: Duration = Duration::from_millis(5);

@@ -18,20 +18,21 @@ pub(super) fn key(run: &[u8], item: &[u8], stamp: i64) -> Key {
 /// Move the large items out of `changes` if they do not fit into one batch. Returns the batches to write first.
 pub(super) fn stage(changes: &mut Changes, stamp: i64) -> Vec<Changes> {
     let bytes: usize = changes.records.values().flatten().map(|record| record.value.len()).sum();
-    let (mut batches, mut room) = (Vec::<Changes>::new(), 0);
-    if bytes <= LARGEST_BATCH {
+    let (mut batches, mut remaining) = (Vec::<Changes>::new(), 0);
+    if bytes <= MAX_BATCH_BYTES {
         return batches;
     }
     for ((kind, item), record) in &mut changes.records {
-        let Some(record) = record.as_mut().filter(|record| *kind == ITEM && SMALL < record.value.len()) else {
+        let Some(record) = record.as_mut().filter(|record| *kind == ITEM && MAX_INLINE_BYTES < record.value.len())
+        else {
             continue;
         };
         let Record { value, .. } = std::mem::replace(record, Record { version: stamp, ..Record::default() });
-        if room < value.len() {
+        if remaining < value.len() {
             batches.push(Changes::default());
-            room = LARGEST_BATCH;
+            remaining = MAX_BATCH_BYTES;
         }
-        room = room.saturating_sub(value.len());
+        remaining = remaining.saturating_sub(value.len());
         let (run, item) = item.split_at(keys::run_length(item));
         batches.last_mut().expect("a batch was started").put(STAGED, key(run, item, stamp), 0, value);
         changes.cleared.push((STAGED, key(run, item, 0)..key(run, item, stamp)));
@@ -40,7 +41,7 @@ pub(super) fn stage(changes: &mut Changes, stamp: i64) -> Vec<Changes> {
 }
 
 /// Half of Cassandra's default limit.
-const LARGEST_BATCH: usize = 8 << 20;
+const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// Items up to this size are never staged.
-const SMALL: usize = 256;
+const MAX_INLINE_BYTES: usize = 256;

@@ -24,14 +24,14 @@ impl Tables {
             let trees;
             (trees, next) = self.nodes.trees(state).await?;
             for (shard, tree) in trees {
-                let part = keys::part(shard);
+                let partition = keys::partition(shard);
                 // Read the head first. A write that is still undecided has a higher stamp, so its nodes survive.
                 let head = match heads.entry(shard) {
                     Entry::Occupied(head) => *head.get(),
-                    Entry::Vacant(head) => *head.insert(self.records.settled_head(&part).await?),
+                    Entry::Vacant(head) => *head.insert(self.records.linearizable_head(&partition).await?),
                 };
-                if self.records.keys(&part, BRANCH, keys::below(&tree), 1).await?.is_empty() {
-                    self.nodes.tree(shard, tree).cut(None, head.stamp()).await?;
+                if self.records.keys(&partition, BRANCH, keys::prefix_range(&tree), 1).await?.is_empty() {
+                    self.nodes.tree(shard, tree).truncate(None, head.stamp()).await?;
                     swept += 1;
                 }
             }
@@ -53,8 +53,8 @@ pub(super) async fn run(tables: Weak<Tables>) {
             Err(cause) => tracing::debug!(%cause, "could not start a sweep"),
         }
         drop(tables);
-        sleep(EVERY).await;
+        sleep(SWEEP_INTERVAL).await;
     }
 }
 
-const EVERY: Duration = Duration::from_secs(12 * 3600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(12 * 3600);

@@ -13,37 +13,46 @@ use replicator_types::{
 
 use super::{
     Tables, gaps,
-    keys::{self, Key, Kind, ONLY, RUN, STATE},
-    plan::{self, Cut, Known, Plan},
+    keys::{self, Key, Kind, RUN, SINGLETON, STATE},
+    plan::{self, Cache, Cut, Plan},
     records::{Changes, Head},
-    session::each,
+    session::run_concurrently,
     staging,
 };
 use crate::{
     Unavailable,
-    group::{Member, Outcome, Queue, Taken, Trouble, TroubleKind, Turn},
+    group::{AcquiredShard, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
     server::writer::Never,
 };
 
 pub(super) struct Writer {
     tables: Arc<Tables>,
     shard: ShardId,
-    part: String,
+    partition: String,
     /// The head after this writer's last write; `None`: this process does not own the shard.
     head: Option<Head>,
     /// The last serial attempted. Serials are never reused.
     serial: i64,
     /// Whether the outcome of the last batch is unknown.
-    doubts: bool,
-    known: Known,
+    is_outcome_unknown: bool,
+    cache: Cache,
     /// Keys of the stored tasks, for [`gaps`]. A queue is loaded when it is first changed.
     queues: BTreeMap<Kind, BTreeSet<Key>>,
 }
 
 impl Writer {
     pub(super) fn new(tables: Arc<Tables>, shard: ShardId) -> Self {
-        let (known, queues) = Default::default();
-        Self { tables, shard, part: keys::part(shard), head: None, serial: 0, doubts: false, known, queues }
+        let (cache, queues) = Default::default();
+        Self {
+            tables,
+            shard,
+            partition: keys::partition(shard),
+            head: None,
+            serial: 0,
+            is_outcome_unknown: false,
+            cache,
+            queues,
+        }
     }
 
     /// Write until the store is closed.
@@ -58,13 +67,11 @@ impl Writer {
                     Member::Commit(..) => self.commit(&batch).await,
                 };
                 match done {
-                    Ok(outcomes) => {
-                        batch.into_iter().zip(outcomes).for_each(|(member, outcome)| member.answer(outcome))
-                    }
-                    Err(trouble) => {
-                        tracing::warn!(error = trouble.text, shard = self.shard.0, "a write failed");
-                        self.known = Known::default();
-                        batch.into_iter().for_each(|member| member.refuse(&trouble));
+                    Ok(outcomes) => batch.into_iter().zip(outcomes).for_each(|(member, outcome)| member.reply(outcome)),
+                    Err(error) => {
+                        tracing::warn!(error = error.text, shard = self.shard.0, "a write failed");
+                        self.cache = Cache::default();
+                        batch.into_iter().for_each(|member| member.fail(&error));
                     }
                 }
             }
@@ -72,15 +79,15 @@ impl Writer {
         queue.closed();
     }
 
-    async fn acquire(&mut self, leaps: bool) -> Result<Taken, Unavailable> {
-        self.let_go();
+    async fn acquire(&mut self, leaps: bool) -> Result<AcquiredShard, Unavailable> {
+        self.release();
         let records = &self.tables.records;
-        for _ in 0..ATTEMPTS {
-            let before = records.head(&self.part).await?;
+        for _ in 0..MAX_ACQUIRE_ATTEMPTS {
+            let before = records.head(&self.partition).await?;
             let range = RangeId(before.range).next(leaps);
             let head = Head { range: range.0, serial: 0 };
-            if records.take(&self.part, before, head).await? {
-                let state = records.one(&self.part, STATE, &ONLY).await?.unwrap_or_default();
+            if records.acquire(&self.partition, before, head).await? {
+                let state = records.one(&self.partition, STATE, &SINGLETON).await?.unwrap_or_default();
                 self.head = Some(head);
                 return Ok((range, state.value));
             }
@@ -88,7 +95,7 @@ impl Writer {
         Err(Unavailable("other processes are competing for the shard".into()))
     }
 
-    fn let_go(&mut self) {
+    fn release(&mut self) {
         *self = Self::new(self.tables.clone(), self.shard);
     }
 
@@ -98,19 +105,19 @@ impl Writer {
         Head { serial: self.serial, ..head }
     }
 
-    async fn commit(&mut self, members: &[Member]) -> Result<Vec<Outcome>, Trouble> {
-        self.read_back().await.map_err(unwritten)?;
+    async fn commit(&mut self, members: &[Member]) -> Result<Vec<Outcome>, WriteError> {
+        self.resolve_unknown_outcome().await.map_err(unwritten)?;
         let all: Vec<&Transaction> = members.iter().filter_map(Member::transaction).collect();
         let lost = || Ok(all.iter().map(|_| Outcome::Commit(CommitOutcome::ShardOwnershipLost)).collect());
         // When the stamps of a range id are exhausted, the shard has to acquire a new one.
         let Some(mut head) = self.head.filter(|_| self.serial < i32::MAX.into()) else { return lost() };
-        self.known.look_up(&self.tables, &self.part, &all).await.map_err(unwritten)?;
+        self.cache.look_up(&self.tables, &self.partition, &all).await.map_err(unwritten)?;
         let mut trees = plan::trees(&self.tables, self.shard, &all).await.map_err(unwritten)?;
         let mut plan = Plan::default();
         let mut outcomes = Vec::new();
         for transaction in &all {
             outcomes.push(Outcome::Commit(match transaction.range.0 == head.range {
-                true => plan.admit(&mut self.known, &mut trees, transaction),
+                true => plan.admit(&mut self.cache, &mut trees, transaction),
                 false => CommitOutcome::ShardOwnershipLost,
             }));
         }
@@ -121,60 +128,61 @@ impl Writer {
             match self.write(head, next, &staged).await {
                 Ok(true) => head = next,
                 Ok(false) => return lost(),
-                Err(trouble) => return Err(Trouble { kind: TroubleKind::World, ..trouble }),
+                Err(error) => return Err(WriteError { kind: WriteErrorKind::Environment, ..error }),
             }
         }
         let next = self.next(head);
-        self.cut(&plan.leftovers, next.stamp() - 1).await.map_err(unwritten)?;
+        self.truncate(&plan.leftovers, next.stamp() - 1).await.map_err(unwritten)?;
         let nodes = plan
             .nodes
             .iter()
             .map(|(tree, write)| self.tables.nodes.tree(self.shard, tree.clone()).put(write, next.stamp()));
-        each(Vec::from_iter(nodes)).await.map_err(unwritten)?;
+        run_concurrently(Vec::from_iter(nodes)).await.map_err(unwritten)?;
         self.widen(&mut plan.changes).await.map_err(unwritten)?;
         match self.write(head, next, &plan.changes).await {
             Ok(true) => {}
             Ok(false) => return lost(),
-            Err(trouble) => {
+            Err(error) => {
                 self.queues.clear();
-                return Err(trouble);
+                return Err(error);
             }
         }
-        if let Err(cause) = self.cut(&plan.cuts, next.stamp()).await {
+        if let Err(cause) = self.truncate(&plan.cuts, next.stamp()).await {
             tracing::warn!(%cause, "history of deleted runs remains until the next sweep");
         }
         Ok(outcomes)
     }
 
     /// Send the batch. Returns whether this process still owned the shard.
-    async fn write(&mut self, head: Head, next: Head, changes: &Changes) -> Result<bool, Trouble> {
-        match self.tables.records.write(&self.part, head, next, changes).await {
+    async fn write(&mut self, head: Head, next: Head, changes: &Changes) -> Result<bool, WriteError> {
+        match self.tables.records.write(&self.partition, head, next, changes).await {
             // A reader may have completed our write before its coordinator did.
             Ok(found) if found.is_none_or(|found| found == next) => self.head = Some(next),
-            Ok(_) => self.let_go(),
-            Err(trouble) if trouble.kind == TroubleKind::Unknown => {
-                self.doubts = true;
-                if self.read_back().await.is_err() || self.head.is_none() {
-                    return Err(trouble);
+            Ok(_) => self.release(),
+            Err(error) if error.kind == WriteErrorKind::Unknown => {
+                self.is_outcome_unknown = true;
+                if self.resolve_unknown_outcome().await.is_err() || self.head.is_none() {
+                    return Err(error);
                 }
                 if self.head != Some(next) {
-                    return Err(Trouble { kind: TroubleKind::World, ..trouble });
+                    return Err(WriteError { kind: WriteErrorKind::Environment, ..error });
                 }
             }
-            Err(trouble) => return Err(trouble),
+            Err(error) => return Err(error),
         }
         Ok(self.head.is_some())
     }
 
     /// Resolve the outcome of a batch that got no response. A read is not enough, because the batch may still be in
     /// flight. So an empty batch with the same condition races it, and exactly one of the two is applied.
-    async fn read_back(&mut self) -> Result<(), Unavailable> {
-        let Some(head) = self.head.filter(|_| self.doubts) else { return Ok(()) };
+    async fn resolve_unknown_outcome(&mut self) -> Result<(), Unavailable> {
+        let Some(head) = self.head.filter(|_| self.is_outcome_unknown) else { return Ok(()) };
         let fence = self.next(head);
-        let found = self.tables.records.write(&self.part, head, fence, &Changes::default()).await?.unwrap_or(fence);
-        (self.head, self.doubts) = (Some(found), false);
+        let found =
+            self.tables.records.write(&self.partition, head, fence, &Changes::default()).await?.unwrap_or(fence);
+        (self.head, self.is_outcome_unknown) = (Some(found), false);
         if found.range != head.range {
-            self.let_go();
+            self.release();
         }
         Ok(())
     }
@@ -184,14 +192,14 @@ impl Writer {
     async fn widen(&mut self, changes: &mut Changes) -> Result<(), Unavailable> {
         let records = &self.tables.records;
         let runs = changes.records.iter().filter(|((kind, _), record)| *kind == RUN && record.is_none());
-        let neighbours = Vec::from_iter(runs.map(|((_, key), _)| records.neighbours(&self.part, RUN, key)));
-        let mut neighbours = each(neighbours).await?.into_iter().flatten().collect();
+        let neighbours = Vec::from_iter(runs.map(|((_, key), _)| records.neighbours(&self.partition, RUN, key)));
+        let mut neighbours = run_concurrently(neighbours).await?.into_iter().flatten().collect();
         let is_queue =
             |kind: &Kind| *kind >= keys::queue(Category::Transfer) && *kind != keys::queue(Category::Replication);
         let queues: BTreeSet<Kind> = changes.records.keys().map(|(kind, _)| *kind).filter(is_queue).collect();
         for &kind in &queues {
             if let Entry::Vacant(queue) = self.queues.entry(kind) {
-                queue.insert(records.keys(&self.part, kind, keys::all(), usize::MAX).await?.into_iter().collect());
+                queue.insert(records.keys(&self.partition, kind, keys::all(), usize::MAX).await?.into_iter().collect());
             }
         }
         gaps::widen(changes, RUN, &mut neighbours);
@@ -199,35 +207,36 @@ impl Writer {
         Ok(())
     }
 
-    async fn cut(&self, cuts: &[Cut], stamp: i64) -> Result<(), Unavailable> {
-        let cuts = cuts.iter().map(|(tree, from)| self.tables.nodes.tree(self.shard, tree.clone()).cut(*from, stamp));
-        each(Vec::from_iter(cuts)).await.map(drop)
+    async fn truncate(&self, cuts: &[Cut], stamp: i64) -> Result<(), Unavailable> {
+        let cuts =
+            cuts.iter().map(|(tree, from)| self.tables.nodes.tree(self.shard, tree.clone()).truncate(*from, stamp));
+        run_concurrently(Vec::from_iter(cuts)).await.map(drop)
     }
 }
 
-fn unwritten(cause: Unavailable) -> Trouble {
-    Trouble { text: cause.0, kind: TroubleKind::World, reconnect: false }
+fn unwritten(cause: Unavailable) -> WriteError {
+    WriteError { text: cause.0, kind: WriteErrorKind::Environment, reconnect: false }
 }
 
 /// Split members, in order, into batches within Cassandra's size limit. A shard acquisition is a batch of its own.
 fn batches(group: Vec<Member>) -> VecDeque<Vec<Member>> {
-    let (mut batches, mut room) = (VecDeque::<Vec<Member>>::new(), 0);
+    let (mut batches, mut remaining) = (VecDeque::<Vec<Member>>::new(), 0);
     for member in group {
-        let bytes = member.transaction().map_or(BATCH_BYTES, weight);
+        let bytes = member.transaction().map_or(BATCH_BYTES, estimated_size);
         match batches.back_mut() {
-            Some(batch) if bytes < room => batch.push(member),
+            Some(batch) if bytes < remaining => batch.push(member),
             _ => {
                 batches.push_back(vec![member]);
-                room = BATCH_BYTES;
+                remaining = BATCH_BYTES;
             }
         }
-        room = room.saturating_sub(bytes);
+        remaining = remaining.saturating_sub(bytes);
     }
     batches
 }
 
 /// The estimated number of bytes that a transaction adds to a batch.
-fn weight(transaction: &Transaction) -> usize {
+fn estimated_size(transaction: &Transaction) -> usize {
     let runs = transaction.runs.iter().map(|write| match &write.change {
         RunChange::Put { state, upserts, deletes, .. } => {
             state.len()
@@ -245,4 +254,4 @@ const BATCH_BYTES: usize = 2 << 20;
 const ROW_BYTES: usize = 200;
 
 /// Attempts to acquire a shard while other processes compete for it.
-const ATTEMPTS: usize = 5;
+const MAX_ACQUIRE_ATTEMPTS: usize = 5;

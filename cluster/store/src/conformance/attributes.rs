@@ -14,7 +14,7 @@ use replicator_types::{
 
 use super::{
     Fixture,
-    model::{Owner, delete, listed, namespace, nothing, put, run, show, start},
+    model::{Owner, delete, empty_transaction, namespace, put, put_visibility, run, start, visibility_record},
 };
 use crate::{
     Store,
@@ -87,7 +87,7 @@ fn runs() -> Vec<VisibilityRecord> {
         .zip(1..)
         .map(|((name, given), number)| VisibilityRecord {
             search_attributes: attributes(given),
-            ..listed(&run(name, number), 100 - i64::try_from(number).expect("small"))
+            ..visibility_record(&run(name, number), 100 - i64::try_from(number).expect("small"))
         })
         .collect();
     (runs[5].close_time, runs[5].status) = (Some(Timestamp(200)), 2);
@@ -184,28 +184,28 @@ async fn list(owner: &Owner, query: &str, size: usize) -> Vec<VisibilityRecord> 
 }
 
 async fn add(owner: &Owner, record: &VisibilityRecord) {
-    owner.commits(Transaction { visibility: vec![show(record)], ..start(&record.run) }).await;
+    owner.commits(Transaction { visibility: vec![put_visibility(record)], ..start(&record.run) }).await;
 }
 
 /// Update the visibility record of a run whose record version is `written`.
 async fn change(owner: &Owner, record: &VisibilityRecord, written: i64) {
     let runs = vec![put(&record.run, Some(written), written + 1)];
-    owner.commits(Transaction { runs, visibility: vec![show(record)], ..nothing() }).await;
+    owner.commits(Transaction { runs, visibility: vec![put_visibility(record)], ..empty_transaction() }).await;
 }
 
 /// Write a run with search attributes, for tests that check that it survives.
-pub async fn leave_one(owner: &Owner) {
+pub async fn write_sample_run(owner: &Owner) {
     add(owner, &runs()[0]).await;
 }
 
-/// Whether the store finds the run written by [`leave_one`].
-pub async fn finds_it(store: &dyn Store) -> bool {
+/// Whether the store finds the run written by [`write_sample_run`].
+pub async fn finds_sample_run(store: &dyn Store) -> bool {
     let page = store.list(namespace(), &parse("Colour = 'red' AND Tags = 'y' AND Note = 'creme'"), 0, b"").await;
     page.expect("a list").records == runs()[..1]
 }
 
 /// Results are the same at any page size, and agree with the model and with counts.
-pub async fn runs_are_found_by_what_was_set(fixture: &dyn Fixture) {
+pub async fn runs_are_found_by_search_attributes(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     for record in runs() {
         add(&owner, &VisibilityRecord { close_time: None, status: 1, ..record.clone() }).await;
@@ -235,12 +235,12 @@ pub async fn runs_are_found_by_what_was_set(fixture: &dyn Fixture) {
 }
 
 /// An attribute is set, changed, kept on close, removed, set again and deleted, also by a store with a cold cache.
-pub async fn what_is_set_changes_with_its_run(fixture: &dyn Fixture) {
+pub async fn search_attributes_change_with_their_run(fixture: &dyn Fixture) {
     let mut owner = Owner::of(fixture).await;
     let key = run("w", 1);
     let coloured = |key: &RunKey, colour: &str| VisibilityRecord {
         search_attributes: attributes(&[("Colour", Type::Keyword, &format!("\"{colour}\""))]),
-        ..listed(key, 5)
+        ..visibility_record(key, 5)
     };
     let closed = |record| VisibilityRecord { close_time: Some(Timestamp(9)), status: 2, ..record };
     add(&owner, &coloured(&key, "red")).await;
@@ -255,11 +255,11 @@ pub async fn what_is_set_changes_with_its_run(fixture: &dyn Fixture) {
     change(&owner, &closed(coloured(&key, "green")), 2).await;
     assert_eq!(names(&list(&owner, "Colour = 'blue'", 0).await), "");
     assert_eq!(names(&list(&owner, "Colour = 'green' AND CloseTime = 9", 0).await), "w");
-    change(&owner, &closed(listed(&key, 5)), 3).await;
+    change(&owner, &closed(visibility_record(&key, 5)), 3).await;
     assert_eq!(names(&list(&owner, "Colour IS NOT NULL", 0).await), "");
     change(&owner, &closed(coloured(&key, "red")), 4).await;
     assert_eq!(names(&list(&owner, "Colour = 'red'", 0).await), "w");
-    owner.commits(Transaction { runs: vec![delete(&key, 5, &[])], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![delete(&key, 5, &[])], ..empty_transaction() }).await;
     assert_eq!(names(&list(&owner, "Colour = 'red'", 0).await), "");
     assert_eq!(owner.store.count(namespace(), &parse("Colour = 'red'")).await.map(|count| count.total), Ok(0));
 }
@@ -269,7 +269,7 @@ pub async fn pages_by_an_attribute_do_not_shift(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let red = |name: &str, number: u128, started: i64| VisibilityRecord {
         search_attributes: attributes(&[("Colour", Type::Keyword, "\"red\"")]),
-        ..listed(&run(name, number), started)
+        ..visibility_record(&run(name, number), started)
     };
     for (name, number) in [("a", 1), ("b", 2), ("c", 3), ("d", 4)] {
         add(&owner, &red(name, number, 100 - number as i64)).await;

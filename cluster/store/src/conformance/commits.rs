@@ -11,8 +11,8 @@ use replicator_types::{
 use super::{
     Fixture,
     model::{
-        Owner, SHARD, acquire, batch, delete, item, listed, namespace, nothing, point, put, root, run, show, start,
-        timer, transfer, workflow,
+        Owner, SHARD, acquire, batch, delete, empty_transaction, item, namespace, put, put_visibility, root, run,
+        set_current, start, timer, transfer, visibility_record, workflow,
     },
 };
 use crate::visibility::filter::Query;
@@ -26,17 +26,19 @@ pub async fn conditions_are_checked_in_order(fixture: &dyn Fixture) {
     let fails = |transaction| async { assert_eq!(owner.commit(transaction).await, CommitOutcome::ConditionFailed) };
     fails(start(&first)).await;
     fails(start(&second)).await;
-    fails(Transaction { runs: vec![put(&first, Some(7), 8)], ..nothing() }).await;
-    fails(Transaction { runs: vec![put(&second, Some(1), 2)], ..nothing() }).await;
-    fails(Transaction { runs: vec![put(&first, Some(1), 2), put(&second, Some(1), 2)], ..nothing() }).await;
-    fails(Transaction { current: Some(point(&first.workflow, Some(&second), None)), ..nothing() }).await;
-    let nowhere = Some(point(&first.workflow, Some(&first), Some(&second)));
-    fails(Transaction { current: nowhere, ..nothing() }).await;
-    fails(Transaction { visibility: vec![show(&listed(&second, 1))], ..nothing() }).await;
+    fails(Transaction { runs: vec![put(&first, Some(7), 8)], ..empty_transaction() }).await;
+    fails(Transaction { runs: vec![put(&second, Some(1), 2)], ..empty_transaction() }).await;
+    fails(Transaction { runs: vec![put(&first, Some(1), 2), put(&second, Some(1), 2)], ..empty_transaction() }).await;
+    fails(Transaction { current: Some(set_current(&first.workflow, Some(&second), None)), ..empty_transaction() })
+        .await;
+    let nowhere = Some(set_current(&first.workflow, Some(&first), Some(&second)));
+    fails(Transaction { current: nowhere, ..empty_transaction() }).await;
+    fails(Transaction { visibility: vec![put_visibility(&visibility_record(&second, 1))], ..empty_transaction() })
+        .await;
 
     let stale = Transaction { range: RangeId(owner.range.0 - 1), ..start(&second) };
     assert_eq!(owner.store.commit(stale).await, Ok(CommitOutcome::ShardOwnershipLost));
-    let foreign = Transaction { shard: ShardId(99), range: owner.range, ..nothing() };
+    let foreign = Transaction { shard: ShardId(99), range: owner.range, ..empty_transaction() };
     assert_eq!(owner.store.commit(foreign).await, Ok(CommitOutcome::ShardOwnershipLost));
 
     assert_eq!(owner.run(&second).await, None);
@@ -86,36 +88,39 @@ pub async fn a_range_fences_older_ones(fixture: &dyn Fixture) {
 
 /// After a leap, the range id is above every one ever issued, even those that the store has lost, and even if other
 /// hosts acquire the shard concurrently.
-pub async fn a_range_may_leap_and_a_restart_is_no_other_life(fixture: &dyn Fixture) {
+pub async fn a_range_may_leap_and_a_restart_keeps_the_store_incarnation(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
-    let life = owner.store.life().await.expect("a store incarnation");
+    let store_incarnation = owner.store.store_incarnation().await.expect("a store incarnation");
     let store = &owner.store;
-    let take = |leaps| async move {
-        match store.load(SHARD, Load::AcquireShard { leaps }).await {
-            Loaded::Shard { range, life, .. } => (range, life),
+    let take = |skip_ahead| async move {
+        match store.load(SHARD, Load::AcquireShard { skip_ahead }).await {
+            Loaded::Shard { range, store_incarnation, .. } => (range, store_incarnation),
             other => panic!("{other:?}"),
         }
     };
     let leapt = owner.range.next(true);
     assert!(leapt > RangeId(owner.range.0 + 1_000_000));
-    assert_eq!(take(true).await, (leapt, life));
-    assert_eq!(take(false).await, (leapt.next(false), life));
+    assert_eq!(take(true).await, (leapt, store_incarnation));
+    assert_eq!(take(false).await, (leapt.next(false), store_incarnation));
     if !fixture.survives() {
         return;
     }
     owner.store.close().await;
     drop(owner);
     let again = Owner::of(fixture).await;
-    assert_eq!((again.range, again.store.life().await), (leapt.next(false).next(false), Ok(life)));
+    assert_eq!(
+        (again.range, again.store.store_incarnation().await),
+        (leapt.next(false).next(false), Ok(store_incarnation))
+    );
 }
 
 /// Acknowledged writes survive closing and reopening the store.
-pub async fn what_was_answered_is_there_after_a_restart(fixture: &dyn Fixture) {
+pub async fn acknowledged_writes_survive_a_restart(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("v", 2));
     let mut transaction = start(&first);
     transaction.tasks = vec![transfer(&first, 5)];
-    transaction.visibility = vec![show(&listed(&first, 9))];
+    transaction.visibility = vec![put_visibility(&visibility_record(&first, 9))];
     owner.commits(transaction).await;
     owner.store.close().await;
     let late = owner.store.commit(Transaction { range: owner.range, ..start(&second) }).await;
@@ -130,9 +135,9 @@ pub async fn what_was_answered_is_there_after_a_restart(fixture: &dyn Fixture) {
     assert_eq!(owner.current(&first.workflow).await.map(|found| found.run), Some(first.clone()));
     assert_eq!(tasks(&owner, Category::Transfer, None, 9).await, [transfer(&first, 5)]);
     owner.commits(start(&second)).await;
-    owner.commits(Transaction { runs: vec![put(&first, Some(1), 2)], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![put(&first, Some(1), 2)], ..empty_transaction() }).await;
     let page = owner.store.list(first.workflow.namespace, &Query::default(), 0, b"").await.expect("listed");
-    assert_eq!(page.records, [listed(&first, 9)]);
+    assert_eq!(page.records, [visibility_record(&first, 9)]);
     owner.store.close().await;
 }
 
@@ -163,7 +168,7 @@ pub async fn tasks_come_in_order_and_go_when_done(fixture: &dyn Fixture) {
 
     let completed =
         vec![(Category::Timer, timers[1].key), (Category::Timer, between), (Category::Transfer, timers[3].key)];
-    owner.commits(Transaction { completed, ..nothing() }).await;
+    owner.commits(Transaction { completed, ..empty_transaction() }).await;
     let left = [timers[0].clone(), timers[2].clone(), timers[3].clone()];
     assert_eq!(tasks(&owner, Category::Timer, None, 9).await, left);
     assert_eq!(tasks(&owner, Category::Transfer, None, 9).await, [transfer(&run, 7)]);
@@ -176,8 +181,8 @@ pub async fn a_row_that_is_there_is_replaced(fixture: &dyn Fixture) {
     owner.commits(Transaction { tasks: vec![transfer(&first, 5), timer(&first, 7, 6)], ..start(&first) }).await;
     let branch = root(&first, 1);
     let events = |transaction| vec![batch(&branch, 1, transaction, 10, 0)];
-    owner.commits(Transaction { runs: vec![put(&first, Some(1), 2)], history: events(3), ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![put(&first, Some(2), 3)], history: events(4), ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![put(&first, Some(1), 2)], history: events(3), ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![put(&first, Some(2), 3)], history: events(4), ..empty_transaction() }).await;
     owner.commits(Transaction { tasks: vec![transfer(&second, 5), transfer(&second, 8)], ..start(&second) }).await;
     assert_eq!(tasks(&owner, Category::Transfer, None, 9).await, [transfer(&second, 5), transfer(&second, 8)]);
     assert_eq!(tasks(&owner, Category::Timer, None, 9).await, [timer(&first, 7, 6)]);
@@ -194,8 +199,8 @@ pub async fn items_change_one_by_one(fixture: &dyn Fixture) {
         let record = RecordVersion(expected.unwrap_or(0) + 1);
         let change = RunChange::Put { record, state: Bytes::new(), upserts, deletes };
         let write = RunWrite { run: run.clone(), expected: expected.map(RecordVersion), change };
-        let current = expected.is_none().then(|| point(&run.workflow, None, Some(&run)));
-        Transaction { current, runs: vec![write], ..nothing() }
+        let current = expected.is_none().then(|| set_current(&run.workflow, None, Some(&run)));
+        Transaction { current, runs: vec![write], ..empty_transaction() }
     };
     let start = (item(ItemKind::Start, ""), Bytes::from_static(b"start"));
     let activity = |value: &'static str| (item(ItemKind::Activity, "5"), Bytes::from_static(value.as_bytes()));
@@ -220,16 +225,18 @@ pub async fn a_pointer_goes_with_its_run(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     let (first, second) = (run("w", 1), run("w", 2));
     owner.commits(start(&first)).await;
-    let current = Some(point(&workflow("w"), Some(&first), Some(&second)));
-    owner.commits(Transaction { current, runs: vec![put(&second, None, 1)], ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![delete(&first, 1, &[])], ..nothing() }).await;
+    let current = Some(set_current(&workflow("w"), Some(&first), Some(&second)));
+    owner.commits(Transaction { current, runs: vec![put(&second, None, 1)], ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![delete(&first, 1, &[])], ..empty_transaction() }).await;
     assert_eq!(owner.current(&workflow("w")).await.map(|found| found.run), Some(second.clone()));
-    owner.commits(Transaction { runs: vec![delete(&second, 1, &[])], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![delete(&second, 1, &[])], ..empty_transaction() }).await;
     assert_eq!(owner.current(&workflow("w")).await, None);
     assert_eq!(owner.run(&second).await, None);
     owner.commits(start(&first)).await;
     assert_eq!(owner.current(&workflow("w")).await.map(|found| found.run), Some(first.clone()));
-    owner.commits(Transaction { current: Some(point(&workflow("w"), Some(&first), None)), ..nothing() }).await;
+    owner
+        .commits(Transaction { current: Some(set_current(&workflow("w"), Some(&first), None)), ..empty_transaction() })
+        .await;
     assert_eq!(owner.current(&workflow("w")).await, None, "a pointer can be deleted without its run");
     assert!(owner.run(&first).await.is_some());
 }
@@ -242,11 +249,11 @@ pub async fn a_workflow_without_runs_says_so(fixture: &dyn Fixture) {
     owner.commits(start(&run("v", 3))).await;
     assert_eq!(asked().await, Loaded::NoRuns);
     owner.commits(start(&first)).await;
-    let current = Some(point(&workflow("w"), Some(&first), Some(&second)));
-    owner.commits(Transaction { current, runs: vec![put(&second, None, 1)], ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![delete(&second, 1, &[])], ..nothing() }).await;
+    let current = Some(set_current(&workflow("w"), Some(&first), Some(&second)));
+    owner.commits(Transaction { current, runs: vec![put(&second, None, 1)], ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![delete(&second, 1, &[])], ..empty_transaction() }).await;
     assert_eq!(asked().await, Loaded::Current(None), "the first is still there");
-    owner.commits(Transaction { runs: vec![delete(&first, 1, &[])], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![delete(&first, 1, &[])], ..empty_transaction() }).await;
     assert_eq!(asked().await, Loaded::NoRuns);
 }
 
@@ -261,10 +268,10 @@ pub async fn runs_of_a_namespace_come_in_order(fixture: &dyn Fixture) {
     for run in [&expected[3], &expected[1], &other, &expected[0]] {
         owner.commits(start(run)).await;
     }
-    owner.commits(Transaction { runs: vec![put(&expected[2], None, 1)], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![put(&expected[2], None, 1)], ..empty_transaction() }).await;
     let gone = run("b", 5);
-    owner.commits(Transaction { runs: vec![put(&gone, None, 1)], ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![delete(&gone, 1, &[])], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![put(&gone, None, 1)], ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![delete(&gone, 1, &[])], ..empty_transaction() }).await;
     let page = async |after: Option<&RunKey>, limit| {
         let after = after.map(|run| (run.workflow.workflow.clone(), run.run));
         match owner.store.load(SHARD, Load::Runs { namespace: namespace(), after, limit }).await {
@@ -306,7 +313,7 @@ pub async fn a_transaction_may_change_many_large_items(fixture: &dyn Fixture) {
         let change =
             RunChange::Put { record: RecordVersion(record), state: Bytes::new(), upserts, deletes: Vec::new() };
         let write = RunWrite { run: run.clone(), expected: (1 < record).then_some(RecordVersion(record - 1)), change };
-        owner.commits(Transaction { runs: vec![write], ..nothing() }).await;
+        owner.commits(Transaction { runs: vec![write], ..empty_transaction() }).await;
     }
     let (mut stored, mut expected) = (owner.run(&run).await.expect("stored").items, items(20, 2));
     stored.sort();

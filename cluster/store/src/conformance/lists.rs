@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::{
     Fixture,
-    model::{Owner, delete, listed, namespace, nothing, put, root, run, show, start},
+    model::{Owner, delete, empty_transaction, namespace, put, put_visibility, root, run, start, visibility_record},
 };
 use crate::visibility::{
     Page, VisibilityError,
@@ -28,11 +28,11 @@ async fn add(owner: &Owner, records: &[VisibilityRecord]) {
         let mut transaction = start(&record.run);
         // Write each as open first, so that the records of closed runs have to move.
         let open = VisibilityRecord { close_time: None, status: 1, ..record.clone() };
-        transaction.visibility = vec![show(&open)];
+        transaction.visibility = vec![put_visibility(&open)];
         owner.commits(transaction).await;
         if record.close_time.is_some() {
             let runs = vec![put(&record.run, Some(1), 2)];
-            owner.commits(Transaction { runs, visibility: vec![show(record)], ..nothing() }).await;
+            owner.commits(Transaction { runs, visibility: vec![put_visibility(record)], ..empty_transaction() }).await;
         }
     }
 }
@@ -41,7 +41,7 @@ async fn add(owner: &Owner, records: &[VisibilityRecord]) {
 fn runs() -> Vec<VisibilityRecord> {
     let open = |name: &str, number, started: i64| VisibilityRecord {
         memo: bytes::Bytes::from(name.to_owned()),
-        ..listed(&run(name, number), started * SECOND)
+        ..visibility_record(&run(name, number), started * SECOND)
     };
     let closed = |record: VisibilityRecord, closed: i64, status| VisibilityRecord {
         close_time: Some(Timestamp(closed * SECOND)),
@@ -191,8 +191,8 @@ pub async fn pages_do_not_shift(fixture: &dyn Fixture) {
     let first = list(&owner, "", 2, b"").await;
     assert_eq!(names(&first.records), "fd");
     let late = [
-        listed(&run("x", 21), 99 * SECOND),
-        VisibilityRecord { close_time: Some(Timestamp(999 * SECOND)), ..listed(&run("y", 22), 1) },
+        visibility_record(&run("x", 21), 99 * SECOND),
+        VisibilityRecord { close_time: Some(Timestamp(999 * SECOND)), ..visibility_record(&run("y", 22), 1) },
     ];
     add(&owner, &late).await;
     let second = list(&owner, "", 2, &first.next).await;
@@ -252,8 +252,8 @@ pub async fn a_deleted_run_is_not_listed(fixture: &dyn Fixture) {
     let owner = Owner::of(fixture).await;
     add(&owner, &runs()).await;
     let (open, closed) = (run("a", 1), run("b", 2));
-    owner.commits(Transaction { runs: vec![delete(&open, 1, &[&root(&open, 1)])], ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![delete(&closed, 2, &[])], ..nothing() }).await;
+    owner.commits(Transaction { runs: vec![delete(&open, 1, &[&root(&open, 1)])], ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![delete(&closed, 2, &[])], ..empty_transaction() }).await;
     assert_eq!(names(&list(&owner, "", 0, b"").await.records), "fdce");
     assert_eq!(names(&list(&owner, "WorkflowId = 'a'", 0, b"").await.records), "");
     assert_eq!(owner.store.count(namespace(), &parse("")).await.map(|count| count.total), Ok(4));

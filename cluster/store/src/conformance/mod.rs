@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use crate::{Answer, Store};
+use crate::{Store, StoreFuture};
 
 pub mod model;
 
@@ -23,7 +23,7 @@ pub mod shared;
 /// Storage on which one store at a time can be opened.
 pub trait Fixture: Send + Sync {
     /// Open the store: empty the first time, then with the data that the previous store left.
-    fn open(&self) -> Answer<'_, Arc<dyn Store>>;
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>>;
 
     /// Whether data survives closing the store.
     fn survives(&self) -> bool;
@@ -41,8 +41,8 @@ macro_rules! suite {
             a_deleted_run_is_not_listed,
             wrong_queries_are_refused);
         $crate::suite!(@ $fixture, attributes:
-            runs_are_found_by_what_was_set,
-            what_is_set_changes_with_its_run,
+            runs_are_found_by_search_attributes,
+            search_attributes_change_with_their_run,
             pages_by_an_attribute_do_not_shift);
     };
     ($fixture:expr) => {
@@ -50,8 +50,8 @@ macro_rules! suite {
             conditions_are_checked_in_order,
             a_failed_condition_leaves_its_neighbours_alone,
             a_range_fences_older_ones,
-            a_range_may_leap_and_a_restart_is_no_other_life,
-            what_was_answered_is_there_after_a_restart,
+            a_range_may_leap_and_a_restart_keeps_the_store_incarnation,
+            acknowledged_writes_survive_a_restart,
             tasks_come_in_order_and_go_when_done,
             a_row_that_is_there_is_replaced,
             items_change_one_by_one,
@@ -66,7 +66,7 @@ macro_rules! suite {
             the_highest_transaction_counts,
             a_gap_is_data_loss,
             branches_of_one_run_are_read_and_go_together,
-            a_shared_stretch_outlives_its_run,
+            shared_events_outlive_their_run,
             a_backlog_comes_with_its_events);
         $crate::suite!(lists of $fixture);
         $crate::suite!(@ $fixture, scans:
@@ -74,10 +74,10 @@ macro_rules! suite {
             a_run_that_is_gone_is_not_scanned);
         $crate::suite!(@ $fixture, shared:
             namespaces_are_written_by_one_at_a_time,
-            messages_are_published_with_what_they_tell,
+            messages_are_published_atomically_with_namespaces,
             clusters_are_compared_and_set,
             documents_are_compared_and_set,
-            members_write_themselves_down,
+            members_are_registered_and_removed,
             an_identity_is_given_once);
     };
     (@ $fixture:expr, $group:ident: $($case:ident),* $(,)?) => {

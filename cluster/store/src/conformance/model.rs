@@ -69,7 +69,7 @@ impl Owner {
 
 /// Acquire a shard. Returns its range id and record.
 pub async fn acquire(store: &dyn Store, shard: ShardId) -> (RangeId, Bytes) {
-    match store.load(shard, Load::AcquireShard { leaps: false }).await {
+    match store.load(shard, Load::AcquireShard { skip_ahead: false }).await {
         Loaded::Shard { range, state, .. } => (range, state),
         other => panic!("{other:?}"),
     }
@@ -107,7 +107,7 @@ pub fn fork(branch: &Branch, at: i64) -> Branch {
 
 /// A transaction that does nothing.
 #[must_use]
-pub fn nothing() -> Transaction {
+pub fn empty_transaction() -> Transaction {
     Transaction {
         id: TransactionId(1),
         shard: SHARD,
@@ -140,7 +140,7 @@ pub fn delete(run: &RunKey, expected: i64, branches: &[&Branch]) -> RunWrite {
 
 /// A change of the current-run pointer.
 #[must_use]
-pub fn point(workflow: &WorkflowKey, expected: Option<&RunKey>, next: Option<&RunKey>) -> CurrentWrite {
+pub fn set_current(workflow: &WorkflowKey, expected: Option<&RunKey>, next: Option<&RunKey>) -> CurrentWrite {
     let id = |run: Option<&RunKey>| run.map(|run| run.run);
     CurrentWrite { workflow: workflow.clone(), expected: id(expected), next: id(next) }
 }
@@ -148,8 +148,8 @@ pub fn point(workflow: &WorkflowKey, expected: Option<&RunKey>, next: Option<&Ru
 /// A transaction that starts a run and makes it current.
 #[must_use]
 pub fn start(run: &RunKey) -> Transaction {
-    let current = Some(point(&run.workflow, None, Some(run)));
-    Transaction { current, runs: vec![put(run, None, 1)], ..nothing() }
+    let current = Some(set_current(&run.workflow, None, Some(run)));
+    Transaction { current, runs: vec![put(run, None, 1)], ..empty_transaction() }
 }
 
 /// A batch of the events `first..next`.
@@ -194,7 +194,7 @@ pub fn task(run: &RunKey, fire_time: i64, id: i64, kind: TaskKind) -> HistoryTas
 
 /// The visibility record of an open run.
 #[must_use]
-pub fn listed(run: &RunKey, started: i64) -> VisibilityRecord {
+pub fn visibility_record(run: &RunKey, started: i64) -> VisibilityRecord {
     VisibilityRecord {
         run: run.clone(),
         workflow_type: "Type".into(),
@@ -215,6 +215,6 @@ pub fn listed(run: &RunKey, started: i64) -> VisibilityRecord {
 
 /// A write of a visibility record.
 #[must_use]
-pub fn show(record: &VisibilityRecord) -> VisibilityWrite {
+pub fn put_visibility(record: &VisibilityRecord) -> VisibilityWrite {
     VisibilityWrite::Put(Box::new(record.clone()))
 }

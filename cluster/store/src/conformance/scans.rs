@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::{
     Fixture,
-    model::{Owner, batch, delete, fork, namespace, nothing, point, put, root, run, start},
+    model::{Owner, batch, delete, empty_transaction, fork, namespace, put, root, run, set_current, start},
 };
 
 /// Scan all runs in pages of the given size. Formats each as `workflow/run#record`, prefixed with `*` if it is current.
@@ -30,9 +30,11 @@ async fn scan(owner: &Owner, page: usize) -> String {
 }
 
 /// Continue a workflow in a second run.
-async fn go_on(owner: &Owner, from: &RunKey, to: &RunKey) {
-    let current = Some(point(&from.workflow, Some(from), Some(to)));
-    owner.commits(Transaction { current, runs: vec![put(from, Some(1), 2), put(to, None, 1)], ..nothing() }).await;
+async fn continue_as_new(owner: &Owner, from: &RunKey, to: &RunKey) {
+    let current = Some(set_current(&from.workflow, Some(from), Some(to)));
+    owner
+        .commits(Transaction { current, runs: vec![put(from, Some(1), 2), put(to, None, 1)], ..empty_transaction() })
+        .await;
 }
 
 /// Runs are ordered by workflow id and run id, regardless of write order, and pages neither skip nor repeat any.
@@ -42,7 +44,7 @@ pub async fn runs_come_in_the_order_of_their_names(fixture: &dyn Fixture) {
     for first in [run("b", 4), run("a", 9), run("c", 1)] {
         owner.commits(start(&first)).await;
     }
-    go_on(&owner, &run("a", 9), &run("a", 2)).await;
+    continue_as_new(&owner, &run("a", 9), &run("a", 2)).await;
     let expected = "*a/2#1 a/9#2 *b/4#1 *c/1#1";
     for page in 1..6 {
         assert_eq!(scan(&owner, page).await, expected, "pages of {page}");
@@ -58,12 +60,12 @@ pub async fn a_run_that_is_gone_is_not_scanned(fixture: &dyn Fixture) {
     let branch = root(&first, 1);
     owner.commits(Transaction { history: vec![batch(&branch, 1, 3, 1, 0)], ..start(&first) }).await;
     let forked = fork(&branch, 3);
-    let current = Some(point(&first.workflow, Some(&first), Some(&second)));
+    let current = Some(set_current(&first.workflow, Some(&first), Some(&second)));
     let history = vec![batch(&forked, 3, 4, 2, 0)];
-    owner.commits(Transaction { current, runs: vec![put(&second, None, 1)], history, ..nothing() }).await;
-    owner.commits(Transaction { runs: vec![delete(&first, 1, &[&branch])], ..nothing() }).await;
+    owner.commits(Transaction { current, runs: vec![put(&second, None, 1)], history, ..empty_transaction() }).await;
+    owner.commits(Transaction { runs: vec![delete(&first, 1, &[&branch])], ..empty_transaction() }).await;
     assert_eq!(scan(&owner, 9).await, "*a/2#1");
-    let current = Some(point(&first.workflow, Some(&second), None));
-    owner.commits(Transaction { current, ..nothing() }).await;
+    let current = Some(set_current(&first.workflow, Some(&second), None));
+    owner.commits(Transaction { current, ..empty_transaction() }).await;
     assert_eq!(scan(&owner, 9).await, "a/2#1");
 }

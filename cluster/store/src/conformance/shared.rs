@@ -43,7 +43,7 @@ pub async fn namespaces_are_written_by_one_at_a_time(fixture: &dyn Fixture) {
 }
 
 /// A namespace write and its replication message are atomic.
-pub async fn messages_are_published_with_what_they_tell(fixture: &dyn Fixture) {
+pub async fn messages_are_published_atomically_with_namespaces(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     assert_eq!(store.last_published().await, Ok(-1));
     let write = |expected, message| {
@@ -102,7 +102,7 @@ pub async fn documents_are_compared_and_set(fixture: &dyn Fixture) {
 }
 
 /// A member record can be overwritten repeatedly, and removed.
-pub async fn members_write_themselves_down(fixture: &dyn Fixture) {
+pub async fn members_are_registered_and_removed(fixture: &dyn Fixture) {
     let store = fixture.open().await;
     let member = |id, heartbeat, record| {
         let (id, heartbeat) = (Uuid::from_u128(id), Timestamp::from_millis(heartbeat));

@@ -6,40 +6,41 @@
 
 use sqlx::{AssertSqlSafe, MySqlConnection};
 
-use super::{digest, options::Options, trouble::before};
+use super::{digest, errors::before_commit, options::Options};
 use crate::{
-    group::{Trouble, TroubleKind},
+    group::{WriteError, WriteErrorKind},
     server::writer::IN_USE,
     table::Columns as _,
 };
 
 /// Take the lock for using a database. The server waits, up to the statement timeout, for a process that has just
 /// exited to release it.
-pub(crate) async fn join(connection: &mut MySqlConnection, options: &Options) -> Result<(), Trouble> {
+pub(crate) async fn join(connection: &mut MySqlConnection, options: &Options) -> Result<(), WriteError> {
     if !options.exclusive {
         // If all host locks are taken, the host proceeds without one.
-        let host = host(&before(options.patience(), digest::of_database(connection)).await?);
+        let host = host(&before_commit(options.response_timeout(), digest::of_database(connection)).await?);
         let free = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({host}, 0) = 1 LIMIT 1");
         let taken = sqlx::query(AssertSqlSafe(free)).fetch_optional(connection);
-        return before(options.patience(), taken).await.map(drop);
+        return before_commit(options.response_timeout(), taken).await.map(drop);
     }
     let seconds = i64::try_from(options.statement_timeout.as_secs()).unwrap_or(1).max(1) - 1;
-    let in_use = Trouble { text: IN_USE.into(), kind: TroubleKind::World, reconnect: true };
-    match before(options.patience(), alone(connection, seconds)).await? {
+    let in_use = WriteError { text: IN_USE.into(), kind: WriteErrorKind::Environment, reconnect: true };
+    match before_commit(options.response_timeout(), lock_exclusive(connection, seconds)).await? {
         true => Ok(()),
         false => Err(in_use),
     }
 }
 
 /// Lock out all other processes until the session ends. Returns whether the database was unused.
-pub(crate) async fn keep_out(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
+pub(crate) async fn lock_all(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error> {
     let host = host(&digest::of_database(connection).await?);
     let used = format!("{HOSTS} SELECT host FROM hosts WHERE GET_LOCK({host}, 3) <> 1 LIMIT 1");
-    Ok(alone(connection, 3).await? && sqlx::query(AssertSqlSafe(used)).fetch_optional(connection).await?.is_none())
+    Ok(lock_exclusive(connection, 3).await?
+        && sqlx::query(AssertSqlSafe(used)).fetch_optional(connection).await?.is_none())
 }
 
 /// Take the exclusive-use lock. Returns whether it was acquired.
-async fn alone(connection: &mut MySqlConnection, seconds: i64) -> Result<bool, sqlx::Error> {
+async fn lock_exclusive(connection: &mut MySqlConnection, seconds: i64) -> Result<bool, sqlx::Error> {
     let database = digest::of_database(connection).await?;
     let take = format!("SELECT CAST(GET_LOCK('meridian {database}', {seconds}) AS SIGNED)");
     let row = sqlx::query(AssertSqlSafe(take)).fetch_one(connection).await?;

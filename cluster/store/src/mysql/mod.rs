@@ -16,6 +16,7 @@ mod text;
 mod value;
 
 mod digest;
+mod errors;
 mod lock;
 mod look_up;
 mod pool;
@@ -23,14 +24,13 @@ mod primary;
 mod script;
 mod session;
 mod statement;
-mod trouble;
 mod writer;
 
 use self::writer::Writer;
 pub use self::{options::Options, pool::Pool};
 use crate::{
     Failed, Spawner,
-    copy::Whole,
+    copy::CopyableStore,
     group::{self, Queue},
     server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared},
 };
@@ -46,18 +46,19 @@ pub type MysqlStore = ServerStore<Pool>;
 /// release does not support; another process has exclusive use of it; or it is configured so that it could lose
 /// commits.
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Failed> {
-    schema::known(options, schema::inspect(options).await?)?;
-    schema::add_sign(options).await;
+    schema::check_version(options, schema::inspect(options).await?)?;
+    schema::add_fingerprint_sequence(options).await;
     let primary = Primary::new(options.fence.clone());
     let pool = connections(options, &primary);
-    let (jobs, queue) = mpsc::channel(group::QUEUE);
+    let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
     let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
-    spawner(Box::pin(server::writer::run(writer, Queue::new(queue), options.silence)));
-    let pool = Pool::new(pool, options.patience());
-    let life =
-        shared::life(&pool, &primary).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    Ok(ServerStore::new(jobs, pool, life))
+    spawner(Box::pin(server::writer::run(writer, Queue::new(queue), options.session_timeout)));
+    let pool = Pool::new(pool, options.response_timeout());
+    let store_incarnation = shared::store_incarnation(&pool, &primary)
+        .await
+        .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+    Ok(ServerStore::new(jobs, pool, store_incarnation))
 }
 
 /// Open a read-only snapshot of a database, unaffected by concurrent writes.
@@ -65,22 +66,22 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
 /// # Errors
 ///
 /// As [`open`].
-pub async fn snapshot(options: &Options) -> Result<Arc<dyn Whole>, Failed> {
-    schema::known(options, schema::inspect(options).await?)?;
+pub async fn snapshot(options: &Options) -> Result<Arc<dyn CopyableStore>, Failed> {
+    schema::check_version(options, schema::inspect(options).await?)?;
     let begin = ["COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION READ ONLY"];
     let primary = Primary::new(None);
-    let pool = Pool::new(connections(options, &primary), options.patience());
-    Ok(server::whole::snapshot(pool, &primary, &begin).await?)
+    let pool = Pool::new(connections(options, &primary), options.response_timeout());
+    Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
 }
 
 fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
     let (settings, admits, trusts) = (session::settings(options), primary.clone(), primary.clone());
-    // The server ends a session that has been idle for `silence`.
-    let idle = options.silence / 2;
+    // The server ends a session that has been idle for `session_timeout`.
+    let idle = options.session_timeout / 2;
     MySqlPoolOptions::new()
         .max_connections(options.max_connections.saturating_sub(1).max(1))
         .acquire_timeout(CONNECT_TIMEOUT)
-        .idle_timeout(IDLE)
+        .idle_timeout(IDLE_TIMEOUT)
         .max_lifetime(options.max_lifetime)
         // A broken connection fails when it is used, and is then replaced.
         .test_before_acquire(false)
@@ -89,11 +90,11 @@ fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
             let (settings, primary) = (settings.clone(), admits.clone());
             Box::pin(async move {
                 session::prepare(connection, settings).await?;
-                primary.admit(primary::find(connection).await?).map_err(|why| sqlx::Error::Protocol(why.into()))
+                primary.admit(primary::identify(connection).await?).map_err(|why| sqlx::Error::Protocol(why.into()))
             })
         })
-        .connect_lazy_with(options.connecting())
+        .connect_lazy_with(options.connect_options())
 }
 
 /// How long an unused connection is kept.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

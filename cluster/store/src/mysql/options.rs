@@ -34,7 +34,7 @@ impl Options {
         let has_file = authorities::parameter(url, &["sslca", "ssl-ca"]).is_some();
         Ok(Self::new(match connect.get_ssl_mode() {
             MySqlSslMode::VerifyCa | MySqlSslMode::VerifyIdentity if !has_file => {
-                connect.ssl_ca_from_pem(authorities::of_system())
+                connect.ssl_ca_from_pem(authorities::system_roots())
             }
             // Specifying a CA implies verification.
             MySqlSslMode::Preferred | MySqlSslMode::Required if has_file && connect.get_socket().is_none() => {
@@ -64,7 +64,7 @@ impl Options {
         });
         connect = match &tls.authorities {
             Some(file) => connect.ssl_ca(file),
-            None => connect.ssl_ca_from_pem(authorities::of_system()),
+            None => connect.ssl_ca_from_pem(authorities::system_roots()),
         };
         if let Some((certificate, key)) = &tls.client {
             connect = connect.ssl_client_cert(certificate).ssl_client_key(key);
@@ -88,13 +88,13 @@ impl Options {
     }
 
     /// The driver's connection options.
-    pub(crate) fn connecting(&self) -> MySqlConnectOptions {
-        self.connect.clone().statement_cache_capacity(PREPARED).disable_statement_logging()
+    pub(crate) fn connect_options(&self) -> MySqlConnectOptions {
+        self.connect.clone().statement_cache_capacity(STATEMENT_CACHE_CAPACITY).disable_statement_logging()
     }
 }
 
 /// Size of a connection's statement cache: enough for every table with every padded row count.
-const PREPARED: usize = 384;
+const STATEMENT_CACHE_CAPACITY: usize = 384;
 
 #[cfg(test)]
 mod tests {

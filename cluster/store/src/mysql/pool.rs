@@ -6,13 +6,13 @@ use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlPool, mysql::MySqlRow};
 use tokio::time::timeout;
 
 use super::{
+    errors::{before_commit, commit_failed, timed_out, unwritten},
     text::translate,
-    trouble::{before, silent, uncommitted, unwritten},
     value::arguments,
 };
 use crate::{
     Unavailable,
-    group::{Trouble, TroubleKind},
+    group::{WriteError, WriteErrorKind},
     select::{Dialect, Statement},
     server::{Connection, Database},
     table::{Malformed, Values},
@@ -22,39 +22,39 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Pool {
     pool: MySqlPool,
-    patience: Duration,
+    response_timeout: Duration,
 }
 
 /// A transaction on a pooled connection.
-pub(crate) struct Changing {
+pub(crate) struct PoolTransaction {
     transaction: sqlx::Transaction<'static, MySql>,
-    patience: Duration,
+    response_timeout: Duration,
 }
 
 impl Pool {
-    pub(crate) fn new(pool: MySqlPool, patience: Duration) -> Self {
-        Self { pool, patience }
+    pub(crate) fn new(pool: MySqlPool, response_timeout: Duration) -> Self {
+        Self { pool, response_timeout }
     }
 
     async fn fetch<T>(
         &self,
         (text, values): (String, Vec<crate::table::Value>),
-        is_kept: bool,
+        is_cached: bool,
         read: impl Fn(&MySqlRow) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        let query = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).persistent(is_kept);
-        let rows = before(self.patience, query.fetch_all(&self.pool)).await?;
+        let query = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).persistent(is_cached);
+        let rows = before_commit(self.response_timeout, query.fetch_all(&self.pool)).await?;
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unwritten(&error).into())
     }
 }
 
 impl Database for Pool {
-    type Connection = Changing;
+    type Connection = PoolTransaction;
     type Row = MySqlRow;
 
     const DIALECT: &'static Dialect = &DIALECT;
 
-    async fn ask<T: Send>(
+    async fn query<T: Send>(
         &self,
         text: &'static str,
         values: Values,
@@ -71,50 +71,50 @@ impl Database for Pool {
         self.fetch(translate(&statement.text, statement.values), false, read).await
     }
 
-    async fn begin(&self) -> Result<Changing, Trouble> {
-        let transaction = before(self.patience, self.pool.begin()).await?;
-        Ok(Changing { transaction, patience: self.patience })
+    async fn begin(&self) -> Result<PoolTransaction, WriteError> {
+        let transaction = before_commit(self.response_timeout, self.pool.begin()).await?;
+        Ok(PoolTransaction { transaction, response_timeout: self.response_timeout })
     }
 
     async fn close(&self) {
-        let _ = timeout(self.patience, self.pool.close()).await;
+        let _ = timeout(self.response_timeout, self.pool.close()).await;
     }
 }
 
-impl Connection for Changing {
+impl Connection for PoolTransaction {
     type Row = MySqlRow;
 
-    async fn ask<T: Send>(
+    async fn query<T: Send>(
         &mut self,
         text: &'static str,
         values: Values,
         read: impl Fn(&MySqlRow) -> Result<T, Malformed> + Send,
-    ) -> Result<Vec<T>, Trouble> {
+    ) -> Result<Vec<T>, WriteError> {
         let (text, values) = translate(text, values);
         let rows = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).fetch_all(&mut *self.transaction);
-        let rows = before(self.patience, rows).await?;
+        let rows = before_commit(self.response_timeout, rows).await?;
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unwritten(&error))
     }
 
-    async fn execute(&mut self, text: &'static str, values: Values) -> Result<u64, Trouble> {
+    async fn execute(&mut self, text: &'static str, values: Values) -> Result<u64, WriteError> {
         let (text, values) = translate(text, values);
         let done = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).execute(&mut *self.transaction);
-        Ok(before(self.patience, done).await?.rows_affected())
+        Ok(before_commit(self.response_timeout, done).await?.rows_affected())
     }
 
-    async fn command(&mut self, text: &'static str) -> Result<(), Trouble> {
-        before(self.patience, self.transaction.execute(text)).await.map(drop)
+    async fn command(&mut self, text: &'static str) -> Result<(), WriteError> {
+        before_commit(self.response_timeout, self.transaction.execute(text)).await.map(drop)
     }
 
-    async fn commit(self) -> Result<(), Trouble> {
-        match timeout(self.patience, self.transaction.commit()).await {
-            Ok(committed) => committed.map_err(|error| uncommitted(&error)),
-            Err(_) => Err(silent(TroubleKind::Unknown)),
+    async fn commit(self) -> Result<(), WriteError> {
+        match timeout(self.response_timeout, self.transaction.commit()).await {
+            Ok(committed) => committed.map_err(|error| commit_failed(&error)),
+            Err(_) => Err(timed_out(WriteErrorKind::Unknown)),
         }
     }
 
     async fn roll_back(self) {
-        let _ = timeout(self.patience, self.transaction.rollback()).await;
+        let _ = timeout(self.response_timeout, self.transaction.rollback()).await;
     }
 }
 

@@ -4,23 +4,27 @@ use sqlx::{Executor as _, MySqlConnection};
 
 use super::digest;
 use crate::{
-    server::primary::{Found, Mark},
+    server::primary::{Fingerprint, ServerInfo},
     table::{Columns as _, counter::Counter},
 };
 
 /// Query the server's role and fingerprints.
-pub(crate) async fn find(connection: &mut MySqlConnection) -> Result<Found, sqlx::Error> {
+pub(crate) async fn identify(connection: &mut MySqlConnection) -> Result<ServerInfo, sqlx::Error> {
     if is_standby(connection).await? {
-        return Ok(Found { is_standby: true, marks: Vec::new() });
+        return Ok(ServerInfo { is_standby: true, fingerprints: Vec::new() });
     }
-    let mut marks = Vec::new();
-    let all = [(Counter::Sign, SEQUENCE, false), (Counter::Place, TABLE, true), (Counter::Server, SERVER, false)];
+    let mut fingerprints = Vec::new();
+    let all = [
+        (Counter::SecondFingerprint, SEQUENCE, false),
+        (Counter::Fingerprint, TABLE, true),
+        (Counter::ServerFingerprint, SERVER, false),
+    ];
     for (counter, text, is_fallback) in all {
         let row = connection.fetch_optional(text).await?;
         let text = row.as_ref().map(|row| row.blob(0)).transpose()?.flatten();
-        marks.push(Mark { counter, value: Some(text.map_or(0, digest::number)), is_fallback });
+        fingerprints.push(Fingerprint { counter, value: Some(text.map_or(0, digest::number)), is_fallback });
     }
-    Ok(Found { is_standby: false, marks })
+    Ok(ServerInfo { is_standby: false, fingerprints })
 }
 
 /// Checked repeatedly, because a primary can become a standby without closing its connections.

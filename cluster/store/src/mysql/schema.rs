@@ -8,14 +8,15 @@ use bytes::Bytes;
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, MySqlConnection};
 
 use super::{
-    digest, lock,
+    digest,
+    errors::{self, text},
+    lock,
     options::Options,
     primary,
     text::translate,
-    trouble::{self, text},
     value::arguments,
 };
-pub use crate::server::schema::Found;
+pub use crate::server::schema::SchemaState;
 use crate::{
     Failed,
     server::schema,
@@ -24,14 +25,14 @@ use crate::{
 };
 
 /// The schema version of this binary.
-pub const VERSION: i64 = STEPS.len() as i64;
+pub const VERSION: i64 = MIGRATIONS.len() as i64;
 
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 3;
 
 /// The migration from each version to the next, starting at 0. Each is idempotent. Columns are documented in the module
 /// of their table.
-const STEPS: [&str; 4] = [TABLES, LIVES, ATTRIBUTES, DOCUMENTS];
+const MIGRATIONS: [&str; 4] = [TABLES, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS];
 
 /// Workflow ids are at most 1,000 bytes.
 const TABLES: &str = "
@@ -79,12 +80,12 @@ INSERT IGNORE INTO drawn VALUES (1, 0);
 UPDATE meridian_schema SET version = 1;
 ";
 
-const LIVES: &str = "
+const STORE_INCARNATIONS: &str = "
 INSERT IGNORE INTO counter VALUES (5, 1), (6, 0);
 UPDATE meridian_schema SET version = 2;
 ";
 
-/// The version is written once the table has been backfilled ([`FILLED`]).
+/// The version is written once the table has been backfilled ([`SET_FINAL_VERSION`]).
 const ATTRIBUTES: &str = "
 CREATE TABLE IF NOT EXISTS attribute (
     namespace BINARY(16) NOT NULL, closed BIGINT NOT NULL, started BIGINT NOT NULL, run BINARY(16) NOT NULL,
@@ -98,13 +99,13 @@ CREATE TABLE IF NOT EXISTS document (
     name VARBINARY(255) PRIMARY KEY, version BIGINT NOT NULL, record LONGBLOB NOT NULL) ENGINE = InnoDB;
 ";
 
-const FILLED: &str = "UPDATE meridian_schema SET version = 4";
+const SET_FINAL_VERSION: &str = "UPDATE meridian_schema SET version = 4";
 
 /// An empty object whose creation time is that of the database. It is recreated with all tables when a backup is
 /// restored, and is unaffected when tables are optimized. MySQL has no sequences.
-const SIGN: &str = "CREATE SEQUENCE IF NOT EXISTS meridian_sign";
+const FINGERPRINT_SEQUENCE: &str = "CREATE SEQUENCE IF NOT EXISTS meridian_sign";
 
-const MARK: &str = "
+const VERSION_TABLE: &str = "
 CREATE TABLE IF NOT EXISTS meridian_schema (single BOOLEAN PRIMARY KEY, version BIGINT NOT NULL) ENGINE = InnoDB;
 INSERT IGNORE INTO meridian_schema VALUES (1, 0);
 ";
@@ -114,9 +115,9 @@ INSERT IGNORE INTO meridian_schema VALUES (1, 0);
 /// # Errors
 ///
 /// The database is unreachable or cannot be read.
-pub async fn inspect(options: &Options) -> Result<Found, Failed> {
+pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
     let mut connection = connect(options).await?;
-    let found = look(&mut connection, options).await;
+    let found = read_state(&mut connection, options).await;
     let _ = connection.close().await;
     found
 }
@@ -127,9 +128,9 @@ pub async fn inspect(options: &Options) -> Result<Found, Failed> {
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has another schema version.
 pub async fn setup(options: &Options) -> Result<i64, Failed> {
-    change(options, |found| match found {
-        Found::Empty | Found::Ours(0) => Ok(0),
-        found => known(options, found),
+    migrate(options, |found| match found {
+        SchemaState::Empty | SchemaState::Ours(0) => Ok(0),
+        found => check_version(options, found),
     })
     .await
 }
@@ -140,9 +141,9 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
-    change(options, |found| match found {
-        Found::Ours(version) if (1..VERSION).contains(&version) => Ok(version),
-        found => known(options, found),
+    migrate(options, |found| match found {
+        SchemaState::Ours(version) if (1..VERSION).contains(&version) => Ok(version),
+        found => check_version(options, found),
     })
     .await
 }
@@ -154,20 +155,20 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 /// The database is unreachable, cannot be changed, is in use, or has no schema of this version.
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
-    let mut connection = alone(options).await?;
+    let mut connection = connect_exclusive(options).await?;
     connection.execute("UPDATE counter SET value = value + 1 WHERE counter = 5").await.map_err(failed)?;
     let read = sqlx::query("SELECT value FROM counter WHERE counter = 5");
-    let life = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+    let store_incarnation = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
     let _ = connection.close().await;
-    Ok(life.unwrap_or_default())
+    Ok(store_incarnation.unwrap_or_default())
 }
 
 /// Create the sequence in a database that was set up without it. If that fails, another fingerprint is used.
-pub(crate) async fn add_sign(options: &Options) {
+pub(crate) async fn add_fingerprint_sequence(options: &Options) {
     let Ok(mut connection) = connect(options).await else { return };
     // A privileged user could write even to a standby.
     if let Ok(false) = primary::is_standby(&mut connection).await {
-        let _ = connection.execute(SIGN).await;
+        let _ = connection.execute(FINGERPRINT_SEQUENCE).await;
     }
     let _ = connection.close().await;
 }
@@ -178,15 +179,15 @@ pub(crate) async fn add_sign(options: &Options) {
 ///
 /// The database is in use, is unreachable, or is not ours.
 pub async fn check_unused(options: &Options) -> Result<(), Failed> {
-    let _ = alone(options).await?.close().await;
+    let _ = connect_exclusive(options).await?.close().await;
     Ok(())
 }
 
 /// Open a connection that locks out all servers.
-async fn alone(options: &Options) -> Result<MySqlConnection, Failed> {
+async fn connect_exclusive(options: &Options) -> Result<MySqlConnection, Failed> {
     let mut connection = connect(options).await?;
-    known(options, look(&mut connection, options).await?)?;
-    match lock::keep_out(&mut connection).await {
+    check_version(options, read_state(&mut connection, options).await?)?;
+    match lock::lock_all(&mut connection).await {
         Ok(true) => Ok(connection),
         Ok(false) => Err(Failed(format!("{options} is in use by another process"))),
         Err(error) => Err(Failed(format!("{options} cannot be locked: {}", text(&error)))),
@@ -194,18 +195,18 @@ async fn alone(options: &Options) -> Result<MySqlConnection, Failed> {
 }
 
 /// Returns the schema version if this binary supports it, and otherwise the reason.
-pub(crate) fn known(options: &Options, found: Found) -> Result<i64, Failed> {
+pub(crate) fn check_version(options: &Options, found: SchemaState) -> Result<i64, Failed> {
     match found {
-        Found::Ours(0) => Err(Failed(format!(
+        SchemaState::Ours(0) => Err(Failed(format!(
             "{options} has an incomplete schema, because setup was interrupted: run meridian schema setup \
                  --store URL again"
         ))),
-        found => schema::known(options, found, VERSION),
+        found => schema::check_version(options, found, VERSION),
     }
 }
 
 /// Run the migrations, starting at the version that `from` derives from the schema state.
-async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Failed>) -> Result<i64, Failed> {
+async fn migrate(options: &Options, from: impl FnOnce(SchemaState) -> Result<i64, Failed>) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be prepared: {}", text(&error)));
     let mut connection = connect(options).await?;
     // If two processes set up the database concurrently, the second waits here and then finds it set up. The lock is
@@ -218,49 +219,50 @@ async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Faile
             "{options} cannot be prepared: another process has held the schema lock for a minute"
         )));
     }
-    let from = from(look(&mut connection, options).await?)?;
-    let steps: Vec<&str> = (0..).zip(STEPS).skip_while(|(version, _)| *version < from).map(|(_, step)| step).collect();
+    let from = from(read_state(&mut connection, options).await?)?;
+    let steps: Vec<&str> =
+        (0..).zip(MIGRATIONS).skip_while(|(version, _)| *version < from).map(|(_, step)| step).collect();
     if from == 0 {
-        connection.execute(MARK).await.map_err(failed)?;
+        connection.execute(VERSION_TABLE).await.map_err(failed)?;
     }
     for step in steps {
         connection.execute(step).await.map_err(failed)?;
     }
     if from < VERSION {
         if from < INDEXED {
-            upgrade::index(&mut Old(&mut connection), upgrade::RECORDS).await.map_err(failed)?;
+            upgrade::index(&mut UpgradeConnection(&mut connection), upgrade::RECORDS).await.map_err(failed)?;
         }
-        connection.execute(FILLED).await.map_err(failed)?;
+        connection.execute(SET_FINAL_VERSION).await.map_err(failed)?;
     }
-    let _ = connection.execute(SIGN).await;
+    let _ = connection.execute(FINGERPRINT_SEQUENCE).await;
     let _ = connection.close().await;
     Ok(VERSION)
 }
 
 /// Inspect a database on an open connection.
-pub(crate) async fn look(connection: &mut MySqlConnection, options: &Options) -> Result<Found, Failed> {
+pub(crate) async fn read_state(connection: &mut MySqlConnection, options: &Options) -> Result<SchemaState, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be read: {}", text(&error)));
-    let look = "SELECT count(*), count(CASE WHEN table_name = 'meridian_schema' THEN 1 END) \
+    let sql = "SELECT count(*), count(CASE WHEN table_name = 'meridian_schema' THEN 1 END) \
                 FROM information_schema.tables WHERE table_schema = DATABASE()";
-    let row = sqlx::query(look).fetch_one(&mut *connection).await.map_err(failed)?;
+    let row = sqlx::query(sql).fetch_one(&mut *connection).await.map_err(failed)?;
     let (tables, ours) = (row.integer(0).map_err(failed)?, row.integer(1).map_err(failed)?);
     if ours != Some(1) {
-        return Ok(if tables == Some(0) { Found::Empty } else { Found::Foreign });
+        return Ok(if tables == Some(0) { SchemaState::Empty } else { SchemaState::Foreign });
     }
     let row = sqlx::query("SELECT version FROM meridian_schema").fetch_optional(connection).await.map_err(failed)?;
     let version = row.map(|row| row.integer(0)).transpose().map_err(failed)?;
-    Ok(version.flatten().map_or(Found::Ours(0), Found::Ours))
+    Ok(version.flatten().map_or(SchemaState::Ours(0), SchemaState::Ours))
 }
 
 async fn connect(options: &Options) -> Result<MySqlConnection, Failed> {
-    let connected = trouble::connect(&options.connecting()).await;
+    let connected = errors::connect(&options.connect_options()).await;
     connected.map_err(|error| Failed(format!("{options} cannot be opened: {error}")))
 }
 
 /// A database with the schema of an earlier release.
-struct Old<'c>(&'c mut MySqlConnection);
+struct UpgradeConnection<'c>(&'c mut MySqlConnection);
 
-impl upgrade::Old for Old<'_> {
+impl upgrade::UpgradeTarget for UpgradeConnection<'_> {
     async fn records(
         &mut self,
         text: &'static str,

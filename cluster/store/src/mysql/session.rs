@@ -8,7 +8,8 @@ use super::options::Options;
 /// the server soon notices if this machine disappears.
 pub(crate) fn settings(options: &Options) -> String {
     let seconds = options.statement_timeout.as_secs().max(1);
-    let (silence, pause) = (options.silence.as_secs().max(1), options.pause().as_secs().max(1));
+    let (silence, pause) =
+        (options.session_timeout.as_secs().max(1), options.idle_transaction_timeout().as_secs().max(1));
     format!(
         "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', innodb_lock_wait_timeout = {seconds}, \
          max_sort_length = {SORTED_BYTES}, net_read_timeout = {silence}, net_write_timeout = {silence}, \

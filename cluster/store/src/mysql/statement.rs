@@ -26,7 +26,7 @@ pub(crate) enum Part {
         /// The table.
         table: &'static str,
         /// The condition that selects rows; repeated per key and joined with `OR`.
-        which: &'static str,
+        condition: &'static str,
         /// The number of values in the condition.
         columns: usize,
     },
@@ -50,22 +50,22 @@ impl Part {
     fn text(self, rows: usize) -> String {
         match self {
             Self::Put { table, columns, replace } => {
-                let row = format!("({})", marks(columns));
+                let row = format!("({})", placeholders(columns));
                 format!("INSERT INTO {table} VALUES {} ON DUPLICATE KEY UPDATE {replace}", vec![row; rows].join(", "))
             }
-            Self::Delete { table, which, .. } => format!("DELETE FROM {table} WHERE {}", any(which, rows)),
+            Self::Delete { table, condition, .. } => format!("DELETE FROM {table} WHERE {}", any(condition, rows)),
             Self::Each { text, .. } => text.to_owned(),
         }
     }
 }
 
 /// The condition repeated `rows` times, joined with `OR`.
-pub(crate) fn any(which: &str, rows: usize) -> String {
-    vec![format!("({which})"); rows].join(" OR ")
+pub(crate) fn any(condition: &str, rows: usize) -> String {
+    vec![format!("({condition})"); rows].join(" OR ")
 }
 
 /// `?, ?, ?`.
-pub(crate) fn marks(count: usize) -> String {
+pub(crate) fn placeholders(count: usize) -> String {
     vec!["?"; count].join(", ")
 }
 
@@ -99,11 +99,11 @@ impl Batch {
     }
 
     /// Execute the statements.
-    pub(crate) async fn carry_out(&self, connection: &mut MySqlConnection) -> Result<(), sqlx::Error> {
+    pub(crate) async fn execute(&self, connection: &mut MySqlConnection) -> Result<(), sqlx::Error> {
         for (part, values) in &self.steps {
             for chunk in chunks(**part, values) {
                 let rows = chunk.len() / part.columns();
-                let filled = if is_small(&chunk) { filled(rows) } else { rows };
+                let filled = if is_small(&chunk) { padded_rows(rows) } else { rows };
                 let last = &chunk[chunk.len() - part.columns()..];
                 let fill = (rows..filled).flat_map(|_| last);
                 let arguments = arguments(chunk.iter().chain(fill).copied());
@@ -118,12 +118,12 @@ impl Batch {
 
 /// Split the values into one flat list per statement.
 fn chunks(part: Part, values: &[Value]) -> Vec<Vec<&Value>> {
-    let most = if matches!(part, Part::Each { .. }) { 1 } else { ROWS };
+    let max_rows = if matches!(part, Part::Each { .. }) { 1 } else { MAX_ROWS };
     let mut chunks: Vec<Vec<&Value>> = Vec::new();
-    let (mut rows, mut bytes) = (most, 0);
+    let (mut rows, mut bytes) = (max_rows, 0);
     for row in values.chunks(part.columns()) {
         let length: usize = row.iter().map(size).sum();
-        if rows == most || bytes + length > BYTES {
+        if rows == max_rows || bytes + length > MAX_BYTES {
             chunks.push(Vec::new());
             (rows, bytes) = (0, 0);
         }
@@ -134,24 +134,24 @@ fn chunks(part: Part, values: &[Value]) -> Vec<Vec<&Value>> {
 }
 
 fn is_small(chunk: &[&Value]) -> bool {
-    chunk.iter().map(|value| size(value)).sum::<usize>() <= SMALL
+    chunk.iter().map(|value| size(value)).sum::<usize>() <= MAX_PADDED_BYTES
 }
 
 /// Round a row count up to the next size that has a statement.
-pub(crate) fn filled(rows: usize) -> usize {
+pub(crate) fn padded_rows(rows: usize) -> usize {
     let power = rows.next_power_of_two();
     let between = power / 4 * 3;
     if rows <= between { between } else { power }
 }
 
 /// Maximum number of rows in a statement.
-const ROWS: usize = 128;
+const MAX_ROWS: usize = 128;
 
 /// Maximum size of a statement, unless a single row is larger. By default a server accepts 16 MiB.
-const BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// Size up to which padding is cheaper than preparing a separate statement.
-const SMALL: usize = 64 << 10;
+const MAX_PADDED_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -159,9 +159,9 @@ mod tests {
 
     #[test]
     fn numbers_of_rows_are_few() {
-        let numbers: std::collections::BTreeSet<usize> = (1..=ROWS).map(filled).collect();
+        let numbers: std::collections::BTreeSet<usize> = (1..=MAX_ROWS).map(padded_rows).collect();
         assert_eq!(numbers.into_iter().collect::<Vec<_>>(), [1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128]);
-        assert!((1..=ROWS).all(|rows| rows <= filled(rows)));
+        assert!((1..=MAX_ROWS).all(|rows| rows <= padded_rows(rows)));
     }
 
     #[test]
@@ -169,7 +169,7 @@ mod tests {
         let put = Part::Put { table: "t (a, b)", columns: 2, replace: "b = VALUES(b)" };
         let expected = "INSERT INTO t (a, b) VALUES (?, ?), (?, ?) ON DUPLICATE KEY UPDATE b = VALUES(b)";
         assert_eq!(put.text(2), expected);
-        let delete = Part::Delete { table: "t", which: "a = ? AND b >= ?", columns: 2 };
+        let delete = Part::Delete { table: "t", condition: "a = ? AND b >= ?", columns: 2 };
         assert_eq!(delete.text(2), "DELETE FROM t WHERE (a = ? AND b >= ?) OR (a = ? AND b >= ?)");
     }
 

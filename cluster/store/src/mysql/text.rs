@@ -6,22 +6,22 @@ use crate::table::{Value, Values};
 /// referenced.
 pub(crate) fn translate(text: &str, values: Values) -> (String, Vec<Value>) {
     let values: Vec<Value> = values.into_iter().collect();
-    let text = rows(text).replace(" AS BIGINT)", " AS SIGNED)").replace(" AS BYTEA)", " AS BINARY)");
-    let (mut said, mut bound) = (String::with_capacity(text.len()), Vec::new());
+    let text = expand_row_comparisons(text).replace(" AS BIGINT)", " AS SIGNED)").replace(" AS BYTEA)", " AS BINARY)");
+    let (mut translated, mut bound) = (String::with_capacity(text.len()), Vec::new());
     let mut parts = text.split('$');
-    said.push_str(parts.next().unwrap_or_default());
+    translated.push_str(parts.next().unwrap_or_default());
     for part in parts {
         let digits = part.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(part.len());
         let number: usize = part[..digits].parse().expect("a placeholder has a number");
         bound.push(values[number - 1].clone());
-        said.push('?');
-        said.push_str(&part[digits..]);
+        translated.push('?');
+        translated.push_str(&part[digits..]);
     }
-    (said, bound)
+    (translated, bound)
 }
 
 /// Expand row-value comparisons: an index is used for `a > x OR (a = x AND b > y)`, but not for `(a, b) > (x, y)`.
-fn rows(text: &str) -> String {
+fn expand_row_comparisons(text: &str) -> String {
     let mut text = text.to_owned();
     for sign in ['<', '>'] {
         let between = format!(") {sign} ($");
@@ -30,22 +30,22 @@ fn rows(text: &str) -> String {
             let end = middle + text[middle..].find("$").unwrap_or_default();
             let end = end + text[end..].find(')').expect("a row ends");
             let columns: Vec<&str> = text[begin + 1..middle].split(", ").collect();
-            let marks: Vec<&str> = text[middle + between.len() - 1..end].split(", ").collect();
-            assert_eq!(columns.len(), marks.len(), "compared row values have the same length");
-            let apart = apart(&columns, &marks, sign);
+            let placeholders: Vec<&str> = text[middle + between.len() - 1..end].split(", ").collect();
+            assert_eq!(columns.len(), placeholders.len(), "compared row values have the same length");
+            let apart = expand_comparison(&columns, &placeholders, sign);
             text.replace_range(begin..=end, &apart);
         }
     }
     text
 }
 
-fn apart(columns: &[&str], marks: &[&str], sign: char) -> String {
-    match (columns, marks) {
-        ([column, columns @ ..], [mark, marks @ ..]) if !columns.is_empty() => {
-            let rest = apart(columns, marks, sign);
-            format!("({column} {sign} {mark} OR ({column} = {mark} AND {rest}))")
+fn expand_comparison(columns: &[&str], placeholders: &[&str], sign: char) -> String {
+    match (columns, placeholders) {
+        ([column, columns @ ..], [placeholder, placeholders @ ..]) if !columns.is_empty() => {
+            let rest = expand_comparison(columns, placeholders, sign);
+            format!("({column} {sign} {placeholder} OR ({column} = {placeholder} AND {rest}))")
         }
-        _ => format!("{} {sign} {}", columns[0], marks[0]),
+        _ => format!("{} {sign} {}", columns[0], placeholders[0]),
     }
 }
 
@@ -58,12 +58,12 @@ mod tests {
         let check = |text: &str, expected: &str, bound: &[i64]| {
             let mut values = Values::default();
             values.add(1_i64).add(2_i64).add(3_i64);
-            let (said, values) = translate(text, values);
+            let (translated, values) = translate(text, values);
             let numbers = values.iter().map(|value| match value {
                 Value::Integer(number) => *number,
                 other => panic!("{other:?}"),
             });
-            assert_eq!((said.as_str(), numbers.collect::<Vec<_>>().as_slice()), (expected, bound));
+            assert_eq!((translated.as_str(), numbers.collect::<Vec<_>>().as_slice()), (expected, bound));
         };
         check("SELECT a FROM t", "SELECT a FROM t", &[]);
         check("a = $2 AND b = $1 OR c = $2", "a = ? AND b = ? OR c = ?", &[2, 1, 2]);

@@ -10,19 +10,19 @@ use sqlx::{Connection as _, Executor as _, MySqlConnection};
 use tokio::time::timeout;
 
 use super::{
+    errors::{self, before_commit, commit_failed, timed_out, unwritten},
     lock, look_up,
     options::Options,
     primary, script, session,
-    trouble::{self, before, silent, uncommitted, unwritten},
     value::arguments,
 };
 use crate::{
     Failed,
-    group::{Member, Outcome, Trouble, TroubleKind},
+    group::{Member, Outcome, WriteError, WriteErrorKind},
     plan::{self, Numbers, Plan, View},
     server::{
         primary::{Primary, STANDBY},
-        writer::{self, Hand, Session, acquired, wanted},
+        writer::{self, Session, WriteBackend, acquired, range_increments},
     },
     table::{Columns as _, Value, bytes, column},
 };
@@ -34,17 +34,17 @@ pub(crate) struct Writer {
     connection: Option<Session<MySqlConnection>>,
     numbers: Numbers,
     /// The number of allocated row numbers that are still unused.
-    left: i64,
+    rows_left: i64,
     view: View,
 }
 
 /// The number of row numbers allocated at a time.
-const DRAWN: i64 = 65_536;
+const ROW_BLOCK_SIZE: i64 = 65_536;
 
 impl Writer {
     pub(crate) fn new(options: Options, primary: Primary) -> Self {
         let numbers = Numbers { row: 0, seq: 0 };
-        Self { options, primary, connection: None, numbers, left: 0, view: View::default() }
+        Self { options, primary, connection: None, numbers, rows_left: 0, view: View::default() }
     }
 
     /// Connect eagerly, so that opening the store fails if that is impossible.
@@ -52,47 +52,47 @@ impl Writer {
         let options = self.options.clone();
         let failed = |text: &str| Failed(format!("{options} cannot be opened: {text}"));
         writer::connect(self, &options).await.map_err(|trouble| failed(&trouble.text))?;
-        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary)
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary)
             .await
             .map_err(|trouble| failed(&trouble.text))?;
-        let row = before(patience, sqlx::query(FORGETFUL).fetch_one(connection)).await;
+        let row = before_commit(response_timeout, sqlx::query(IS_NOT_DURABLE).fetch_one(connection)).await;
         let row = row.map_err(|trouble| failed(&trouble.text))?;
         match row.integer(0) {
             Ok(Some(0)) => Ok(()),
-            Ok(_) => Err(failed(FORGETS)),
-            Err(error) => Err(failed(&trouble::text(&error))),
+            Ok(_) => Err(failed(NOT_DURABLE_MESSAGE)),
+            Err(error) => Err(failed(&errors::text(&error))),
         }
     }
 
     /// Acquire shards and return their rows.
-    async fn take(
+    async fn acquire_shards(
         &mut self,
-        times: &BTreeMap<ShardId, i64>,
-    ) -> Result<BTreeMap<ShardId, (RangeId, bytes::Bytes)>, Trouble> {
-        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        before(patience, connection.execute("START TRANSACTION")).await?;
+        increments: &BTreeMap<ShardId, i64>,
+    ) -> Result<BTreeMap<ShardId, (RangeId, bytes::Bytes)>, WriteError> {
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        before_commit(response_timeout, connection.execute("START TRANSACTION")).await?;
         let mut taken = BTreeMap::new();
-        for (shard, times) in times {
-            let values = [Value::Integer(shard.0.into()), Value::Integer(*times)];
+        for (shard, increments) in increments {
+            let values = [Value::Integer(shard.0.into()), Value::Integer(*increments)];
             let put = sqlx::query_with(ACQUIRE, arguments(&values)).execute(&mut *connection);
-            before(patience, put).await?;
-            let read = sqlx::query_with(TAKEN, arguments(&values[..1])).fetch_one(&mut *connection);
-            let row = before(patience, read).await?;
+            before_commit(response_timeout, put).await?;
+            let read = sqlx::query_with(READ_SHARD, arguments(&values[..1])).fetch_one(&mut *connection);
+            let row = before_commit(response_timeout, read).await?;
             let read = || Ok((RangeId(column(&row, 0)?), bytes(&row, 1)?));
             taken.insert(*shard, read().map_err(|error| unwritten(&error))?);
         }
-        commit(patience, connection).await?;
+        commit(response_timeout, connection).await?;
         Ok(taken)
     }
 
     /// Check a group's conditions and write the transactions that pass, in one database transaction.
-    async fn write(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
-        self.draw(group).await?;
-        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        before(patience, connection.execute("START TRANSACTION")).await?;
+    async fn write(&mut self, group: &[Member]) -> Result<Vec<Outcome>, WriteError> {
+        self.allocate_rows(group).await?;
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        before_commit(response_timeout, connection.execute("START TRANSACTION")).await?;
         let transactions = || group.iter().filter_map(Member::transaction);
         let shards: BTreeSet<_> = transactions().map(|transaction| transaction.shard).collect();
-        before(patience, look_up::shards(connection, &mut self.view, &shards)).await?;
+        before_commit(response_timeout, look_up::shards(connection, &mut self.view, &shards)).await?;
         let mut unknown = Vec::new();
         for transaction in transactions() {
             let Some(workflow) = plan::workflow(transaction) else { continue };
@@ -107,59 +107,61 @@ impl Writer {
                 }
             }
         }
-        before(patience, look_up::entries(connection, &mut self.view, &unknown)).await?;
+        before_commit(response_timeout, look_up::entries(connection, &mut self.view, &unknown)).await?;
         let trees: BTreeSet<_> = transactions().flat_map(|transaction| self.view.trees(transaction)).collect();
-        let trees = before(patience, look_up::trees(connection, &trees)).await?;
+        let trees = before_commit(response_timeout, look_up::trees(connection, &trees)).await?;
         let mut plan = Plan::default();
         let mut outcomes = Vec::new();
         for transaction in transactions() {
-            let drawn = self.numbers.row;
+            let first_row = self.numbers.row;
             outcomes.push(Outcome::Commit(plan.admit(&mut self.view, &trees, &mut self.numbers, transaction)));
-            self.left -= self.numbers.row - drawn;
+            self.rows_left -= self.numbers.row - first_row;
         }
         let batch = script::batch(plan);
         if batch.is_empty() {
-            before(patience, connection.execute("ROLLBACK")).await?;
+            before_commit(response_timeout, connection.execute("ROLLBACK")).await?;
         } else {
-            before(patience, batch.carry_out(connection)).await?;
-            commit(patience, connection).await?;
+            before_commit(response_timeout, batch.execute(connection)).await?;
+            commit(response_timeout, connection).await?;
         }
         Ok(outcomes)
     }
 
     /// Make sure that enough row numbers are allocated for a group.
-    async fn draw(&mut self, group: &[Member]) -> Result<(), Trouble> {
+    async fn allocate_rows(&mut self, group: &[Member]) -> Result<(), WriteError> {
         let needed = group.iter().filter_map(Member::transaction).map(|transaction| plan::needs(transaction).len());
         let needed = i64::try_from(needed.sum::<usize>()).unwrap_or(i64::MAX);
-        if needed <= self.left {
+        if needed <= self.rows_left {
             return Ok(());
         }
-        if needed > DRAWN {
+        if needed > ROW_BLOCK_SIZE {
             let text = format!("a group of writes needs too many rows: {needed}");
-            return Err(Trouble { text, kind: TroubleKind::World, reconnect: false });
+            return Err(WriteError { text, kind: WriteErrorKind::Environment, reconnect: false });
         }
-        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        let step = [Value::Integer(DRAWN)];
-        before(patience, sqlx::query_with(DRAW, arguments(&step)).execute(&mut *connection)).await?;
-        let row = before(patience, sqlx::query(DRAWN_UP_TO).fetch_one(connection)).await?;
-        self.numbers.row = column::<i64>(&row, 0).map_err(|error| unwritten(&error))? - DRAWN;
-        self.left = DRAWN;
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        let step = [Value::Integer(ROW_BLOCK_SIZE)];
+        before_commit(response_timeout, sqlx::query_with(ALLOCATE_ROWS, arguments(&step)).execute(&mut *connection))
+            .await?;
+        let row = before_commit(response_timeout, sqlx::query(LAST_ALLOCATED_ROW).fetch_one(connection)).await?;
+        self.numbers.row = column::<i64>(&row, 0).map_err(|error| unwritten(&error))? - ROW_BLOCK_SIZE;
+        self.rows_left = ROW_BLOCK_SIZE;
         Ok(())
     }
 
     /// Roll back a failed transaction, so that it leaves no lock and nothing that the next transaction would commit.
-    async fn undo(&mut self, mut trouble: Trouble) -> Trouble {
-        let Some(session) = self.connection.as_mut().filter(|_| !trouble.reconnect) else { return trouble };
-        trouble.reconnect = before(self.options.patience(), session.connection.execute("ROLLBACK")).await.is_err();
-        trouble
+    async fn roll_back(&mut self, mut error: WriteError) -> WriteError {
+        let Some(session) = self.connection.as_mut().filter(|_| !error.reconnect) else { return error };
+        error.reconnect =
+            before_commit(self.options.response_timeout(), session.connection.execute("ROLLBACK")).await.is_err();
+        error
     }
 }
 
-impl Hand for Writer {
-    async fn acquire(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
-        let taken = match self.take(&wanted(group)).await {
+impl WriteBackend for Writer {
+    async fn acquire(&mut self, group: &[Member]) -> Result<Vec<Outcome>, WriteError> {
+        let taken = match self.acquire_shards(&range_increments(group)).await {
             Ok(taken) => taken,
-            Err(trouble) => return Err(self.undo(trouble).await),
+            Err(error) => return Err(self.roll_back(error).await),
         };
         self.view.workflows.clear();
         for (shard, (range, state)) in &taken {
@@ -168,27 +170,27 @@ impl Hand for Writer {
         Ok(acquired(group, &taken))
     }
 
-    async fn commit(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
+    async fn commit(&mut self, group: &[Member]) -> Result<Vec<Outcome>, WriteError> {
         match self.write(group).await {
             Ok(outcomes) => Ok(outcomes),
-            Err(trouble) => Err(self.undo(trouble).await),
+            Err(error) => Err(self.roll_back(error).await),
         }
     }
 
-    async fn beat(&mut self) -> Result<(), Trouble> {
-        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        if before(patience, primary::is_standby(connection)).await? {
+    async fn heartbeat(&mut self) -> Result<(), WriteError> {
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        if before_commit(response_timeout, primary::is_standby(connection)).await? {
             let text = format!("the database cannot be used: {STANDBY}");
-            return Err(Trouble { text, kind: TroubleKind::World, reconnect: true });
+            return Err(WriteError { text, kind: WriteErrorKind::Environment, reconnect: true });
         }
         Ok(())
     }
 
-    fn forget(&mut self, reconnect: bool) {
+    fn invalidate(&mut self, reconnect: bool) {
         self.view = View::default();
         if reconnect {
             self.connection = None;
-            self.primary.doubt();
+            self.primary.distrust_connections();
         }
     }
 
@@ -198,16 +200,16 @@ impl Hand for Writer {
 
     async fn close(mut self) {
         if let Some(session) = self.connection.take() {
-            let _ = timeout(self.options.patience(), session.connection.close()).await;
+            let _ = timeout(self.options.response_timeout(), session.connection.close()).await;
         }
     }
 }
 
 /// Commit. If the connection breaks from here on, the outcome is unknown.
-async fn commit(patience: Duration, connection: &mut MySqlConnection) -> Result<(), Trouble> {
-    match timeout(patience, connection.execute("COMMIT")).await {
-        Ok(committed) => committed.map(drop).map_err(|error| uncommitted(&error)),
-        Err(_) => Err(silent(TroubleKind::Unknown)),
+async fn commit(response_timeout: Duration, connection: &mut MySqlConnection) -> Result<(), WriteError> {
+    match timeout(response_timeout, connection.execute("COMMIT")).await {
+        Ok(committed) => committed.map(drop).map_err(|error| commit_failed(&error)),
+        Err(_) => Err(timed_out(WriteErrorKind::Unknown)),
     }
 }
 
@@ -216,32 +218,33 @@ async fn connect<'c>(
     slot: &'c mut Option<Session<MySqlConnection>>,
     options: &Options,
     primary: &Primary,
-) -> Result<(Duration, &'c mut MySqlConnection), Trouble> {
-    let session = match slot.take().and_then(|session| session.again(options)) {
+) -> Result<(Duration, &'c mut MySqlConnection), WriteError> {
+    let session = match slot.take().and_then(|session| session.reuse(options)) {
         Some(session) => session,
         None => {
-            let refused = |text| Trouble { text, kind: TroubleKind::World, reconnect: true };
+            let refused = |text| WriteError { text, kind: WriteErrorKind::Environment, reconnect: true };
             let failed = |text| refused(format!("the database request failed: {text}"));
-            let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
-            before(options.patience(), session::prepare(&mut connection, session::settings(options))).await?;
-            let found = before(options.patience(), primary::find(&mut connection)).await?;
+            let mut connection = errors::connect(&options.connect_options()).await.map_err(failed)?;
+            before_commit(options.response_timeout(), session::prepare(&mut connection, session::settings(options)))
+                .await?;
+            let found = before_commit(options.response_timeout(), primary::identify(&mut connection)).await?;
             primary.admit(found).map_err(|why| refused(format!("the database cannot be used: {why}")))?;
             lock::join(&mut connection, options).await?;
             Session::new(connection)
         }
     };
-    Ok((options.patience(), &mut slot.insert(session).connection))
+    Ok((options.response_timeout(), &mut slot.insert(session).connection))
 }
 
 /// Whether the server may lose acknowledged commits.
-const FORGETFUL: &str =
+const IS_NOT_DURABLE: &str =
     "SELECT CAST(@@innodb_flush_log_at_trx_commit <> 1 OR (@@log_bin AND @@sync_binlog <> 1) AS SIGNED)";
 
-const FORGETS: &str = "its server may lose committed transactions; set innodb_flush_log_at_trx_commit = 1, and sync_binlog = 1 if the \
+const NOT_DURABLE_MESSAGE: &str = "its server may lose committed transactions; set innodb_flush_log_at_trx_commit = 1, and sync_binlog = 1 if the \
      binary log is enabled";
 
 const ACQUIRE: &str = "INSERT INTO shard VALUES (?, ?, '') ON DUPLICATE KEY UPDATE `range` = `range` + VALUES(`range`)";
-const TAKEN: &str = "SELECT `range`, state FROM shard WHERE id = ?";
+const READ_SHARD: &str = "SELECT `range`, state FROM shard WHERE id = ?";
 
-const DRAW: &str = "UPDATE drawn SET last = LAST_INSERT_ID(last + ?)";
-const DRAWN_UP_TO: &str = "SELECT CAST(LAST_INSERT_ID() AS SIGNED)";
+const ALLOCATE_ROWS: &str = "UPDATE drawn SET last = LAST_INSERT_ID(last + ?)";
+const LAST_ALLOCATED_ROW: &str = "SELECT CAST(LAST_INSERT_ID() AS SIGNED)";

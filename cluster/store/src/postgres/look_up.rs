@@ -7,20 +7,20 @@ use sqlx::{PgConnection, postgres::PgArguments};
 
 use super::value::{Kind, bind_column};
 use crate::{
-    plan::{Entry, Line, StoredRun, Tree, View},
-    table::{Key as _, Value, Values, bytes, column, name, run::listed, sixteen},
+    plan::{BranchNodes, Entry, StoredRun, Tree, View},
+    table::{Key as _, Value, Values, bytes, column, id_bytes, name, run::position},
 };
 
 /// Read the shards' range ids. The view's cached workflows are valid only while these are unchanged.
 pub(crate) async fn shards(
     connection: &mut PgConnection,
     view: &mut View,
-    wanted: BTreeMap<ShardId, Option<RangeId>>,
+    requested: BTreeMap<ShardId, Option<RangeId>>,
 ) -> Result<(), sqlx::Error> {
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Ok(());
     }
-    let ids: Vec<_> = wanted.keys().map(|shard| Value::Integer(shard.0.into())).collect();
+    let ids: Vec<_> = requested.keys().map(|shard| Value::Integer(shard.0.into())).collect();
     let mut arguments = PgArguments::default();
     bind_column(&mut arguments, Kind::Integer, ids.iter());
     let found = sqlx::query_with(SHARDS, arguments).fetch_all(connection).await?;
@@ -28,7 +28,7 @@ pub(crate) async fn shards(
     for row in &found {
         owners.insert(ShardId(column(row, 0)?), (RangeId(column(row, 1)?), bytes(row, 2)?));
     }
-    for (shard, known) in wanted {
+    for (shard, known) in requested {
         let owner = owners.remove(&shard);
         if known.is_some() && known != owner.as_ref().map(|(range, _)| *range) {
             view.workflows.clear();
@@ -44,13 +44,13 @@ const SHARDS: &str = "SELECT s.id, s.range, s.state FROM unnest($1) AS w (id) JO
 pub(crate) async fn entries(
     connection: &mut PgConnection,
     view: &mut View,
-    wanted: &[(WorkflowKey, Option<RunId>)],
+    requested: &[(WorkflowKey, Option<RunId>)],
 ) -> Result<(), sqlx::Error> {
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Ok(());
     }
     let mut values = Values::default();
-    for (at, (workflow, run)) in wanted.iter().enumerate() {
+    for (at, (workflow, run)) in requested.iter().enumerate() {
         name::Key { workflow: workflow.clone(), run: *run }.bind(values.add(at as i64));
         let known = view.workflows.entry(workflow.clone()).or_default();
         match run {
@@ -67,16 +67,19 @@ pub(crate) async fn entries(
     }
     for row in &sqlx::query_with(ENTRIES, arguments).fetch_all(connection).await? {
         let at = column::<i64>(row, 0)?;
-        let (workflow, run) = usize::try_from(at).ok().and_then(|at| wanted.get(at)).expect("an index that was bound");
+        let (workflow, run) =
+            usize::try_from(at).ok().and_then(|at| requested.get(at)).expect("an index that was bound");
         let known = view.workflows.get_mut(workflow).expect("inserted above");
         let stored = match column::<Option<i64>>(row, 3)? {
-            Some(record) => {
-                Some(StoredRun { record: RecordVersion(record), listed: listed(row, 4)?, is_indexed: column(row, 6)? })
-            }
+            Some(record) => Some(StoredRun {
+                record: RecordVersion(record),
+                position: position(row, 4)?,
+                is_indexed: column(row, 6)?,
+            }),
             None => None,
         };
         match run {
-            None => known.pointer = Some(Some(RunId::from_bytes(sixteen(row, 2)?))),
+            None => known.pointer = Some(Some(RunId::from_bytes(id_bytes(row, 2)?))),
             Some(run) => {
                 known.entries.insert(*run, Some(Entry { row: column(row, 1)?, run: stored }));
             }
@@ -101,28 +104,28 @@ pub(crate) async fn trees(
     if rows.is_empty() {
         return Ok(trees);
     }
-    for row in &ask(connection, LINES, &rows).await? {
-        let line = Line { first: column(row, 2)?, ends: BTreeSet::new() };
+    for row in &fetch_for_trees(connection, BRANCH_STARTS, &rows).await? {
+        let line = BranchNodes { first: column(row, 2)?, ends: BTreeSet::new() };
         let tree = trees.entry(column(row, 0)?).or_default();
-        tree.branches.insert(BranchId::from_bytes(sixteen(row, 1)?), line);
+        tree.branches.insert(BranchId::from_bytes(id_bytes(row, 1)?), line);
     }
     let forked: BTreeSet<_> = trees.iter().filter(|(_, tree)| tree.branches.len() > 1).map(|(row, _)| *row).collect();
     if forked.is_empty() {
         return Ok(trees);
     }
-    for row in &ask(connection, ENDS, &forked).await? {
+    for row in &fetch_for_trees(connection, BATCH_ENDS, &forked).await? {
         let tree = trees.entry(column(row, 0)?).or_default();
-        let line = tree.branches.entry(BranchId::from_bytes(sixteen(row, 1)?)).or_default();
+        let line = tree.branches.entry(BranchId::from_bytes(id_bytes(row, 1)?)).or_default();
         line.ends.insert(column(row, 2)?);
     }
-    for row in &ask(connection, DROPPED, &forked).await? {
+    for row in &fetch_for_trees(connection, DROPPED, &forked).await? {
         let tree = trees.entry(column(row, 0)?).or_default();
-        tree.dropped.insert(BranchId::from_bytes(sixteen(row, 1)?));
+        tree.dropped.insert(BranchId::from_bytes(id_bytes(row, 1)?));
     }
     Ok(trees)
 }
 
-async fn ask(
+async fn fetch_for_trees(
     connection: &mut PgConnection,
     text: &'static str,
     trees: &BTreeSet<i64>,
@@ -133,7 +136,8 @@ async fn ask(
     sqlx::query_with(text, arguments).fetch_all(connection).await
 }
 
-const LINES: &str = "SELECT n.tree, n.branch, min(n.node) FROM unnest($1) AS w (tree) \
+const BRANCH_STARTS: &str = "SELECT n.tree, n.branch, min(n.node) FROM unnest($1) AS w (tree) \
     JOIN node AS n ON n.tree = w.tree GROUP BY n.tree, n.branch";
-const ENDS: &str = "SELECT n.tree, n.branch, n.next FROM unnest($1) AS w (tree) JOIN node AS n ON n.tree = w.tree";
+const BATCH_ENDS: &str =
+    "SELECT n.tree, n.branch, n.next FROM unnest($1) AS w (tree) JOIN node AS n ON n.tree = w.tree";
 const DROPPED: &str = "SELECT d.tree, d.branch FROM unnest($1) AS w (tree) JOIN dropped AS d ON d.tree = w.tree";

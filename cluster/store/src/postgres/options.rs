@@ -32,7 +32,7 @@ impl Options {
         let has_file = file.or_else(|| std::env::var("PGSSLROOTCERT").ok()).is_some_and(|file| file != "system");
         Ok(Self::new(match connect.get_ssl_mode() {
             PgSslMode::VerifyCa | PgSslMode::VerifyFull if !has_file => {
-                connect.ssl_root_cert_from_pem(authorities::of_system())
+                connect.ssl_root_cert_from_pem(authorities::system_roots())
             }
             // Specifying a CA implies verification.
             PgSslMode::Allow | PgSslMode::Prefer | PgSslMode::Require if has_file && connect.get_socket().is_none() => {
@@ -64,7 +64,7 @@ impl Options {
         });
         connect = match &tls.authorities {
             Some(file) => connect.ssl_root_cert(file),
-            None => connect.ssl_root_cert_from_pem(authorities::of_system()),
+            None => connect.ssl_root_cert_from_pem(authorities::system_roots()),
         };
         if let Some((certificate, key)) = &tls.client {
             connect = connect.ssl_client_cert(certificate).ssl_client_key(key);
@@ -89,14 +89,15 @@ impl Options {
 
     /// The driver's connection options. Other settings are sent after connecting (`session`), because poolers reject
     /// connections with unknown startup parameters.
-    pub(crate) fn connecting(&self) -> PgConnectOptions {
-        let connect = self.connect.clone().application_name("meridian").statement_cache_capacity(PREPARED);
+    pub(crate) fn connect_options(&self) -> PgConnectOptions {
+        let connect =
+            self.connect.clone().application_name("meridian").statement_cache_capacity(STATEMENT_CACHE_CAPACITY);
         connect.extra_float_digits(None)
     }
 }
 
 /// Size of a connection's statement cache.
-const PREPARED: usize = 128;
+const STATEMENT_CACHE_CAPACITY: usize = 128;
 
 #[cfg(test)]
 mod tests {

@@ -6,12 +6,12 @@ use sqlx::{AssertSqlSafe, Executor as _, PgPool, Postgres, postgres::PgRow};
 use tokio::time::timeout;
 
 use super::{
-    trouble::{patiently, silent, unwritten, written},
+    errors::{timed_out, unwritten, with_timeout, write_failed},
     value::arguments,
 };
 use crate::{
     Unavailable,
-    group::{Trouble, TroubleKind},
+    group::{WriteError, WriteErrorKind},
     select::{Dialect, Statement},
     server::{Connection, Database},
     table::{Malformed, Values},
@@ -21,34 +21,34 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Pool {
     pool: PgPool,
-    patience: Duration,
+    response_timeout: Duration,
 }
 
 /// A transaction on a pooled connection.
-pub(crate) struct Changing {
+pub(crate) struct PoolTransaction {
     transaction: sqlx::Transaction<'static, Postgres>,
-    patience: Duration,
+    response_timeout: Duration,
 }
 
 impl Pool {
-    pub(crate) fn new(pool: PgPool, patience: Duration) -> Self {
-        Self { pool, patience }
+    pub(crate) fn new(pool: PgPool, response_timeout: Duration) -> Self {
+        Self { pool, response_timeout }
     }
 }
 
 impl Database for Pool {
-    type Connection = Changing;
+    type Connection = PoolTransaction;
     type Row = PgRow;
 
     const DIALECT: &'static Dialect = &DIALECT;
 
-    async fn ask<T: Send>(
+    async fn query<T: Send>(
         &self,
         text: &'static str,
         values: Values,
         read: impl Fn(&PgRow) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        patiently(self.patience, async {
+        with_timeout(self.response_timeout, async {
             let rows = sqlx::query_with(text, arguments(values)).fetch_all(&self.pool).await?;
             rows.iter().map(read).collect()
         })
@@ -60,63 +60,66 @@ impl Database for Pool {
         statement: Statement,
         read: impl Fn(&PgRow) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        patiently(self.patience, async {
+        with_timeout(self.response_timeout, async {
             let query = sqlx::query_with(AssertSqlSafe(statement.text), arguments(statement.values)).persistent(false);
             query.fetch_all(&self.pool).await?.iter().map(read).collect()
         })
         .await
     }
 
-    async fn begin(&self) -> Result<Changing, Trouble> {
-        let transaction = before(self.patience, self.pool.begin()).await?;
-        Ok(Changing { transaction, patience: self.patience })
+    async fn begin(&self) -> Result<PoolTransaction, WriteError> {
+        let transaction = before_commit(self.response_timeout, self.pool.begin()).await?;
+        Ok(PoolTransaction { transaction, response_timeout: self.response_timeout })
     }
 
     async fn close(&self) {
-        let _ = timeout(self.patience, self.pool.close()).await;
+        let _ = timeout(self.response_timeout, self.pool.close()).await;
     }
 }
 
-impl Connection for Changing {
+impl Connection for PoolTransaction {
     type Row = PgRow;
 
-    async fn ask<T: Send>(
+    async fn query<T: Send>(
         &mut self,
         text: &'static str,
         values: Values,
         read: impl Fn(&PgRow) -> Result<T, Malformed> + Send,
-    ) -> Result<Vec<T>, Trouble> {
+    ) -> Result<Vec<T>, WriteError> {
         let rows = sqlx::query_with(text, arguments(values)).fetch_all(&mut *self.transaction);
-        let rows = before(self.patience, rows).await?;
+        let rows = before_commit(self.response_timeout, rows).await?;
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unwritten(&error))
     }
 
-    async fn execute(&mut self, text: &'static str, values: Values) -> Result<u64, Trouble> {
+    async fn execute(&mut self, text: &'static str, values: Values) -> Result<u64, WriteError> {
         let done = sqlx::query_with(text, arguments(values)).execute(&mut *self.transaction);
-        Ok(before(self.patience, done).await?.rows_affected())
+        Ok(before_commit(self.response_timeout, done).await?.rows_affected())
     }
 
-    async fn command(&mut self, text: &'static str) -> Result<(), Trouble> {
-        before(self.patience, self.transaction.execute(text)).await.map(drop)
+    async fn command(&mut self, text: &'static str) -> Result<(), WriteError> {
+        before_commit(self.response_timeout, self.transaction.execute(text)).await.map(drop)
     }
 
-    async fn commit(self) -> Result<(), Trouble> {
-        match timeout(self.patience, self.transaction.commit()).await {
-            Ok(committed) => committed.map_err(|error| written(&error)),
-            Err(_) => Err(silent(TroubleKind::Unknown)),
+    async fn commit(self) -> Result<(), WriteError> {
+        match timeout(self.response_timeout, self.transaction.commit()).await {
+            Ok(committed) => committed.map_err(|error| write_failed(&error)),
+            Err(_) => Err(timed_out(WriteErrorKind::Unknown)),
         }
     }
 
     async fn roll_back(self) {
-        let _ = timeout(self.patience, self.transaction.rollback()).await;
+        let _ = timeout(self.response_timeout, self.transaction.rollback()).await;
     }
 }
 
 /// Await an operation before the commit, with a timeout.
-async fn before<T>(patience: Duration, work: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, Trouble> {
-    match timeout(patience, work).await {
+async fn before_commit<T>(
+    response_timeout: Duration,
+    work: impl Future<Output = Result<T, sqlx::Error>>,
+) -> Result<T, WriteError> {
+    match timeout(response_timeout, work).await {
         Ok(done) => done.map_err(|error| unwritten(&error)),
-        Err(_) => Err(silent(TroubleKind::World)),
+        Err(_) => Err(timed_out(WriteErrorKind::Environment)),
     }
 }
 

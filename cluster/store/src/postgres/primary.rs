@@ -2,27 +2,29 @@
 
 use sqlx::PgConnection;
 
-use super::trouble::is_refusal;
+use super::errors::is_unsupported;
 use crate::{
-    server::primary::{Found, Mark},
+    server::primary::{Fingerprint, ServerInfo},
     table::{Columns as _, counter::Counter},
 };
 
 /// Query the server's role and fingerprints.
-pub(crate) async fn find(connection: &mut PgConnection) -> Result<Found, sqlx::Error> {
+pub(crate) async fn identify(connection: &mut PgConnection) -> Result<ServerInfo, sqlx::Error> {
     if number(connection, "SELECT pg_is_in_recovery()::int::bigint").await? != Some(0) {
-        return Ok(Found { is_standby: true, marks: Vec::new() });
+        return Ok(ServerInfo { is_standby: true, fingerprints: Vec::new() });
     }
-    let mut marks = Vec::new();
-    for (counter, text, is_fallback) in [(Counter::Place, TIMELINE, false), (Counter::Sign, DATABASE, true)] {
+    let mut fingerprints = Vec::new();
+    for (counter, text, is_fallback) in
+        [(Counter::Fingerprint, TIMELINE, false), (Counter::SecondFingerprint, DATABASE, true)]
+    {
         let value = match number(connection, text).await {
             // Managed services withhold some functions. Aurora has no WAL position.
-            Err(error) if is_refusal(&error) => None,
+            Err(error) if is_unsupported(&error) => None,
             value => value?,
         };
-        marks.push(Mark { counter, value, is_fallback });
+        fingerprints.push(Fingerprint { counter, value, is_fallback });
     }
-    Ok(Found { is_standby: false, marks })
+    Ok(ServerInfo { is_standby: false, fingerprints })
 }
 
 async fn number(connection: &mut PgConnection, text: &'static str) -> Result<Option<i64>, sqlx::Error> {

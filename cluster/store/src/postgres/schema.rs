@@ -7,13 +7,13 @@ use bytes::Bytes;
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use super::{
+    errors::{self, text},
     lock,
     options::Options,
     session,
-    trouble::{self, text},
     value::arguments,
 };
-pub use crate::server::schema::Found;
+pub use crate::server::schema::SchemaState;
 use crate::{
     Failed,
     server::schema,
@@ -25,10 +25,10 @@ use crate::{
 const INDEXED: i64 = 4;
 
 /// The schema version of this binary.
-pub const VERSION: i64 = STEPS.len() as i64;
+pub const VERSION: i64 = MIGRATIONS.len() as i64;
 
 /// The migration from each version to the next. Columns are documented in the module of their table.
-const STEPS: [&str; 5] = [TABLES, MEMBERS, LIVES, ATTRIBUTES, DOCUMENTS];
+const MIGRATIONS: [&str; 5] = [TABLES, MEMBERS, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS];
 
 /// Rows of `shard` and `run` are updated in place; free space in their pages avoids index updates.
 const TABLES: &str = "
@@ -75,7 +75,7 @@ CREATE TABLE member (id BYTEA PRIMARY KEY, heartbeat BIGINT NOT NULL, record BYT
 UPDATE meridian_schema SET version = 2;
 ";
 
-const LIVES: &str = "
+const STORE_INCARNATIONS: &str = "
 INSERT INTO counter VALUES (5, 1), (6, 0);
 UPDATE meridian_schema SET version = 3;
 ";
@@ -98,9 +98,9 @@ UPDATE meridian_schema SET version = 5;
 /// # Errors
 ///
 /// The database is unreachable or cannot be read.
-pub async fn inspect(options: &Options) -> Result<Found, Failed> {
+pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
     let mut connection = connect(options).await?;
-    let found = look(&mut connection, options).await;
+    let found = read_state(&mut connection, options).await;
     let _ = connection.close().await;
     found
 }
@@ -111,9 +111,9 @@ pub async fn inspect(options: &Options) -> Result<Found, Failed> {
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has another schema version.
 pub async fn setup(options: &Options) -> Result<i64, Failed> {
-    change(options, |found| match found {
-        Found::Empty => Ok(0),
-        found => known(options, found),
+    migrate(options, |found| match found {
+        SchemaState::Empty => Ok(0),
+        found => check_version(options, found),
     })
     .await
 }
@@ -124,9 +124,9 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
-    change(options, |found| match found {
-        Found::Ours(version @ 1..VERSION) => Ok(version),
-        found => known(options, found),
+    migrate(options, |found| match found {
+        SchemaState::Ours(version @ 1..VERSION) => Ok(version),
+        found => check_version(options, found),
     })
     .await
 }
@@ -138,11 +138,11 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 /// The database is unreachable, cannot be changed, is in use, or has no schema of this version.
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
-    let mut connection = alone(options).await?;
+    let mut connection = connect_exclusive(options).await?;
     let count = sqlx::query("UPDATE counter SET value = value + 1 WHERE counter = 5 RETURNING value");
-    let life = count.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+    let store_incarnation = count.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
     let _ = connection.close().await;
-    Ok(life.unwrap_or_default())
+    Ok(store_incarnation.unwrap_or_default())
 }
 
 /// Check that no server is using the database.
@@ -151,15 +151,15 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
 ///
 /// The database is in use, is unreachable, or is not ours.
 pub async fn check_unused(options: &Options) -> Result<(), Failed> {
-    let _ = alone(options).await?.close().await;
+    let _ = connect_exclusive(options).await?.close().await;
     Ok(())
 }
 
 /// Open a connection that locks out all servers.
-async fn alone(options: &Options) -> Result<PgConnection, Failed> {
+async fn connect_exclusive(options: &Options) -> Result<PgConnection, Failed> {
     let mut connection = connect(options).await?;
-    known(options, look(&mut connection, options).await?)?;
-    match lock::keep_out(&mut connection).await {
+    check_version(options, read_state(&mut connection, options).await?)?;
+    match lock::lock_all(&mut connection).await {
         Ok(true) => Ok(connection),
         Ok(false) => Err(Failed(format!("{options} is in use by another process"))),
         Err(error) => Err(Failed(format!("{options} cannot be locked: {}", text(&error)))),
@@ -167,23 +167,23 @@ async fn alone(options: &Options) -> Result<PgConnection, Failed> {
 }
 
 /// Returns the schema version if this binary supports it, and otherwise the reason.
-pub(crate) fn known(options: &Options, found: Found) -> Result<i64, Failed> {
-    schema::known(options, found, VERSION)
+pub(crate) fn check_version(options: &Options, found: SchemaState) -> Result<i64, Failed> {
+    schema::check_version(options, found, VERSION)
 }
 
 /// Run the migrations, starting at the version that `from` derives from the schema state.
-async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Failed>) -> Result<i64, Failed> {
+async fn migrate(options: &Options, from: impl FnOnce(SchemaState) -> Result<i64, Failed>) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be prepared: {}", text(&error)));
     let mut connection = connect(options).await?;
     let mut transaction = connection.begin().await.map_err(failed)?;
     // If two processes set up the database concurrently, the second waits here and then finds it set up.
     sqlx::query("SELECT pg_advisory_xact_lock($1)").bind(LOCK).execute(&mut *transaction).await.map_err(failed)?;
-    let from = from(look(&mut transaction, options).await?)?;
-    for (_, step) in (0..).zip(STEPS).skip_while(|(version, _)| *version < from) {
+    let from = from(read_state(&mut transaction, options).await?)?;
+    for (_, step) in (0..).zip(MIGRATIONS).skip_while(|(version, _)| *version < from) {
         transaction.execute(step).await.map_err(failed)?;
     }
     if (1..INDEXED).contains(&from) {
-        upgrade::index(&mut Old(&mut transaction), upgrade::RECORDS).await.map_err(failed)?;
+        upgrade::index(&mut UpgradeConnection(&mut transaction), upgrade::RECORDS).await.map_err(failed)?;
     }
     transaction.commit().await.map_err(failed)?;
     let _ = connection.close().await;
@@ -191,27 +191,27 @@ async fn change(options: &Options, from: impl FnOnce(Found) -> Result<i64, Faile
 }
 
 /// Inspect a database on an open connection.
-pub(crate) async fn look(connection: &mut PgConnection, options: &Options) -> Result<Found, Failed> {
+pub(crate) async fn read_state(connection: &mut PgConnection, options: &Options) -> Result<SchemaState, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be read: {}", text(&error)));
-    let look = "SELECT CAST(to_regclass('meridian_schema') IS NOT NULL AS INT)::BIGINT, \
+    let sql = "SELECT CAST(to_regclass('meridian_schema') IS NOT NULL AS INT)::BIGINT, \
                 (SELECT count(*) FROM pg_catalog.pg_class AS c WHERE c.relkind IN ('r', 'p', 'v', 'm', 'S') \
                  AND c.relnamespace = to_regnamespace(current_schema()::text) \
                  AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend AS d \
                  WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'))";
-    let row = sqlx::query(look).fetch_one(&mut *connection).await.map_err(failed)?;
+    let row = sqlx::query(sql).fetch_one(&mut *connection).await.map_err(failed)?;
     let (ours, tables) = (row.integer(0).map_err(failed)?, row.integer(1).map_err(failed)?);
     if ours != Some(1) {
-        return Ok(if tables == Some(0) { Found::Empty } else { Found::Foreign });
+        return Ok(if tables == Some(0) { SchemaState::Empty } else { SchemaState::Foreign });
     }
     let row = sqlx::query("SELECT version FROM meridian_schema").fetch_optional(connection).await.map_err(failed)?;
     let version = row.map(|row| row.integer(0)).transpose().map_err(failed)?;
-    Ok(version.flatten().map_or(Found::Foreign, Found::Ours))
+    Ok(version.flatten().map_or(SchemaState::Foreign, SchemaState::Ours))
 }
 
 async fn connect(options: &Options) -> Result<PgConnection, Failed> {
     let failed = |error: String| Failed(format!("{options} cannot be opened: {error}"));
-    let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
-    let prepared = session::prepare(&mut connection, session::reading(options)).await;
+    let mut connection = errors::connect(&options.connect_options()).await.map_err(failed)?;
+    let prepared = session::prepare(&mut connection, session::pool_settings(options)).await;
     prepared.map_err(|error| failed(text(&error)))?;
     Ok(connection)
 }
@@ -220,9 +220,9 @@ async fn connect(options: &Options) -> Result<PgConnection, Failed> {
 const LOCK: i64 = 0x4d72_646e;
 
 /// A database with the schema of an earlier release.
-struct Old<'c>(&'c mut PgConnection);
+struct UpgradeConnection<'c>(&'c mut PgConnection);
 
-impl upgrade::Old for Old<'_> {
+impl upgrade::UpgradeTarget for UpgradeConnection<'_> {
     async fn records(
         &mut self,
         text: &'static str,

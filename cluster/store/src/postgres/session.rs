@@ -7,19 +7,19 @@ use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
 use super::options::Options;
 
 /// Settings of a pooled session, which reads, or changes data shared by all shards.
-pub(crate) fn reading(options: &Options) -> String {
-    let (timeout, pause) = (options.statement_timeout.as_millis(), options.pause().as_millis());
+pub(crate) fn pool_settings(options: &Options) -> String {
+    let (timeout, pause) = (options.statement_timeout.as_millis(), options.idle_transaction_timeout().as_millis());
     format!(
         "{SETTINGS} SET statement_timeout = {timeout}; SET idle_in_transaction_session_timeout = {pause}; \
          SET tcp_user_timeout = {}",
-        GONE.as_millis()
+        TCP_USER_TIMEOUT.as_millis()
     )
 }
 
 /// Settings of the writer's session.
-pub(crate) fn writing(options: &Options) -> String {
-    let silence = options.silence.as_millis().max(1);
-    format!("{}; {PLANS} SET idle_session_timeout = {silence}", reading(options))
+pub(crate) fn writer_settings(options: &Options) -> String {
+    let silence = options.session_timeout.as_millis().max(1);
+    format!("{}; {PLANS} SET idle_session_timeout = {silence}", pool_settings(options))
 }
 
 /// Apply the settings to a session.
@@ -40,4 +40,4 @@ SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 3; SET tcp_keepalives
 const PLANS: &str = "SET enable_hashjoin = off; SET enable_mergejoin = off; SET plan_cache_mode = force_generic_plan;";
 
 /// How long data sent by the server may remain unacknowledged.
-const GONE: Duration = Duration::from_secs(15);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(15);

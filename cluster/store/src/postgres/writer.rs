@@ -13,20 +13,20 @@ use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, postgres
 use tokio::time::timeout;
 
 use super::{
+    errors::{self, timed_out, unwritten, write_failed},
     lock, look_up,
     options::Options,
     primary, script, session,
     statement::Rows,
-    trouble::{self, silent, unwritten, written},
     value::{Kind, bind_column},
 };
 use crate::{
     Failed,
-    group::{Member, Outcome, Trouble, TroubleKind},
+    group::{Member, Outcome, WriteError, WriteErrorKind},
     plan::{self, Numbers, Plan, View},
     server::{
         primary::Primary,
-        writer::{self, Hand, Session, acquired, wanted},
+        writer::{self, Session, WriteBackend, acquired, range_increments},
     },
     table::{Columns as _, Value, bytes, column},
 };
@@ -38,43 +38,43 @@ pub(crate) struct Writer {
     connection: Option<Session<PgConnection>>,
     numbers: Numbers,
     /// The number of allocated row numbers that are still unused.
-    left: i64,
+    rows_left: i64,
     view: View,
 }
 
 /// The number of row numbers allocated at a time; the increment of the sequence.
-const DRAWN: i64 = 65_536;
+const ROW_BLOCK_SIZE: i64 = 65_536;
 
 /// Maximum attempts for a group whose shards change owner concurrently.
-const TRIES: usize = 4;
+const MAX_ATTEMPTS: usize = 4;
 
 impl Writer {
     pub(crate) fn new(options: Options, primary: Primary) -> Self {
         let numbers = Numbers { row: 0, seq: 0 };
-        Self { options, primary, connection: None, numbers, left: 0, view: View::default() }
+        Self { options, primary, connection: None, numbers, rows_left: 0, view: View::default() }
     }
 
     /// Connect eagerly, so that opening the store fails if that is impossible.
     pub(crate) async fn open(&mut self) -> Result<(), Failed> {
         let options = self.options.clone();
         let opened = writer::connect(self, &options).await;
-        opened.map_err(|trouble| Failed(format!("{} cannot be opened: {}", self.options, trouble.text)))
+        opened.map_err(|error| Failed(format!("{} cannot be opened: {}", self.options, error.text)))
     }
 
     /// Check a group against the view, and write it if the view is still valid.
-    async fn attempt(&mut self, group: &[Member]) -> Result<Option<Vec<Outcome>>, Trouble> {
+    async fn attempt(&mut self, group: &[Member]) -> Result<Option<Vec<Outcome>>, WriteError> {
         self.look_up(group).await?;
         let trees = group.iter().filter_map(Member::transaction).flat_map(|transaction| self.view.trees(transaction));
         let trees = trees.collect::<BTreeSet<_>>();
-        let (patience, connection) = self.connection().await?;
-        let trees = reading(patience, look_up::trees(connection, trees)).await?;
+        let (response_timeout, connection) = self.connection().await?;
+        let trees = read_with_timeout(response_timeout, look_up::trees(connection, trees)).await?;
         let mut plan = Plan::default();
         let mut owned = BTreeMap::new();
         let mut outcomes = Vec::new();
         for transaction in group.iter().filter_map(Member::transaction) {
             let before = self.numbers.row;
             let outcome = plan.admit(&mut self.view, &trees, &mut self.numbers, transaction);
-            self.left -= self.numbers.row - before;
+            self.rows_left -= self.numbers.row - before;
             if outcome != CommitOutcome::ShardOwnershipLost {
                 owned.insert(transaction.shard, transaction.range);
             }
@@ -86,19 +86,19 @@ impl Writer {
         let batch = script::batch(plan);
         let (text, arguments) = batch.statement(&owned, Rows::New);
         let rows = match self.execute(text, arguments).await {
-            Err(trouble) if trouble.kind == TroubleKind::Rows => {
+            Err(trouble) if trouble.kind == WriteErrorKind::InvalidRow => {
                 let (text, arguments) = batch.statement(&owned, Rows::Any);
                 self.execute(text, arguments).await?
             }
             done => done?,
         };
-        let count = rows.first().map(|row| row.integer(0)).transpose().map_err(|error| written(&error))?.flatten();
+        let count = rows.first().map(|row| row.integer(0)).transpose().map_err(|error| write_failed(&error))?.flatten();
         let is_owned = count.is_some_and(|count| usize::try_from(count) == Ok(owned.len()));
         Ok(is_owned.then_some(outcomes))
     }
 
     /// Read the rows that the conditions of a group need and the view does not have.
-    async fn look_up(&mut self, group: &[Member]) -> Result<(), Trouble> {
+    async fn look_up(&mut self, group: &[Member]) -> Result<(), WriteError> {
         let mut shards = BTreeMap::new();
         let mut needed = 0;
         for transaction in group.iter().filter_map(Member::transaction) {
@@ -108,9 +108,9 @@ impl Writer {
                 shards.insert(transaction.shard, range);
             }
         }
-        let (patience, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        reading(patience, look_up::shards(connection, &mut self.view, shards)).await?;
-        let mut wanted = Vec::new();
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        read_with_timeout(response_timeout, look_up::shards(connection, &mut self.view, shards)).await?;
+        let mut missing = Vec::new();
         for transaction in group.iter().filter_map(Member::transaction) {
             let Some(workflow) = plan::workflow(transaction) else { continue };
             let known = self.view.workflows.entry(workflow.clone()).or_default();
@@ -121,55 +121,59 @@ impl Writer {
                     Some(run) => known.entries.contains_key(&run),
                 };
                 if !is_known {
-                    wanted.push((workflow.clone(), run));
+                    missing.push((workflow.clone(), run));
                 }
             }
         }
-        reading(patience, look_up::entries(connection, &mut self.view, &wanted)).await?;
-        self.draw(needed).await
+        read_with_timeout(response_timeout, look_up::entries(connection, &mut self.view, &missing)).await?;
+        self.allocate_rows(needed).await
     }
 
     /// Make sure that at least `needed` row numbers are allocated.
-    async fn draw(&mut self, needed: i64) -> Result<(), Trouble> {
-        if needed <= self.left {
+    async fn allocate_rows(&mut self, needed: i64) -> Result<(), WriteError> {
+        if needed <= self.rows_left {
             return Ok(());
         }
-        if needed > DRAWN {
+        if needed > ROW_BLOCK_SIZE {
             let text = format!("a group of writes needs too many rows: {needed}");
-            return Err(Trouble { text, kind: TroubleKind::World, reconnect: false });
+            return Err(WriteError { text, kind: WriteErrorKind::Environment, reconnect: false });
         }
-        let (patience, connection) = self.connection().await?;
-        let drawn = sqlx::query("SELECT nextval('row_number')").fetch_one(connection);
-        let row = reading(patience, drawn).await?;
+        let (response_timeout, connection) = self.connection().await?;
+        let next_block = sqlx::query("SELECT nextval('row_number')").fetch_one(connection);
+        let row = read_with_timeout(response_timeout, next_block).await?;
         self.numbers.row = column::<i64>(&row, 0).map_err(|error| unwritten(&error))? - 1;
-        self.left = DRAWN;
+        self.rows_left = ROW_BLOCK_SIZE;
         Ok(())
     }
 
     /// Execute one autocommitted write.
-    async fn execute(&mut self, text: String, arguments: PgArguments) -> Result<Vec<sqlx::postgres::PgRow>, Trouble> {
-        let (patience, connection) = self.connection().await?;
+    async fn execute(
+        &mut self,
+        text: String,
+        arguments: PgArguments,
+    ) -> Result<Vec<sqlx::postgres::PgRow>, WriteError> {
+        let (response_timeout, connection) = self.connection().await?;
         // Fetch all rows: the commit follows the last one.
         let done = sqlx::query_with(AssertSqlSafe(text), arguments).fetch_all(connection);
-        match timeout(patience, done).await {
-            Ok(done) => done.map_err(|error| written(&error)),
-            Err(_) => Err(silent(TroubleKind::Unknown)),
+        match timeout(response_timeout, done).await {
+            Ok(done) => done.map_err(|error| write_failed(&error)),
+            Err(_) => Err(timed_out(WriteErrorKind::Unknown)),
         }
     }
 
-    async fn connection(&mut self) -> Result<(Duration, &mut PgConnection), Trouble> {
+    async fn connection(&mut self) -> Result<(Duration, &mut PgConnection), WriteError> {
         connect(&mut self.connection, &self.options, &self.primary).await
     }
 }
 
-impl Hand for Writer {
-    async fn acquire(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
-        let times = wanted(group);
-        let ids: Vec<_> = times.keys().map(|shard| Value::Integer(shard.0.into())).collect();
-        let times: Vec<_> = times.values().copied().map(Value::Integer).collect();
+impl WriteBackend for Writer {
+    async fn acquire(&mut self, group: &[Member]) -> Result<Vec<Outcome>, WriteError> {
+        let increments = range_increments(group);
+        let ids: Vec<_> = increments.keys().map(|shard| Value::Integer(shard.0.into())).collect();
+        let increments: Vec<_> = increments.values().copied().map(Value::Integer).collect();
         let mut arguments = PgArguments::default();
         bind_column(&mut arguments, Kind::Integer, ids.iter());
-        bind_column(&mut arguments, Kind::Integer, times.iter());
+        bind_column(&mut arguments, Kind::Integer, increments.iter());
         let rows = self.execute(ACQUIRE.into(), arguments).await?;
         self.view.workflows.clear();
         let mut taken = BTreeMap::new();
@@ -182,8 +186,8 @@ impl Hand for Writer {
         Ok(acquired(group, &taken))
     }
 
-    async fn commit(&mut self, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
-        for _ in 0..TRIES {
+    async fn commit(&mut self, group: &[Member]) -> Result<Vec<Outcome>, WriteError> {
+        for _ in 0..MAX_ATTEMPTS {
             if let Some(outcomes) = self.attempt(group).await? {
                 return Ok(outcomes);
             }
@@ -191,19 +195,19 @@ impl Hand for Writer {
             self.view = View::default();
         }
         let text = "shards of the group keep changing owner".into();
-        Err(Trouble { text, kind: TroubleKind::World, reconnect: false })
+        Err(WriteError { text, kind: WriteErrorKind::Environment, reconnect: false })
     }
 
-    async fn beat(&mut self) -> Result<(), Trouble> {
-        let (patience, connection) = self.connection().await?;
-        reading(patience, connection.execute("SELECT 1")).await.map(drop)
+    async fn heartbeat(&mut self) -> Result<(), WriteError> {
+        let (response_timeout, connection) = self.connection().await?;
+        read_with_timeout(response_timeout, connection.execute("SELECT 1")).await.map(drop)
     }
 
-    fn forget(&mut self, reconnect: bool) {
+    fn invalidate(&mut self, reconnect: bool) {
         self.view = View::default();
         if reconnect {
             self.connection = None;
-            self.primary.doubt();
+            self.primary.distrust_connections();
         }
     }
 
@@ -213,7 +217,7 @@ impl Hand for Writer {
 
     async fn close(mut self) {
         if let Some(session) = self.connection.take() {
-            let _ = timeout(self.options.patience(), session.connection.close()).await;
+            let _ = timeout(self.options.response_timeout(), session.connection.close()).await;
         }
     }
 }
@@ -223,29 +227,32 @@ async fn connect<'c>(
     slot: &'c mut Option<Session<PgConnection>>,
     options: &Options,
     primary: &Primary,
-) -> Result<(Duration, &'c mut PgConnection), Trouble> {
-    let session = match slot.take().and_then(|session| session.again(options)) {
+) -> Result<(Duration, &'c mut PgConnection), WriteError> {
+    let session = match slot.take().and_then(|session| session.reuse(options)) {
         Some(session) => session,
         None => {
-            let refused = |text| Trouble { text, kind: TroubleKind::World, reconnect: true };
+            let refused = |text| WriteError { text, kind: WriteErrorKind::Environment, reconnect: true };
             let failed = |text| refused(format!("the database request failed: {text}"));
-            let mut connection = trouble::connect(&options.connecting()).await.map_err(failed)?;
-            let settings = session::writing(options);
-            reading(options.patience(), session::prepare(&mut connection, settings)).await?;
-            let found = reading(options.patience(), primary::find(&mut connection)).await?;
+            let mut connection = errors::connect(&options.connect_options()).await.map_err(failed)?;
+            let settings = session::writer_settings(options);
+            read_with_timeout(options.response_timeout(), session::prepare(&mut connection, settings)).await?;
+            let found = read_with_timeout(options.response_timeout(), primary::identify(&mut connection)).await?;
             primary.admit(found).map_err(|why| refused(format!("the database cannot be used: {why}")))?;
             lock::join(&mut connection, options).await?;
             Session::new(connection)
         }
     };
-    Ok((options.patience(), &mut slot.insert(session).connection))
+    Ok((options.response_timeout(), &mut slot.insert(session).connection))
 }
 
 /// Await a read, with a timeout.
-async fn reading<T>(patience: Duration, read: impl Future<Output = Result<T, sqlx::Error>>) -> Result<T, Trouble> {
-    match timeout(patience, read).await {
+async fn read_with_timeout<T>(
+    response_timeout: Duration,
+    read: impl Future<Output = Result<T, sqlx::Error>>,
+) -> Result<T, WriteError> {
+    match timeout(response_timeout, read).await {
         Ok(read) => read.map_err(|error| unwritten(&error)),
-        Err(_) => Err(silent(TroubleKind::World)),
+        Err(_) => Err(timed_out(WriteErrorKind::Environment)),
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::Select;
 use crate::{
-    table::attribute::PLAIN,
+    table::attribute::DEFAULT_ATTRIBUTES,
     visibility::{
         filter::{Attribute, Comparison, Condition, Field, Value},
         index::{after, bounds, entries, key},
@@ -21,13 +21,13 @@ pub(super) enum Keys {
 }
 
 impl Keys {
-    /// Whether runs with the attributes [`PLAIN`] have one of these keys. Such runs are not in the index.
-    fn are_of_plain(&self, field: &Field) -> bool {
+    /// Whether runs with the attributes [`DEFAULT_ATTRIBUTES`] have one of these keys. Such runs are not in the index.
+    fn match_default_attributes(&self, field: &Field) -> bool {
         let has = |key: &Bytes| match self {
             Self::Each(keys) => keys.contains(key),
             Self::Range(first, end) => first <= key && key < end,
         };
-        entries(&Bytes::from_static(PLAIN)).iter().any(|(name, key)| **name == *field.name && has(key))
+        entries(&Bytes::from_static(DEFAULT_ATTRIBUTES)).iter().any(|(name, key)| **name == *field.name && has(key))
     }
 }
 
@@ -80,7 +80,7 @@ fn next(key: &[u8]) -> Bytes {
 /// The indexes of the conjuncts that can use the attribute index, those with the fewest keys first.
 pub(super) fn candidates(conditions: &[&Condition]) -> Vec<usize> {
     let width = |at: usize| match keys(conditions[at]) {
-        Some((field, keys)) if keys.are_of_plain(field) => None,
+        Some((field, keys)) if keys.match_default_attributes(field) => None,
         Some((_, Keys::Each(keys))) => Some((0, keys.len())),
         Some((_, Keys::Range(..))) => Some((1, 0)),
         None => None,
@@ -91,7 +91,7 @@ pub(super) fn candidates(conditions: &[&Condition]) -> Vec<usize> {
 }
 
 /// Maximum number of keys counted to compare selectivity. Equal to the maximum page size.
-const COUNTED: usize = 1000;
+const MAX_COUNTED_KEYS: usize = 1000;
 
 impl Select {
     /// Select the visibility keys of the runs with these keys, as `i`. Uses the index, so other runs are not read.
@@ -100,36 +100,36 @@ impl Select {
             // A run has each key at most once, so the index range is the result.
             Keys::Each(one) if one.len() == 1 => {
                 self.text.push_str("FROM attribute AS i ");
-                self.visible();
+                self.join_visibility();
                 self.text.push_str(" WHERE i.namespace = ");
                 self.bind_id(namespace);
-                self.named(field, keys, "i");
+                self.match_attribute(field, keys, "i");
             }
             _ => {
                 self.text
                     .push_str("FROM (SELECT DISTINCT a.namespace, a.closed, a.started, a.run FROM attribute AS a ");
                 self.text.push_str("WHERE a.namespace = ");
                 self.bind_id(namespace);
-                self.named(field, keys, "a");
+                self.match_attribute(field, keys, "a");
                 self.text.push_str(") AS i ");
-                self.visible();
+                self.join_visibility();
                 self.text.push_str(" WHERE i.namespace = ");
                 self.bind_id(namespace);
             }
         }
     }
 
-    /// Select `at` and the number of runs with these keys, capped at [`COUNTED`].
-    pub(super) fn width(&mut self, namespace: &[u8; 16], at: usize, field: &Field, keys: &Keys) {
+    /// Select `at` and the number of runs with these keys, capped at [`MAX_COUNTED_KEYS`].
+    pub(super) fn count_matches(&mut self, namespace: &[u8; 16], at: usize, field: &Field, keys: &Keys) {
         self.text
             .push_str(&format!("SELECT CAST({at} AS BIGINT), count(*) FROM (SELECT 1 AS one FROM attribute AS a "));
         self.text.push_str("WHERE a.namespace = ");
         self.bind_id(namespace);
-        self.named(field, keys, "a");
-        self.text.push_str(&format!(" LIMIT {COUNTED}) AS some{at}"));
+        self.match_attribute(field, keys, "a");
+        self.text.push_str(&format!(" LIMIT {MAX_COUNTED_KEYS}) AS some{at}"));
     }
 
-    fn visible(&mut self) {
+    fn join_visibility(&mut self) {
         let join = self.dialect.join;
         self.text.push_str(&format!(
             "{join} visibility AS v \
@@ -137,30 +137,30 @@ impl Select {
         ));
     }
 
-    fn named(&mut self, field: &Field, keys: &Keys, table: &str) {
+    fn match_attribute(&mut self, field: &Field, keys: &Keys, table: &str) {
         self.text.push_str(&format!(" AND {table}.name = "));
         self.bind(&*field.name);
         self.text.push_str(" AND ");
-        self.among(keys, table);
+        self.match_keys(keys, table);
     }
 
     /// Whether a run has one of these keys. If it lacks the attribute, the result is null, or false for a multi-valued
     /// attribute.
     pub(super) fn has(&mut self, field: &Field, keys: &Keys) {
         self.text.push('(');
-        self.is_plain_or(field, keys);
+        self.or_default_attributes(field, keys);
         self.text.push_str("coalesce((SELECT max(CASE WHEN ");
-        self.among(keys, "a");
+        self.match_keys(keys, "a");
         self.text.push_str(" THEN 1 ELSE 0 END) ");
         self.of_run(field);
-        let is_plural = Attribute::Field(field.clone()).is_plural();
+        let is_plural = Attribute::Field(field.clone()).is_multi_valued();
         self.text.push_str(if is_plural { "), 0) = 1)" } else { "), NULL) = 1)" });
     }
 
-    fn is_plain_or(&mut self, field: &Field, keys: &Keys) {
-        if keys.are_of_plain(field) {
+    fn or_default_attributes(&mut self, field: &Field, keys: &Keys) {
+        if keys.match_default_attributes(field) {
             self.text.push_str("v.search = ");
-            self.bind(Bytes::from_static(PLAIN));
+            self.bind(Bytes::from_static(DEFAULT_ATTRIBUTES));
             self.text.push_str(" OR ");
         }
     }
@@ -169,7 +169,7 @@ impl Select {
     pub(super) fn lacks(&mut self, field: &Field) {
         let (first, end) = bounds(field.kind);
         self.text.push_str("NOT (");
-        self.is_plain_or(field, &Keys::Range(first, end));
+        self.or_default_attributes(field, &Keys::Range(first, end));
         self.text.push_str("EXISTS (SELECT 1 ");
         self.of_run(field);
         self.text.push_str("))");
@@ -187,7 +187,7 @@ impl Select {
     /// Select the keys of one attribute of the current row's run. The name is inside a `CASE` so that the database
     /// looks up the run first: without statistics, it would start with the name.
     fn of_run(&mut self, field: &Field) {
-        let run = self.place;
+        let run = self.key_table;
         self.text.push_str(&format!(
             "FROM attribute AS a WHERE a.namespace = {run}.namespace AND a.closed = {run}.closed \
              AND a.started = {run}.started AND a.run = {run}.run AND CASE WHEN a.name = "
@@ -195,11 +195,11 @@ impl Select {
         self.bind(&*field.name);
         self.text.push_str(" THEN ");
         let (first, end) = bounds(field.kind);
-        self.among(&Keys::Range(first, end), "a");
+        self.match_keys(&Keys::Range(first, end), "a");
         self.text.push_str(" ELSE FALSE END");
     }
 
-    fn among(&mut self, keys: &Keys, table: &str) {
+    fn match_keys(&mut self, keys: &Keys, table: &str) {
         match keys {
             Keys::Each(keys) => {
                 self.text.push_str(&format!("{table}.value IN ("));

@@ -34,8 +34,8 @@ pub(crate) struct Statement {
 }
 
 /// A statement that measures the selectivity of the conditions on search attributes, if there is a choice between
-/// several. Each row is a condition's index and its number of matching runs, for [`narrowest`].
-pub(crate) fn widths(dialect: &'static Dialect, namespace: NamespaceId, query: &Query) -> Option<Statement> {
+/// several. Each row is a condition's index and its number of matching runs, for [`most_selective`].
+pub(crate) fn selectivity_query(dialect: &'static Dialect, namespace: NamespaceId, query: &Query) -> Option<Statement> {
     let conditions = conditions(query);
     let candidates = field::candidates(&conditions);
     if candidates.len() < 2 || query.condition.as_ref().and_then(Condition::workflow_id).is_some() {
@@ -45,14 +45,14 @@ pub(crate) fn widths(dialect: &'static Dialect, namespace: NamespaceId, query: &
     for at in candidates {
         let (field, keys) = field::keys(conditions[at]).expect("a candidate has keys");
         select.text.push_str(if select.text.is_empty() { "" } else { " UNION ALL " });
-        select.width(namespace.as_bytes(), at, field, &keys);
+        select.count_matches(namespace.as_bytes(), at, field, &keys);
     }
     Some(Statement { text: select.text, values: select.values })
 }
 
 /// The index of the condition that the fewest runs match.
-pub(crate) fn narrowest(widths: &[(i32, i64)]) -> Option<usize> {
-    widths.iter().min_by_key(|(_, runs)| *runs).and_then(|(at, _)| usize::try_from(*at).ok())
+pub(crate) fn most_selective(counts: &[(i32, i64)]) -> Option<usize> {
+    counts.iter().min_by_key(|(_, runs)| *runs).and_then(|(at, _)| usize::try_from(*at).ok())
 }
 
 /// The query's conjuncts, flattened, so that neither parentheses nor conditions added by the server prevent use of the
@@ -90,7 +90,7 @@ pub(crate) fn list(
         select.sort_key(order);
         select.text.push_str(if order.descending { " DESC, " } else { ", " });
     }
-    let run = select.place;
+    let run = select.key_table;
     select.text.push_str(&format!("{run}.closed DESC, {run}.started DESC, {run}.run DESC LIMIT "));
     select.bind(i64::try_from(page_size).unwrap_or(i64::MAX).saturating_add(1));
     Ok(Statement { text: select.text, values: select.values })
@@ -119,12 +119,12 @@ struct Select {
     values: Values,
     /// The table that supplies a run's visibility key: `v`, or `i` if the runs come from the attribute index. The other
     /// table is read only for matching runs.
-    place: &'static str,
+    key_table: &'static str,
 }
 
 impl Select {
     fn new(dialect: &'static Dialect, text: String) -> Self {
-        Self { dialect, text, values: Values::default(), place: "v" }
+        Self { dialect, text, values: Values::default(), key_table: "v" }
     }
 
     /// Bind a value here.
@@ -159,7 +159,7 @@ impl Select {
             }
             (None, Some(first)) => {
                 let (field, keys) = field::keys(conditions.remove(first)).expect("a candidate has keys");
-                self.place = "i";
+                self.key_table = "i";
                 self.indexed(namespace.as_bytes(), field, &keys);
             }
             (None, None) => {
@@ -260,7 +260,7 @@ impl Select {
     /// Append the condition that selects the runs after `after` in the query's order.
     fn after(&mut self, query: &Query, after: &After, at: usize) {
         let (Some(order), Some(key)) = (query.order_by.get(at), after.keys.get(at)) else {
-            let run = self.place;
+            let run = self.key_table;
             self.text.push_str(&format!("({run}.closed, {run}.started, {run}.run) < ("));
             self.bind(after.closed);
             self.text.push_str(", ");
@@ -350,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn lists_by_an_attribute_read_the_runs_that_have_it() {
         let mut connection = SqliteConnectOptions::new().in_memory(true).connect().await.expect("opens");
-        for step in sqlite::schema::STEPS {
+        for step in sqlite::schema::MIGRATIONS {
             connection.execute(step).await.expect("prepared");
         }
         let registered: BTreeMap<_, _> = [("Keyword01", "Colour"), ("Int01", "Size")]

@@ -4,7 +4,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rustls::RootCertStore;
 
 /// The system's CAs, in PEM. Unparsable ones are left out, because sqlx would reject the whole list.
-pub(crate) fn of_system() -> Vec<u8> {
+pub(crate) fn system_roots() -> Vec<u8> {
     let all = rustls_native_certs::load_native_certs().certs.into_iter();
     let usable = all.filter(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
     let pem = |der| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));

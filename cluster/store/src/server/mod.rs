@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fmt, future::Future};
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use tokio::sync::{mpsc, oneshot};
@@ -23,7 +23,7 @@ pub(crate) mod primary;
 mod read;
 pub(crate) mod schema;
 pub(crate) mod shared;
-pub(crate) mod whole;
+pub(crate) mod snapshot;
 pub(crate) mod writer;
 
 use self::writer::Never;
@@ -33,10 +33,10 @@ pub use self::{
     primary::Fence,
 };
 use crate::{
-    Answer, ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
-    group::{Job, Trouble},
-    page::{HISTORY_BYTES, Wanted},
+    ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
+    NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
+    group::{Job, WriteError},
+    page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     reads,
     select::{Dialect, Statement},
     table::{Columns, Malformed, Values},
@@ -55,7 +55,7 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
     const DIALECT: &'static Dialect;
 
     /// Read rows with one statement, which sees a consistent snapshot.
-    fn ask<T: Send>(
+    fn query<T: Send>(
         &self,
         text: &'static str,
         values: Values,
@@ -70,7 +70,7 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<T>, Unavailable>> + Send;
 
     /// Begin a transaction.
-    fn begin(&self) -> impl Future<Output = Result<Self::Connection, Trouble>> + Send;
+    fn begin(&self) -> impl Future<Output = Result<Self::Connection, WriteError>> + Send;
 
     /// Close all connections.
     fn close(&self) -> impl Future<Output = ()> + Send;
@@ -82,21 +82,21 @@ pub(crate) trait Connection: Send {
     type Row: Columns;
 
     /// Read rows.
-    fn ask<T: Send>(
+    fn query<T: Send>(
         &mut self,
         text: &'static str,
         values: Values,
         read: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
-    ) -> impl Future<Output = Result<Vec<T>, Trouble>> + Send;
+    ) -> impl Future<Output = Result<Vec<T>, WriteError>> + Send;
 
     /// Execute a statement. Returns the number of affected rows.
-    fn execute(&mut self, text: &'static str, values: Values) -> impl Future<Output = Result<u64, Trouble>> + Send;
+    fn execute(&mut self, text: &'static str, values: Values) -> impl Future<Output = Result<u64, WriteError>> + Send;
 
     /// Send a statement as text, because it cannot be prepared.
-    fn command(&mut self, text: &'static str) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn command(&mut self, text: &'static str) -> impl Future<Output = Result<(), WriteError>> + Send;
 
     /// Commit the transaction.
-    fn commit(self) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn commit(self) -> impl Future<Output = Result<(), WriteError>> + Send;
 
     /// Roll the transaction back.
     fn roll_back(self) -> impl Future<Output = ()> + Send;
@@ -107,12 +107,12 @@ pub(crate) trait Connection: Send {
 pub struct ServerStore<D> {
     jobs: mpsc::Sender<Job<Never>>,
     database: D,
-    life: Life,
+    store_incarnation: StoreIncarnation,
 }
 
 impl<D> ServerStore<D> {
-    pub(crate) fn new(jobs: mpsc::Sender<Job<Never>>, database: D, life: Life) -> Self {
-        Self { jobs, database, life }
+    pub(crate) fn new(jobs: mpsc::Sender<Job<Never>>, database: D, store_incarnation: StoreIncarnation) -> Self {
+        Self { jobs, database, store_incarnation }
     }
 }
 
@@ -123,12 +123,12 @@ impl<D> fmt::Debug for ServerStore<D> {
 }
 
 impl<D: Database> Store for ServerStore<D> {
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         Box::pin(reads::commit(&self.jobs, transaction))
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
-        Box::pin(reads::load(&self.database, &self.jobs, self.life, shard, load))
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
+        Box::pin(reads::load(&self.database, &self.jobs, self.store_incarnation, shard, load))
     }
 
     fn read_history<'a>(
@@ -139,9 +139,9 @@ impl<D: Database> Store for ServerStore<D> {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
-        Box::pin(read::history(&self.database, workflow, branch, wanted))
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
+        Box::pin(read::history(&self.database, workflow, branch, request))
     }
 
     fn read_history_reverse<'a>(
@@ -152,9 +152,9 @@ impl<D: Database> Store for ServerStore<D> {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
-        Box::pin(read::history_reverse(&self.database, workflow, branch, wanted))
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
+        Box::pin(read::history_reverse(&self.database, workflow, branch, request))
     }
 
     fn list<'a>(
@@ -163,11 +163,15 @@ impl<D: Database> Store for ServerStore<D> {
         query: &'a Query,
         page_size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         Box::pin(reads::list(&self.database, namespace, query, page_size, token))
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         Box::pin(reads::count(&self.database, namespace, query))
     }
 
@@ -176,15 +180,15 @@ impl<D: Database> Store for ServerStore<D> {
         namespace: NamespaceId,
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         Box::pin(read::scan(&self.database, namespace, after, limit))
     }
 
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(shared::namespaces(&self.database))
     }
 
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>> {
         Box::pin(shared::namespace(&self.database, id))
     }
 
@@ -193,35 +197,35 @@ impl<D: Database> Store for ServerStore<D> {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
         Box::pin(shared::write_namespaces(&self.database, expected, writes, publish))
     }
 
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(shared::publish(&self.database, messages))
     }
 
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
         Box::pin(shared::published(&self.database, after, limit))
     }
 
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(shared::last_published(&self.database))
     }
 
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>> {
         Box::pin(shared::published_acks(&self.database))
     }
 
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
         Box::pin(shared::ack_published(&self.database, cluster, id))
     }
 
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(shared::forget_published(&self.database, id))
     }
 
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>> {
         Box::pin(shared::clusters(&self.database))
     }
 
@@ -230,11 +234,11 @@ impl<D: Database> Store for ServerStore<D> {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         Box::pin(shared::put_cluster(&self.database, name, expected, record))
     }
 
-    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         Box::pin(shared::document(&self.database, name))
     }
 
@@ -243,35 +247,35 @@ impl<D: Database> Store for ServerStore<D> {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         Box::pin(shared::put_document(&self.database, name, expected, record))
     }
 
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         Box::pin(shared::delete_cluster(&self.database, name))
     }
 
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         Box::pin(shared::members(&self.database))
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(shared::put_member(&self.database, member))
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(shared::remove_members(&self.database, ids))
     }
 
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        Box::pin(std::future::ready(Ok(self.life)))
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
+        Box::pin(std::future::ready(Ok(self.store_incarnation)))
     }
 
-    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
+    fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         Box::pin(shared::begin_incarnation(&self.database, fresh))
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             let (done, closed) = oneshot::channel();
             if self.jobs.send(Job::Close(done)).await.is_ok() {

@@ -9,7 +9,7 @@ use super::Fence;
 pub struct Options<C> {
     pub(crate) connect: C,
     /// The address for messages, without the password.
-    shown: String,
+    display_address: String,
     /// Maximum number of connections of this process, including the writer's. At least 2.
     pub max_connections: u32,
     /// Maximum age of a connection; `None`: unlimited.
@@ -18,7 +18,7 @@ pub struct Options<C> {
     pub statement_timeout: Duration,
     /// How long a writer may be idle before the server ends its session and releases its locks. A live writer sends a
     /// heartbeat well before that.
-    pub silence: Duration,
+    pub session_timeout: Duration,
     /// Whether no other process may have the database open. Hosts that share shards do not set this.
     pub exclusive: bool,
     /// What to do when another server becomes the primary; `None`: the store continues on it.
@@ -30,11 +30,11 @@ impl<C> Options<C> {
     pub(crate) fn at(connect: C, database: &str, place: &str) -> Self {
         Self {
             connect,
-            shown: format!("database {database} at {place}"),
+            display_address: format!("database {database} at {place}"),
             max_connections: MAX_CONNECTIONS,
             max_lifetime: None,
             statement_timeout: STATEMENT_TIMEOUT,
-            silence: SILENCE,
+            session_timeout: SESSION_TIMEOUT,
             exclusive: false,
             fence: None,
         }
@@ -42,26 +42,26 @@ impl<C> Options<C> {
 
     /// How long to wait for a response. Somewhat longer than the statement timeout, so that a healthy server reports
     /// the timeout itself.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn response_timeout(&self) -> Duration {
         self.statement_timeout + GRACE
     }
 
     /// How long a session may be idle within a transaction. Somewhat shorter than other sessions wait for its locks, so
     /// that they get the locks if its machine disappears.
-    pub(crate) fn pause(&self) -> Duration {
+    pub(crate) fn idle_transaction_timeout(&self) -> Duration {
         self.statement_timeout * 4 / 5
     }
 }
 
 impl<C> fmt::Display for Options<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.display_address)
     }
 }
 
 impl<C> fmt::Debug for Options<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Options").field(&self.shown).finish()
+        f.debug_tuple("Options").field(&self.display_address).finish()
     }
 }
 
@@ -72,7 +72,7 @@ const MAX_CONNECTIONS: u32 = 20;
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A machine that disappears holds its locks for at most this long. A shorter pause has no effect.
-const SILENCE: Duration = Duration::from_secs(15);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Allowance for the transit time of a response; see [`Options::patience`].
+/// Allowance for the transit time of a response; see [`Options::response_timeout`].
 const GRACE: Duration = Duration::from_secs(5);

@@ -18,21 +18,21 @@ use crate::table::counter::Counter;
 #[derive(Clone)]
 pub struct Fence {
     /// The minimum store incarnation, which applies even if the database does not know that it was replaced.
-    pub first_life: i64,
+    pub min_store_incarnation: i64,
     /// Called once, when a connection leads to another primary.
     pub replaced: Arc<dyn Fn() + Send + Sync>,
 }
 
 /// The role and fingerprints of the server behind a connection.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct ServerInfo {
     pub(crate) is_standby: bool,
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) fingerprints: Vec<Fingerprint>,
 }
 
 /// A number that differs in a copy of the database.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct Fingerprint {
     /// The counter that stores the fingerprint.
     pub(crate) counter: Counter,
     /// `None`: the server does not provide it. 0: the object that it derives from is missing.
@@ -41,12 +41,12 @@ pub(crate) struct Mark {
     pub(crate) is_fallback: bool,
 }
 
-/// Whether `marks` identify a different database than the earlier fingerprints that `before` returns.
-pub(crate) fn is_copy(marks: &[Mark], before: impl Fn(Counter) -> Option<i64>) -> bool {
+/// Whether `fingerprints` identify a different database than the earlier fingerprints that `before` returns.
+pub(crate) fn is_copy(fingerprints: &[Fingerprint], before: impl Fn(Counter) -> Option<i64>) -> bool {
     let mut was_compared = false;
-    marks.iter().any(|mark| {
-        let is_needless = mark.is_fallback && was_compared;
-        let both = before(mark.counter).filter(|before| *before != 0).zip(mark.value);
+    fingerprints.iter().any(|fingerprint| {
+        let is_needless = fingerprint.is_fallback && was_compared;
+        let both = before(fingerprint.counter).filter(|before| *before != 0).zip(fingerprint.value);
         was_compared = both.is_some();
         !is_needless && both.is_some_and(|(before, now)| before != now)
     })
@@ -62,10 +62,10 @@ pub(crate) struct Primary {
 #[derive(Default)]
 struct State {
     /// The fingerprints that the first connection found.
-    marks: Option<Vec<Mark>>,
+    fingerprints: Option<Vec<Fingerprint>>,
     is_replaced: bool,
     /// When the writer last lost its connection.
-    doubted: Option<Instant>,
+    disconnected_at: Option<Instant>,
 }
 
 impl Primary {
@@ -74,15 +74,15 @@ impl Primary {
     }
 
     /// Check a new connection.
-    pub(crate) fn admit(&self, found: Found) -> Result<(), &'static str> {
+    pub(crate) fn admit(&self, found: ServerInfo) -> Result<(), &'static str> {
         if found.is_standby {
             return Err(STANDBY);
         }
         let mut state = self.lock();
-        let first = state.marks.get_or_insert_with(|| found.marks.clone());
+        let first = state.fingerprints.get_or_insert_with(|| found.fingerprints.clone());
         let Some(fence) = &self.fence else { return Ok(()) };
-        let before = |counter| first.iter().find(|mark| mark.counter == counter)?.value;
-        if is_copy(&found.marks, before) && !std::mem::replace(&mut state.is_replaced, true) {
+        let before = |counter| first.iter().find(|fingerprint| fingerprint.counter == counter)?.value;
+        if is_copy(&found.fingerprints, before) && !std::mem::replace(&mut state.is_replaced, true) {
             (fence.replaced)();
         }
         if state.is_replaced { Err(REPLACED) } else { Ok(()) }
@@ -90,24 +90,24 @@ impl Primary {
 
     /// Record that the writer lost its connection. Older connections may lead to a server that has stopped being the
     /// primary.
-    pub(crate) fn doubt(&self) {
-        self.lock().doubted = Some(Instant::now());
+    pub(crate) fn distrust_connections(&self) {
+        self.lock().disconnected_at = Some(Instant::now());
     }
 
     /// Whether a connection of this age may still be used.
     pub(crate) fn trusts(&self, age: Duration) -> bool {
         let state = self.lock();
-        !state.is_replaced && state.doubted.is_none_or(|doubted| age < doubted.elapsed())
+        !state.is_replaced && state.disconnected_at.is_none_or(|disconnected_at| age < disconnected_at.elapsed())
     }
 
     /// The fingerprints of the database, once a connection has been admitted.
-    pub(crate) fn marks(&self) -> Vec<Mark> {
-        self.lock().marks.clone().unwrap_or_default()
+    pub(crate) fn fingerprints(&self) -> Vec<Fingerprint> {
+        self.lock().fingerprints.clone().unwrap_or_default()
     }
 
     /// The minimum store incarnation.
-    pub(crate) fn first_life(&self) -> i64 {
-        self.fence.as_ref().map_or(1, |fence| fence.first_life)
+    pub(crate) fn min_store_incarnation(&self) -> i64 {
+        self.fence.as_ref().map_or(1, |fence| fence.min_store_incarnation)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -127,9 +127,9 @@ mod tests {
     #[test]
     fn a_fallback_counts_only_where_the_mark_before_it_says_nothing() {
         let check = |before: [Option<i64>; 3], now, expected| {
-            let noted = marks(before);
-            let before = |counter| noted.iter().find(|mark| mark.counter == counter)?.value;
-            assert_eq!(is_copy(&marks(now), before), expected, "{noted:?} {now:?}");
+            let noted = fingerprints(before);
+            let before = |counter| noted.iter().find(|fingerprint| fingerprint.counter == counter)?.value;
+            assert_eq!(is_copy(&fingerprints(now), before), expected, "{noted:?} {now:?}");
         };
         let known = [Some(1), Some(2), Some(3)];
         check(known, known, false);
@@ -147,15 +147,21 @@ mod tests {
         let calls = Arc::new(AtomicU32::new(0));
         let counted = calls.clone();
         let replaced = Arc::new(move || _ = counted.fetch_add(1, Ordering::Relaxed));
-        let primary = Primary::new(Some(Fence { first_life: 1, replaced }));
-        let admit = |value, is_standby| primary.admit(Found { is_standby, marks: marks([Some(value), None, None]) });
+        let primary = Primary::new(Some(Fence { min_store_incarnation: 1, replaced }));
+        let admit = |value, is_standby| {
+            primary.admit(ServerInfo { is_standby, fingerprints: fingerprints([Some(value), None, None]) })
+        };
         assert_eq!([admit(2, true), admit(1, false), admit(1, false)], [Err(STANDBY), Ok(()), Ok(())]);
         assert_eq!([admit(2, false), admit(2, false), admit(1, false)], [Err(REPLACED); 3]);
         assert_eq!((calls.load(Ordering::Relaxed), primary.trusts(Duration::ZERO)), (1, false));
     }
 
-    fn marks([sign, place, server]: [Option<i64>; 3]) -> Vec<Mark> {
-        let mark = |counter, value, is_fallback| Mark { counter, value, is_fallback };
-        vec![mark(Counter::Sign, sign, false), mark(Counter::Place, place, true), mark(Counter::Server, server, false)]
+    fn fingerprints([sign, place, server]: [Option<i64>; 3]) -> Vec<Fingerprint> {
+        let fingerprint = |counter, value, is_fallback| Fingerprint { counter, value, is_fallback };
+        vec![
+            fingerprint(Counter::SecondFingerprint, sign, false),
+            fingerprint(Counter::Fingerprint, place, true),
+            fingerprint(Counter::ServerFingerprint, server, false),
+        ]
     }
 }

@@ -12,11 +12,11 @@ use replicator_types::{
 use super::Database;
 use crate::{
     HistoryError, HistoryPage, ScannedRun, Unavailable,
-    page::{self, Wanted},
+    page::{self, PageRequest},
     reads::Reads,
     select::{Dialect, Statement},
     stored_task,
-    table::{self, Key as _, Malformed, Values, bytes, column, item, name, node::Found, sixteen},
+    table::{self, Key as _, Malformed, Values, bytes, column, id_bytes, item, name, node::StoredNode},
 };
 
 /// Selects a run's record, start item and other items, and, when the current run is requested, whether the workflow has
@@ -74,9 +74,9 @@ impl<D: Database> Reads for D {
         &self,
         workflow: &WorkflowKey,
         branch: &Branch,
-        wanted: Wanted,
+        request: PageRequest,
     ) -> impl Future<Output = Result<HistoryPage, HistoryError>> + Send {
-        history(self, workflow, branch, wanted)
+        history(self, workflow, branch, request)
     }
 
     fn filtered<T: Send>(
@@ -108,32 +108,32 @@ async fn find<D: Database>(
     let mut values = Values::default();
     name::Key { workflow: workflow.clone(), run }.bind(&mut values);
     let (mut found, mut items, mut has_runs) = (None, Vec::new(), false);
-    let rows = database.ask(RUN, values, |row| {
+    let rows = database.query(RUN, values, |row| {
         Ok(match column::<i64>(row, 0)? {
             0 => {
-                let run = RunKey { workflow: workflow.clone(), run: RunId::from_bytes(sixteen(row, 1)?) };
+                let run = RunKey { workflow: workflow.clone(), run: RunId::from_bytes(id_bytes(row, 1)?) };
                 let (record, state) = (RecordVersion(column(row, 2)?), bytes(row, 5)?);
-                Piece::Run(StoredRun { run, record, state, items: Vec::new() })
+                RunRow::Run(StoredRun { run, record, state, items: Vec::new() })
             }
-            1 => Piece::Item(item::read(row, 3)?, bytes(row, 5)?),
-            _ => Piece::Another,
+            1 => RunRow::Item(item::read(row, 3)?, bytes(row, 5)?),
+            _ => RunRow::HasRuns,
         })
     });
-    for piece in rows.await? {
-        match piece {
-            Piece::Run(run) => found = Some(run),
-            Piece::Item(key, value) => items.push((key, value)),
-            Piece::Another => has_runs = true,
+    for run_row in rows.await? {
+        match run_row {
+            RunRow::Run(run) => found = Some(run),
+            RunRow::Item(key, value) => items.push((key, value)),
+            RunRow::HasRuns => has_runs = true,
         }
     }
     Ok((found.map(|found: StoredRun| StoredRun { items, ..found }), has_runs))
 }
 
 /// A row of [`RUN`].
-enum Piece {
+enum RunRow {
     Run(StoredRun),
     Item(replicator_types::io::ItemKey, Bytes),
-    Another,
+    HasRuns,
 }
 
 /// Selects entries that refer to a run: not the current-run pointer, and not a tree that outlived its run.
@@ -148,9 +148,9 @@ pub(crate) async fn runs<D: Database>(
     limit: usize,
 ) -> Result<Vec<RunKey>, Unavailable> {
     let after = after.as_ref().map(|(workflow, run)| (workflow, *run));
-    let runs = database.ask(RUNS, place(namespace, after, limit), |row| {
+    let runs = database.query(RUNS, page_values(namespace, after, limit), |row| {
         let workflow = WorkflowKey { namespace, workflow: WorkflowId::from(column::<String>(row, 0)?) };
-        Ok(RunKey { workflow, run: RunId::from_bytes(sixteen(row, 1)?) })
+        Ok(RunKey { workflow, run: RunId::from_bytes(id_bytes(row, 1)?) })
     });
     runs.await
 }
@@ -169,10 +169,10 @@ pub(crate) async fn scan<D: Database>(
     after: Option<(&WorkflowId, RunId)>,
     limit: usize,
 ) -> Result<Vec<ScannedRun>, Unavailable> {
-    let runs = database.ask(SCAN, place(namespace, after, limit), |row| {
+    let runs = database.query(SCAN, page_values(namespace, after, limit), |row| {
         Ok(ScannedRun {
             workflow: WorkflowId::from(column::<String>(row, 0)?),
-            run: RunId::from_bytes(sixteen(row, 1)?),
+            run: RunId::from_bytes(id_bytes(row, 1)?),
             record: RecordVersion(column(row, 2)?),
             state: bytes(row, 3)?,
             is_current: column(row, 4)?,
@@ -182,7 +182,7 @@ pub(crate) async fn scan<D: Database>(
 }
 
 /// The bound values for a page of runs after `after`.
-fn place(namespace: NamespaceId, after: Option<(&WorkflowId, RunId)>, limit: usize) -> Values {
+fn page_values(namespace: NamespaceId, after: Option<(&WorkflowId, RunId)>, limit: usize) -> Values {
     let (workflow, run) =
         after.map_or(("", Bytes::new()), |(workflow, run)| (workflow.as_str(), Bytes::copy_from_slice(run.as_bytes())));
     let mut values = Values::default();
@@ -209,7 +209,7 @@ pub(crate) async fn tasks<D: Database>(
     let mut values = Values::default();
     values.add(i64::from(shard.0)).add(table::task::number(category)).add(after.fire_time.0).add(after.id.0);
     values.add(number(limit));
-    let tasks = database.ask(TASKS, values, |row| {
+    let tasks = database.query(TASKS, values, |row| {
         let (key, body) = table::task::read(row)?;
         stored_task::decode(category, key, body)
             .ok_or_else(|| table::malformed(2, "is not a task known to this release"))
@@ -228,7 +228,7 @@ pub(crate) async fn backlog<D: Database>(
     let mut backlog = Vec::new();
     for task in tasks(database, shard, Category::Replication, Some(after), limit).await? {
         let workflow = task.run.workflow.clone();
-        let tree = |tree| Read { database, tree: name::Key { workflow: workflow.clone(), run: Some(tree) } };
+        let tree = |tree| TreeReader { database, tree: name::Key { workflow: workflow.clone(), run: Some(tree) } };
         backlog.push(stored_task::with_events(task, tree).await?);
     }
     Ok(backlog)
@@ -244,12 +244,12 @@ const NODES_REVERSE: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events 
     AND (n.node, n.txn) < ($6, $7) ORDER BY n.node DESC, n.txn DESC LIMIT $8";
 
 /// A tree, identified by its key in `name`.
-struct Read<'r, D> {
+struct TreeReader<'r, D> {
     database: &'r D,
     tree: name::Key,
 }
 
-impl<D> Read<'_, D> {
+impl<D> TreeReader<'_, D> {
     fn values(&self, branch: BranchId) -> Values {
         let mut values = Values::default();
         self.tree.bind(&mut values);
@@ -258,17 +258,17 @@ impl<D> Read<'_, D> {
     }
 }
 
-impl<D: Database> page::Tree for Read<'_, D> {
+impl<D: Database> page::Tree for TreeReader<'_, D> {
     async fn ascending(
         &mut self,
         branch: BranchId,
         after: (i64, i64),
         end: i64,
         limit: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
+    ) -> Result<Vec<StoredNode>, Unavailable> {
         let mut values = self.values(branch);
         values.add(after.0).add(after.1).add(end).add(number(limit));
-        self.database.ask(NODES, values, Found::read).await
+        self.database.query(NODES, values, StoredNode::read).await
     }
 
     async fn descending(
@@ -277,10 +277,10 @@ impl<D: Database> page::Tree for Read<'_, D> {
         first: i64,
         before: (i64, i64),
         limit: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
+    ) -> Result<Vec<StoredNode>, Unavailable> {
         let mut values = self.values(branch);
         values.add(first).add(before.0).add(before.1).add(number(limit));
-        self.database.ask(NODES_REVERSE, values, Found::read).await
+        self.database.query(NODES_REVERSE, values, StoredNode::read).await
     }
 }
 
@@ -289,10 +289,10 @@ pub(crate) async fn history<D: Database>(
     database: &D,
     workflow: &WorkflowKey,
     branch: &Branch,
-    wanted: Wanted,
+    request: PageRequest,
 ) -> Result<HistoryPage, HistoryError> {
     let tree = name::Key { workflow: workflow.clone(), run: Some(branch.tree) };
-    page::forward(&mut Read { database, tree }, branch, wanted).await
+    page::forward(&mut TreeReader { database, tree }, branch, request).await
 }
 
 /// Batches of a branch, newest first.
@@ -300,8 +300,8 @@ pub(crate) async fn history_reverse<D: Database>(
     database: &D,
     workflow: &WorkflowKey,
     branch: &Branch,
-    wanted: Wanted,
+    request: PageRequest,
 ) -> Result<HistoryPage, HistoryError> {
     let tree = name::Key { workflow: workflow.clone(), run: Some(branch.tree) };
-    page::backward(&mut Read { database, tree }, branch, wanted).await
+    page::backward(&mut TreeReader { database, tree }, branch, request).await
 }

@@ -6,7 +6,7 @@ use crate::Failed;
 
 /// The state of a database's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Found {
+pub enum SchemaState {
     /// No tables: the schema can be set up.
     Empty,
     /// Our schema, at this version, which may be too new for this binary.
@@ -16,18 +16,20 @@ pub enum Found {
 }
 
 /// Returns `version` if the schema has that version, and otherwise the reason why this binary cannot use it.
-pub(crate) fn known(options: &impl fmt::Display, found: Found, version: i64) -> Result<i64, Failed> {
+pub(crate) fn check_version(options: &impl fmt::Display, found: SchemaState, version: i64) -> Result<i64, Failed> {
     match found {
-        Found::Ours(found) if found > version => Err(Failed(format!(
+        SchemaState::Ours(found) if found > version => Err(Failed(format!(
             "{options} has schema version {found} and this binary supports versions up to {version}: it was \
                  prepared by a newer release, use that release or a later one"
         ))),
-        Found::Ours(found) if found == version => Ok(found),
-        Found::Ours(found) => Err(Failed(format!(
+        SchemaState::Ours(found) if found == version => Ok(found),
+        SchemaState::Ours(found) => Err(Failed(format!(
             "{options} has schema version {found} and this binary needs version {version}: run meridian schema \
                  update --store URL"
         ))),
-        Found::Empty => Err(Failed(format!("{options} has no tables yet: run meridian schema setup --store URL"))),
-        Found::Foreign => Err(Failed(format!("{options} holds tables of another program"))),
+        SchemaState::Empty => {
+            Err(Failed(format!("{options} has no tables yet: run meridian schema setup --store URL")))
+        }
+        SchemaState::Foreign => Err(Failed(format!("{options} holds tables of another program"))),
     }
 }

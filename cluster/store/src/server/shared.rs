@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use replicator_types::ids::{Life, NamespaceId};
+use replicator_types::ids::{NamespaceId, StoreIncarnation};
 use uuid::Uuid;
 
 use super::{
@@ -14,17 +14,18 @@ use super::{
 use crate::{
     ClusterRecord, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten,
     Unavailable,
-    group::{Trouble, TroubleKind},
-    table::{self, Columns as _, Record as _, Values, column, counter::Counter, message, sixteen},
+    group::{WriteError, WriteErrorKind},
+    table::{self, Columns as _, Record as _, Values, column, counter::Counter, id_bytes, message},
 };
 
 /// Read a counter and lock it until the end of the transaction.
-async fn counter<C: Connection>(connection: &mut C, counter: Counter) -> Result<i64, Trouble> {
+async fn counter<C: Connection>(connection: &mut C, counter: Counter) -> Result<i64, WriteError> {
     let mut values = Values::default();
     values.add(counter.number());
     let text = "SELECT value FROM counter WHERE counter = $1 FOR UPDATE";
-    let found = connection.ask(text, values, |row| column(row, 0)).await?;
-    let missing = || Trouble { text: "a counter is missing".into(), kind: TroubleKind::World, reconnect: false };
+    let found = connection.query(text, values, |row| column(row, 0)).await?;
+    let missing =
+        || WriteError { text: "a counter is missing".into(), kind: WriteErrorKind::Environment, reconnect: false };
     found.first().copied().ok_or_else(missing)
 }
 
@@ -32,14 +33,14 @@ pub(super) async fn set_counter<C: Connection>(
     connection: &mut C,
     counter: Counter,
     value: i64,
-) -> Result<(), Trouble> {
+) -> Result<(), WriteError> {
     let mut values = Values::default();
     values.add(value).add(counter.number());
     connection.execute("UPDATE counter SET value = $1 WHERE counter = $2", values).await.map(drop)
 }
 
 /// Append messages. Returns the id of the last message in the queue.
-async fn append<C: Connection>(connection: &mut C, messages: Vec<Bytes>) -> Result<i64, Trouble> {
+async fn append<C: Connection>(connection: &mut C, messages: Vec<Bytes>) -> Result<i64, WriteError> {
     let before = counter(connection, Counter::LastMessage).await?;
     let mut last = before;
     for message in messages {
@@ -55,7 +56,7 @@ async fn append<C: Connection>(connection: &mut C, messages: Vec<Bytes>) -> Resu
 }
 
 /// Execute one idempotent write. An unknown outcome is reported as unavailable, so that the caller retries.
-async fn once<D: Database>(database: &D, text: &'static str, values: Values) -> Result<u64, Unavailable> {
+async fn execute_idempotent<D: Database>(database: &D, text: &'static str, values: Values) -> Result<u64, Unavailable> {
     let mut connection = database.begin().await?;
     let changed = connection.execute(text, values).await?;
     connection.commit().await?;
@@ -66,7 +67,7 @@ async fn once<D: Database>(database: &D, text: &'static str, values: Values) -> 
 pub(crate) async fn namespaces<D: Database>(database: &D) -> Result<NamespaceTable, Unavailable> {
     let text = "SELECT c.value, n.id, n.notification, n.record FROM counter AS c LEFT JOIN namespace AS n ON true \
                 WHERE c.counter = 1 ORDER BY n.id";
-    let rows = database.ask(text, Values::default(), |row| {
+    let rows = database.query(text, Values::default(), |row| {
         let record = row.blob(1)?.is_some().then(|| table::namespace::read(row, 1)).transpose()?;
         Ok((column::<i64>(row, 0)?, record))
     });
@@ -83,7 +84,7 @@ pub(crate) async fn namespace<D: Database>(
     let mut values = Values::default();
     values.id(id.as_bytes());
     let text = "SELECT id, notification, record FROM namespace WHERE id = $1";
-    Ok(database.ask(text, values, |row| table::namespace::read(row, 0)).await?.into_iter().next())
+    Ok(database.query(text, values, |row| table::namespace::read(row, 0)).await?.into_iter().next())
 }
 
 /// Change namespaces if the notification version is still `expected`, and append to the replication queue.
@@ -116,8 +117,8 @@ pub(crate) async fn write_namespaces<D: Database>(
     append(&mut connection, publish).await?;
     match connection.commit().await {
         Ok(()) => Ok(NamespacesWritten::Committed { notification }),
-        Err(trouble) if trouble.kind == TroubleKind::Unknown => Ok(NamespacesWritten::Unknown),
-        Err(trouble) => Err(trouble.into()),
+        Err(error) if error.kind == WriteErrorKind::Unknown => Ok(NamespacesWritten::Unknown),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -138,19 +139,19 @@ pub(crate) async fn published<D: Database>(
     let mut values = Values::default();
     values.add(after).add(i64::try_from(limit).unwrap_or(i64::MAX));
     let text = "SELECT id, message FROM message WHERE id > $1 ORDER BY id LIMIT $2";
-    let rows = database.ask(text, values, message::Row::read).await?;
+    let rows = database.query(text, values, message::Row::read).await?;
     Ok(rows.into_iter().map(|row| (row.id, row.message)).collect())
 }
 
 /// Id of the last message that was ever appended.
 pub(crate) async fn last_published<D: Database>(database: &D) -> Result<i64, Unavailable> {
     let text = "SELECT value FROM counter WHERE counter = 2";
-    Ok(database.ask(text, Values::default(), |row| column(row, 0)).await?.first().copied().unwrap_or(-1))
+    Ok(database.query(text, Values::default(), |row| column(row, 0)).await?.first().copied().unwrap_or(-1))
 }
 
 /// Each cluster's acknowledged position in the queue.
 pub(crate) async fn published_acks<D: Database>(database: &D) -> Result<BTreeMap<String, i64>, Unavailable> {
-    let acks = database.ask("SELECT cluster, id FROM message_ack", Values::default(), message::Ack::read).await?;
+    let acks = database.query("SELECT cluster, id FROM message_ack", Values::default(), message::Ack::read).await?;
     Ok(acks.into_iter().map(|ack| (ack.cluster, ack.id)).collect())
 }
 
@@ -165,7 +166,7 @@ pub(crate) async fn ack_published<D: Database>(
     counter(&mut connection, Counter::LastMessage).await?;
     let mut values = Values::default();
     values.add(cluster);
-    let known = connection.ask(ACK, values.clone(), message::Ack::read).await?;
+    let known = connection.query(ACK, values.clone(), message::Ack::read).await?;
     let id = id.map(|id| known.first().map_or(id, |ack| ack.id.max(id)));
     connection.execute("DELETE FROM message_ack WHERE cluster = $1", values).await?;
     if let Some(id) = id {
@@ -182,13 +183,13 @@ const ACK: &str = "SELECT cluster, id FROM message_ack WHERE cluster = $1";
 pub(crate) async fn forget_published<D: Database>(database: &D, id: i64) -> Result<(), Unavailable> {
     let mut values = Values::default();
     values.add(id);
-    once(database, "DELETE FROM message WHERE id <= $1", values).await.map(drop)
+    execute_idempotent(database, "DELETE FROM message WHERE id <= $1", values).await.map(drop)
 }
 
 /// All cluster records.
 pub(crate) async fn clusters<D: Database>(database: &D) -> Result<Vec<ClusterRecord>, Unavailable> {
     let text = "SELECT name, version, record FROM cluster ORDER BY name";
-    database.ask(text, Values::default(), table::cluster::read).await
+    database.query(text, Values::default(), table::cluster::read).await
 }
 
 /// Statements on a table of versioned rows that are keyed by name.
@@ -223,7 +224,7 @@ async fn compare_and_put<D: Database>(
     counter(&mut connection, Counter::Notification).await?;
     let mut values = Values::default();
     values.add(name);
-    let known: Vec<i64> = connection.ask(of.version, values.clone(), |row| column(row, 0)).await?;
+    let known: Vec<i64> = connection.query(of.version, values.clone(), |row| column(row, 0)).await?;
     if known.first().copied() != expected {
         connection.roll_back().await;
         return Ok(None);
@@ -252,7 +253,7 @@ pub(crate) async fn document<D: Database>(database: &D, name: &str) -> Result<Op
     let mut values = Values::default();
     values.add(name);
     let text = "SELECT name, version, record FROM document WHERE name = $1";
-    let found = database.ask(text, values, table::document::read).await?;
+    let found = database.query(text, values, table::document::read).await?;
     Ok(found.into_iter().next().map(|document| (document.version, document.record)))
 }
 
@@ -270,13 +271,13 @@ pub(crate) async fn put_document<D: Database>(
 pub(crate) async fn delete_cluster<D: Database>(database: &D, name: &str) -> Result<bool, Unavailable> {
     let mut values = Values::default();
     values.add(name);
-    Ok(once(database, "DELETE FROM cluster WHERE name = $1", values).await? > 0)
+    Ok(execute_idempotent(database, "DELETE FROM cluster WHERE name = $1", values).await? > 0)
 }
 
 /// The processes of this cluster.
 pub(crate) async fn members<D: Database>(database: &D) -> Result<Vec<MemberRecord>, Unavailable> {
     let text = "SELECT id, heartbeat, record FROM member ORDER BY id";
-    database.ask(text, Values::default(), table::member::read).await
+    database.query(text, Values::default(), table::member::read).await
 }
 
 /// Insert or replace the record of a process.
@@ -284,7 +285,7 @@ pub(crate) async fn put_member<D: Database>(database: &D, member: MemberRecord) 
     let mut connection = database.begin().await?;
     let mut values = Values::default();
     values.id(member.id.as_bytes());
-    connection.execute(FORGET_MEMBER, values).await?;
+    connection.execute(DELETE_MEMBER, values).await?;
     let mut values = Values::default();
     member.bind(&mut values);
     connection.execute("INSERT INTO member VALUES ($1, $2, $3)", values).await?;
@@ -297,19 +298,19 @@ pub(crate) async fn remove_members<D: Database>(database: &D, ids: Vec<Uuid>) ->
     for id in ids {
         let mut values = Values::default();
         values.id(id.as_bytes());
-        connection.execute(FORGET_MEMBER, values).await?;
+        connection.execute(DELETE_MEMBER, values).await?;
     }
     Ok(connection.commit().await?)
 }
 
-const FORGET_MEMBER: &str = "DELETE FROM member WHERE id = $1";
+const DELETE_MEMBER: &str = "DELETE FROM member WHERE id = $1";
 
 /// Count a process start and return the identity of this cluster.
 pub(crate) async fn begin_incarnation<D: Database>(database: &D, fresh: Uuid) -> Result<Identity, Unavailable> {
     let mut connection = database.begin().await?;
     let incarnation = counter(&mut connection, Counter::Incarnation).await? + 1;
     set_counter(&mut connection, Counter::Incarnation, incarnation).await?;
-    let known = connection.ask("SELECT id FROM identity", Values::default(), |row| sixteen(row, 0)).await?;
+    let known = connection.query("SELECT id FROM identity", Values::default(), |row| id_bytes(row, 0)).await?;
     let id = known.first().copied().map_or(fresh, Uuid::from_bytes);
     if known.is_empty() {
         let mut values = Values::default();
@@ -322,29 +323,38 @@ pub(crate) async fn begin_incarnation<D: Database>(database: &D, fresh: Uuid) ->
 
 /// Determine the store incarnation. It is incremented if the database's fingerprints have changed, which means that it
 /// is a copy.
-pub(crate) async fn life<D: Database>(database: &D, primary: &Primary) -> Result<Life, Unavailable> {
+pub(crate) async fn store_incarnation<D: Database>(
+    database: &D,
+    primary: &Primary,
+) -> Result<StoreIncarnation, Unavailable> {
     let mut connection = database.begin().await?;
-    let marks = primary.marks();
+    let fingerprints = primary.fingerprints();
     // This lock serializes processes that start concurrently.
-    counter(&mut connection, Counter::Place).await?;
-    let before = counter(&mut connection, Counter::Life).await?;
+    counter(&mut connection, Counter::Fingerprint).await?;
+    let before = counter(&mut connection, Counter::StoreIncarnation).await?;
     let text = "SELECT value FROM counter WHERE counter = $1";
-    let mut noted = BTreeMap::new();
-    for mark in &marks {
+    let mut stored = BTreeMap::new();
+    for fingerprint in &fingerprints {
         let mut values = Values::default();
-        values.add(mark.counter.number());
-        let found = connection.ask(text, values, |row| column::<i64>(row, 0)).await?;
-        noted.extend(found.first().map(|value| (mark.counter.number(), *value)));
+        values.add(fingerprint.counter.number());
+        let found = connection.query(text, values, |row| column::<i64>(row, 0)).await?;
+        stored.extend(found.first().map(|value| (fingerprint.counter.number(), *value)));
     }
-    let noted = |counter: Counter| noted.get(&counter.number()).copied();
-    let life = (before + i64::from(primary::is_copy(&marks, noted))).max(primary.first_life());
-    if life != before {
-        set_counter(&mut connection, Counter::Life, life).await?;
-        tracing::warn!(life, "the database is a copy of the one last opened: treating it as restored from a backup");
+    let stored = |counter: Counter| stored.get(&counter.number()).copied();
+    let store_incarnation =
+        (before + i64::from(primary::is_copy(&fingerprints, stored))).max(primary.min_store_incarnation());
+    if store_incarnation != before {
+        set_counter(&mut connection, Counter::StoreIncarnation, store_incarnation).await?;
+        tracing::warn!(
+            life = store_incarnation,
+            "the database is a copy of the one last opened: treating it as restored from a backup"
+        );
     }
-    for (counter, value) in marks.iter().filter_map(|mark| Some((mark.counter, mark.value?))) {
+    for (counter, value) in
+        fingerprints.iter().filter_map(|fingerprint| Some((fingerprint.counter, fingerprint.value?)))
+    {
         // Another starting process may be waiting for this row and must find it afterwards, so it is never deleted.
-        match noted(counter) {
+        match stored(counter) {
             before if before.unwrap_or(0) == value => {}
             Some(_) => set_counter(&mut connection, counter, value).await?,
             None => {
@@ -355,5 +365,5 @@ pub(crate) async fn life<D: Database>(database: &D, primary: &Primary) -> Result
         }
     }
     connection.commit().await?;
-    Ok(Life::counted(life))
+    Ok(StoreIncarnation::from_number(store_incarnation))
 }

@@ -11,21 +11,21 @@ use replicator_types::ids::{RangeId, ShardId};
 use tokio::time::{Instant, timeout};
 
 use super::Options;
-use crate::group::{Member, Outcome, Queue, Trouble, TroubleKind, Turn};
+use crate::group::{Member, Outcome, Queue, Turn, WriteError, WriteErrorKind};
 
 /// How groups are written to one database.
-pub(crate) trait Hand: Send {
+pub(crate) trait WriteBackend: Send {
     /// Acquire shards, and drop their cached workflows.
-    fn acquire(&mut self, group: &[Member]) -> impl Future<Output = Result<Vec<Outcome>, Trouble>> + Send;
+    fn acquire(&mut self, group: &[Member]) -> impl Future<Output = Result<Vec<Outcome>, WriteError>> + Send;
 
     /// Check the conditions of commits and write those that pass.
-    fn commit(&mut self, group: &[Member]) -> impl Future<Output = Result<Vec<Outcome>, Trouble>> + Send;
+    fn commit(&mut self, group: &[Member]) -> impl Future<Output = Result<Vec<Outcome>, WriteError>> + Send;
 
     /// Send a heartbeat, so that the server does not end the session. Connects first if there is no connection.
-    fn beat(&mut self) -> impl Future<Output = Result<(), Trouble>> + Send;
+    fn heartbeat(&mut self) -> impl Future<Output = Result<(), WriteError>> + Send;
 
     /// After a failed write, drop the cache, and also the connection if it is unusable.
-    fn forget(&mut self, reconnect: bool);
+    fn invalidate(&mut self, reconnect: bool);
 
     /// After a group, shrink the cache if it is too large.
     fn trim(&mut self);
@@ -50,9 +50,9 @@ impl<C> Session<C> {
 
     /// Returns the session for another statement if it is still usable: not too old, and not ended by the server.
     /// Without this check, a process that was paused would write to an ended session, and the outcome would be unknown.
-    pub(crate) fn again<O>(mut self, options: &Options<O>) -> Option<Self> {
+    pub(crate) fn reuse<O>(mut self, options: &Options<O>) -> Option<Self> {
         let is_old = options.max_lifetime.is_some_and(|lifetime| self.since.elapsed() > lifetime);
-        let is_gone = self.used.elapsed() >= options.silence;
+        let is_gone = self.used.elapsed() >= options.session_timeout;
         self.used = Instant::now();
         (!is_old && !is_gone).then_some(self)
     }
@@ -66,12 +66,12 @@ pub(crate) const IN_USE: &str = "it is in use by another process";
 
 /// Connect when a store is opened. A process with exclusive use may be on a machine that has disappeared, so retry
 /// until the server would have noticed that.
-pub(crate) async fn connect<C>(hand: &mut impl Hand, options: &Options<C>) -> Result<(), Trouble> {
+pub(crate) async fn connect<C>(backend: &mut impl WriteBackend, options: &Options<C>) -> Result<(), WriteError> {
     // That process may have disappeared with a statement in flight.
-    let until = Instant::now() + options.statement_timeout + options.silence;
+    let until = Instant::now() + options.statement_timeout + options.session_timeout;
     loop {
-        match hand.beat().await {
-            Err(trouble) if trouble.text == IN_USE && Instant::now() < until => {
+        match backend.heartbeat().await {
+            Err(error) if error.text == IN_USE && Instant::now() < until => {
                 tracing::info!("{options} is in use by another process; waiting in case that process is gone");
             }
             done => return done,
@@ -79,28 +79,28 @@ pub(crate) async fn connect<C>(hand: &mut impl Hand, options: &Options<C>) -> Re
     }
 }
 
-/// Write until the store is closed, or no caller is left. The session is never idle for as long as `silence`.
-pub(crate) async fn run(mut hand: impl Hand, mut queue: Queue<Never>, silence: Duration) {
-    while let Some(turn) = next(&mut hand, &mut queue, silence / BEATS).await {
+/// Write until the store is closed, or no caller is left. The session is never idle for as long as `session_timeout`.
+pub(crate) async fn run(mut backend: impl WriteBackend, mut queue: Queue<Never>, session_timeout: Duration) {
+    while let Some(turn) = next(&mut backend, &mut queue, session_timeout / HEARTBEATS_PER_TIMEOUT).await {
         match turn {
-            Turn::Group(group) => write(&mut hand, group).await,
-            Turn::Chore(never) => match never {},
+            Turn::Group(group) => write(&mut backend, group).await,
+            Turn::Standalone(never) => match never {},
         }
     }
-    hand.close().await;
+    backend.close().await;
     queue.closed();
 }
 
 /// The next job. While there is none, the session is kept alive.
-async fn next(hand: &mut impl Hand, queue: &mut Queue<Never>, pause: Duration) -> Option<Turn<Never>> {
+async fn next(backend: &mut impl WriteBackend, queue: &mut Queue<Never>, interval: Duration) -> Option<Turn<Never>> {
     let mut turn = pin!(queue.next());
     loop {
-        match timeout(pause, turn.as_mut()).await {
+        match timeout(interval, turn.as_mut()).await {
             Ok(turn) => return turn,
             Err(_) => {
                 // The next caller will get the error.
-                if let Err(trouble) = hand.beat().await {
-                    hand.forget(trouble.reconnect);
+                if let Err(error) = backend.heartbeat().await {
+                    backend.invalidate(error.reconnect);
                 }
             }
         }
@@ -108,39 +108,39 @@ async fn next(hand: &mut impl Hand, queue: &mut Queue<Never>, pause: Duration) -
 }
 
 /// The number of heartbeats that an idle writer sends per session timeout.
-const BEATS: u32 = 5;
+const HEARTBEATS_PER_TIMEOUT: u32 = 5;
 
 /// Write a group and reply. Shard acquisitions are written separately from commits. If a row is invalid, the members
 /// are retried one by one, so that only the one with that row fails.
-async fn write(hand: &mut impl Hand, group: Vec<Member>) {
-    let mut parts = apart(group);
+async fn write(backend: &mut impl WriteBackend, group: Vec<Member>) {
+    let mut parts = split_by_kind(group);
     while let Some(group) = parts.pop_front() {
         let done = match &group[0] {
-            Member::Acquire(..) => hand.acquire(&group).await,
-            Member::Commit(..) => hand.commit(&group).await,
+            Member::Acquire(..) => backend.acquire(&group).await,
+            Member::Commit(..) => backend.commit(&group).await,
         };
         match done {
             Ok(outcomes) => {
                 for (member, outcome) in group.into_iter().zip(outcomes) {
-                    member.answer(outcome);
+                    member.reply(outcome);
                 }
             }
-            Err(trouble) => {
-                hand.forget(trouble.reconnect);
-                if trouble.kind == TroubleKind::Rows && group.len() > 1 {
+            Err(error) => {
+                backend.invalidate(error.reconnect);
+                if error.kind == WriteErrorKind::InvalidRow && group.len() > 1 {
                     parts.extend(group.into_iter().map(|member| vec![member]));
                 } else {
-                    tracing::warn!(error = trouble.text, members = group.len(), "a write failed");
-                    group.into_iter().for_each(|member| member.refuse(&trouble));
+                    tracing::warn!(error = error.text, members = group.len(), "a write failed");
+                    group.into_iter().for_each(|member| member.fail(&error));
                 }
             }
         }
     }
-    hand.trim();
+    backend.trim();
 }
 
 /// Split members, in order, into runs of shard acquisitions and runs of commits.
-fn apart(group: Vec<Member>) -> VecDeque<Vec<Member>> {
+fn split_by_kind(group: Vec<Member>) -> VecDeque<Vec<Member>> {
     let mut parts: VecDeque<Vec<Member>> = VecDeque::new();
     for member in group {
         match parts.back_mut() {
@@ -152,29 +152,29 @@ fn apart(group: Vec<Member>) -> VecDeque<Vec<Member>> {
 }
 
 /// The total range id increment for each shard of a group. A shard that two members request is acquired once for each.
-pub(crate) fn wanted(group: &[Member]) -> BTreeMap<ShardId, i64> {
-    let mut times: BTreeMap<ShardId, i64> = BTreeMap::new();
+pub(crate) fn range_increments(group: &[Member]) -> BTreeMap<ShardId, i64> {
+    let mut increments: BTreeMap<ShardId, i64> = BTreeMap::new();
     for member in group {
-        *times.entry(member_shard(member)).or_default() += rise(member);
+        *increments.entry(member_shard(member)).or_default() += range_increment(member);
     }
-    times
+    increments
 }
 
 /// The outcome of each member of a group. `taken` has the final range id and the record of each shard.
 pub(crate) fn acquired(group: &[Member], taken: &BTreeMap<ShardId, (RangeId, bytes::Bytes)>) -> Vec<Outcome> {
-    let mut left = wanted(group);
+    let mut left = range_increments(group);
     let outcomes = group.iter().map(|member| {
         let shard = member_shard(member);
         let (range, state) = taken.get(&shard).expect("every shard was acquired");
         let left = left.get_mut(&shard).expect("the shard was requested");
-        *left -= rise(member);
+        *left -= range_increment(member);
         Outcome::Acquired((RangeId(range.0 - *left), state.clone()))
     });
     outcomes.collect()
 }
 
 /// The amount by which a member raises its shard's range id.
-fn rise(member: &Member) -> i64 {
+fn range_increment(member: &Member) -> i64 {
     match member {
         Member::Acquire(_, leaps, _) => RangeId(0).next(*leaps).0,
         Member::Commit(..) => 0,

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use sqlx::{
@@ -27,7 +27,7 @@ use sqlx::{
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
-mod place;
+mod file_identity;
 mod read;
 mod scan;
 pub(crate) mod schema;
@@ -35,21 +35,21 @@ mod script;
 mod statement;
 pub(crate) mod value;
 
-mod whole;
+mod backup;
 mod writer;
 
-pub use self::whole::back_up;
+pub use self::backup::back_up;
 use self::{
-    place::Place,
+    file_identity::FileIdentity,
     read::{READERS, Readers},
     statement::{Runner, Script},
-    writer::{Chore, Writer, unwritten},
+    writer::{StandaloneJob, Writer, unwritten},
 };
 use crate::{
-    Answer, ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, Unavailable,
-    group::{self, Job, Queue, Trouble, TroubleKind},
-    page::{HISTORY_BYTES, Wanted},
+    ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
+    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable,
+    group::{self, Job, Queue, WriteError, WriteErrorKind},
+    page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan::{Numbers, View},
     reads::{self, closed},
     select::Dialect,
@@ -107,20 +107,20 @@ pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner)
             (connection, Some(options), Some(lock))
         }
         Location::Memory => {
-            let options = quiet(SqliteConnectOptions::new().in_memory(true));
+            let options = common_options(SqliteConnectOptions::new().in_memory(true));
             let mut connection = options
                 .connect()
                 .await
                 .map_err(|error| Failed(format!("the in-memory database cannot be opened: {error}")))?;
-            schema::migrate(&mut connection, schema::Found::Empty, Path::new("memory")).await?;
+            schema::migrate(&mut connection, schema::SchemaState::Empty, Path::new("memory")).await?;
             (connection, None, None)
         }
     };
-    let life = match location {
-        Location::File(path) => place::life(&mut connection, &Place::of(path)?)
+    let store_incarnation = match location {
+        Location::File(path) => file_identity::store_incarnation(&mut connection, &FileIdentity::of(path)?)
             .await
             .map_err(|trouble| Failed(format!("the store incarnation cannot be determined: {}", trouble.text)))?,
-        Location::Memory => Life::FIRST,
+        Location::Memory => StoreIncarnation::FIRST,
     };
     let numbers = numbers(&mut connection)
         .await
@@ -134,19 +134,19 @@ pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner)
             permits: Arc::new(Semaphore::new(READERS as usize)),
         },
     };
-    let (jobs, queue) = mpsc::channel(group::QUEUE);
+    let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
     let (view, runner) = (View::default(), Runner::default());
     let queue = Queue::new(queue);
     spawner(Box::pin(Writer { connection, options, queue, numbers, view, runner, lock }.run()));
-    Ok(SqliteStore { jobs, readers, life })
+    Ok(SqliteStore { jobs, readers, store_incarnation })
 }
 
 /// The store.
 #[derive(Clone)]
 pub struct SqliteStore {
-    jobs: mpsc::Sender<Job<Chore>>,
+    jobs: mpsc::Sender<Job<StandaloneJob>>,
     readers: Readers,
-    life: Life,
+    store_incarnation: StoreIncarnation,
 }
 
 impl fmt::Debug for SqliteStore {
@@ -164,14 +164,14 @@ pub(crate) const DIALECT: Dialect = Dialect {
 
 /// How long to wait for another application's lock. The waiting calls then fail as unavailable, and the next write
 /// tries again.
-const BUSY: Duration = Duration::from_secs(1);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// See [`Tuning::checkpoint_pages`]: 16 MiB, which take a tenth of a second to reread after a crash. Measured: 4 MiB
 /// writes a tenth more, and 64 MiB no less.
 const CHECKPOINT_PAGES: u32 = 8192;
 
 /// A WAL that grew beyond this size, because a reader held it open, is truncated when it is reset.
-const LOG_BYTES: u32 = 64 << 20;
+const MAX_WAL_BYTES: u32 = 64 << 20;
 
 /// See [`Tuning::page_bytes`]. Measured KB written per workflow of seven transactions, at 1, 10 and 50 concurrent
 /// workflows: 89, 38, 24 with pages of 1024 bytes; 121, 50, 27 with 2048; 195, 73, 34 with 4096; 345, 119, 48 with
@@ -179,14 +179,14 @@ const LOG_BYTES: u32 = 64 << 20;
 const PAGE_BYTES: u32 = 2048;
 
 /// Size of a connection's statement cache: enough for every table with every row count.
-const PREPARED: usize = 768;
+const STATEMENT_CACHE_CAPACITY: usize = 768;
 
-fn quiet(options: SqliteConnectOptions) -> SqliteConnectOptions {
+fn common_options(options: SqliteConnectOptions) -> SqliteConnectOptions {
     options
         .disable_statement_logging()
         .foreign_keys(false)
-        .busy_timeout(BUSY)
-        .statement_cache_capacity(PREPARED)
+        .busy_timeout(BUSY_TIMEOUT)
+        .statement_cache_capacity(STATEMENT_CACHE_CAPACITY)
         // Buffer the results of one SQL text, so that they are awaited together.
         .row_buffer_size(128)
         .pragma("temp_store", "memory")
@@ -208,21 +208,21 @@ fn lock(path: &Path) -> Result<File, Failed> {
 
 async fn connect(path: &Path, tuning: &Tuning) -> Result<(SqliteConnection, SqliteConnectOptions), Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{} cannot be opened: {error}", path.display()));
-    let plain = SqliteConnectOptions::new().filename(path).busy_timeout(BUSY).disable_statement_logging();
+    let plain = SqliteConnectOptions::new().filename(path).busy_timeout(BUSY_TIMEOUT).disable_statement_logging();
     let found = if path.exists() {
         let mut connection = plain.clone().connect().await.map_err(failed)?;
         let found = schema::inspect(&mut connection, path).await?;
         connection.close().await.map_err(failed)?;
         found
     } else {
-        schema::Found::Empty
+        schema::SchemaState::Empty
     };
-    let mut options = quiet(plain.create_if_missing(true))
+    let mut options = common_options(plain.create_if_missing(true))
         .page_size(tuning.page_bytes)
         .journal_mode(SqliteJournalMode::Wal)
         .synchronous(SqliteSynchronous::Full)
         .pragma("wal_autocheckpoint", tuning.checkpoint_pages.to_string())
-        .pragma("journal_size_limit", LOG_BYTES.to_string());
+        .pragma("journal_size_limit", MAX_WAL_BYTES.to_string());
     if let Some(pages) = tuning.max_pages {
         options = options.pragma("max_page_count", pages.to_string());
     }
@@ -242,15 +242,15 @@ pub async fn restored(path: &Path) -> Result<i64, Failed> {
     }
     let _lock = lock(path)?;
     let (mut connection, _) = connect(path, &Tuning::default()).await?;
-    let failed = |trouble: Trouble| Failed(format!("{} cannot be changed: {}", path.display(), trouble.text));
-    let life = counter(&mut connection, Counter::Life, 1).await.map_err(failed)? + 1;
+    let failed = |trouble: WriteError| Failed(format!("{} cannot be changed: {}", path.display(), trouble.text));
+    let store_incarnation = counter(&mut connection, Counter::StoreIncarnation, 1).await.map_err(failed)? + 1;
     let mut script = Script::default();
-    put_counter(&mut script, Counter::Life, life);
-    Place::of(path)?.note(&mut script);
+    put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
+    FileIdentity::of(path)?.store_fingerprints(&mut script);
     writer::write(&mut connection, &mut Runner::default(), script).await.map_err(failed)?;
     let closed = connection.close().await;
     closed.map_err(|error| Failed(format!("{} cannot be closed: {error}", path.display())))?;
-    Ok(life)
+    Ok(store_incarnation)
 }
 
 async fn numbers(connection: &mut SqliteConnection) -> Result<Numbers, sqlx::Error> {
@@ -261,33 +261,33 @@ async fn numbers(connection: &mut SqliteConnection) -> Result<Numbers, sqlx::Err
 }
 
 /// The future of a standalone job.
-type Done<'c, T> = Pin<Box<dyn Future<Output = Result<T, Trouble>> + Send + 'c>>;
+type JobFuture<'c, T> = Pin<Box<dyn Future<Output = Result<T, WriteError>> + Send + 'c>>;
 
 impl SqliteStore {
     /// Run a standalone job on the writer.
-    async fn chore<T: Send + 'static>(
+    async fn standalone<T: Send + 'static>(
         &self,
-        work: impl for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> Done<'c, T> + Send + 'static,
-    ) -> Result<Result<T, Trouble>, Unavailable> {
-        let (reply, answer) = oneshot::channel();
-        let chore: Chore = Box::new(move |connection, runner| {
+        work: impl for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> JobFuture<'c, T> + Send + 'static,
+    ) -> Result<Result<T, WriteError>, Unavailable> {
+        let (reply, response) = oneshot::channel();
+        let standalone: StandaloneJob = Box::new(move |connection, runner| {
             Box::pin(async move {
                 let done = work(connection, runner).await;
-                let doubt = done.as_ref().err().cloned();
+                let failure = done.as_ref().err().cloned();
                 let _ = reply.send(done);
-                doubt
+                failure
             })
         });
-        self.jobs.send(Job::Chore(chore)).await.map_err(|_| closed())?;
-        answer.await.map_err(|_| closed())
+        self.jobs.send(Job::Standalone(standalone)).await.map_err(|_| closed())?;
+        response.await.map_err(|_| closed())
     }
 
     /// The same for an idempotent job. An unknown outcome is reported as unavailable, so that the caller retries.
-    async fn repeatable<T: Send + 'static>(
+    async fn idempotent<T: Send + 'static>(
         &self,
-        work: impl for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> Done<'c, T> + Send + 'static,
+        work: impl for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> JobFuture<'c, T> + Send + 'static,
     ) -> Result<T, Unavailable> {
-        self.chore(work).await?.map_err(|trouble| Unavailable(trouble.text))
+        self.standalone(work).await?.map_err(|error| Unavailable(error.text))
     }
 
     /// Write a row if the version that `text` selects by `name` is `expected`. Returns the new version.
@@ -299,7 +299,7 @@ impl SqliteStore {
         row: impl FnOnce(String, i64) -> R + Send + 'static,
     ) -> Result<Option<i64>, Unavailable> {
         let name = name.to_owned();
-        self.repeatable(move |connection, runner| {
+        self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let read = sqlx::query(text).bind(name.clone());
                 let found = read.fetch_optional(&mut *connection).await.map_err(|error| unwritten(&error))?;
@@ -319,12 +319,12 @@ impl SqliteStore {
 }
 
 impl Store for SqliteStore {
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         Box::pin(reads::commit(&self.jobs, transaction))
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
-        Box::pin(reads::load(&self.readers, &self.jobs, self.life, shard, load))
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
+        Box::pin(reads::load(&self.readers, &self.jobs, self.store_incarnation, shard, load))
     }
 
     fn read_history<'a>(
@@ -335,9 +335,9 @@ impl Store for SqliteStore {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
-        Box::pin(read::history(&self.readers, workflow, branch, wanted))
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
+        Box::pin(read::history(&self.readers, workflow, branch, request))
     }
 
     fn read_history_reverse<'a>(
@@ -348,9 +348,9 @@ impl Store for SqliteStore {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let wanted = Wanted { first, end, max_events, max_bytes: HISTORY_BYTES };
-        Box::pin(read::history_reverse(&self.readers, workflow, branch, wanted))
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
+        Box::pin(read::history_reverse(&self.readers, workflow, branch, request))
     }
 
     fn list<'a>(
@@ -359,11 +359,15 @@ impl Store for SqliteStore {
         query: &'a Query,
         page_size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         Box::pin(reads::list(&self.readers, namespace, query, page_size, token))
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         Box::pin(reads::count(&self.readers, namespace, query))
     }
 
@@ -372,11 +376,11 @@ impl Store for SqliteStore {
         namespace: NamespaceId,
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         Box::pin(scan::runs(&self.readers, namespace, after, limit))
     }
 
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(async move {
             // The version is selected with every row, or alone if there is none, so that both come from one snapshot.
             let text = "SELECT counted.value, namespace.id, namespace.notification, namespace.record \
@@ -395,7 +399,7 @@ impl Store for SqliteStore {
         })
     }
 
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>> {
         Box::pin(async move {
             let text = "SELECT id, notification, record FROM namespace WHERE id = ?";
             let mut values = Values::default();
@@ -410,9 +414,9 @@ impl Store for SqliteStore {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
         Box::pin(async move {
-            let done = self.chore(move |connection, runner| {
+            let done = self.standalone(move |connection, runner| {
                 Box::pin(async move {
                     let before = counter(connection, Counter::Notification, 0).await?;
                     if before != expected {
@@ -439,14 +443,14 @@ impl Store for SqliteStore {
             });
             match done.await? {
                 Ok(written) => Ok(written),
-                Err(trouble) if trouble.kind == TroubleKind::Unknown => Ok(NamespacesWritten::Unknown),
-                Err(trouble) => Err(Unavailable(trouble.text)),
+                Err(error) if error.kind == WriteErrorKind::Unknown => Ok(NamespacesWritten::Unknown),
+                Err(error) => Err(Unavailable(error.text)),
             }
         })
     }
 
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
-        Box::pin(self.repeatable(move |connection, runner| {
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let last = counter(connection, Counter::LastMessage, -1).await?;
                 let mut script = Script::default();
@@ -457,7 +461,7 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
         Box::pin(async move {
             let text = "SELECT id, message FROM message WHERE id > ? ORDER BY id LIMIT ?";
             let mut values = Values::default();
@@ -467,7 +471,7 @@ impl Store for SqliteStore {
         })
     }
 
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(async move {
             let text = "SELECT value FROM counter WHERE counter = 2";
             let rows = read::table(&self.readers, text, Values::default(), |row| column(row, 0)).await?;
@@ -475,7 +479,7 @@ impl Store for SqliteStore {
         })
     }
 
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>> {
         Box::pin(async move {
             let text = "SELECT cluster, id FROM message_ack";
             let rows = read::table(&self.readers, text, Values::default(), message::Ack::read).await?;
@@ -483,9 +487,9 @@ impl Store for SqliteStore {
         })
     }
 
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
         let cluster = cluster.to_owned();
-        Box::pin(self.repeatable(move |connection, runner| {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 match id {
@@ -501,8 +505,8 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
-        Box::pin(self.repeatable(move |connection, runner| {
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 script.add("DELETE FROM message WHERE id <= ?", |values| _ = values.add(id));
@@ -511,7 +515,7 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>> {
         Box::pin(async move {
             let text = "SELECT name, version, record FROM cluster ORDER BY name";
             read::table(&self.readers, text, Values::default(), table::cluster::read).await
@@ -523,12 +527,12 @@ impl Store for SqliteStore {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         let text = "SELECT version FROM cluster WHERE name = ?";
         Box::pin(self.compare_and_put(text, name, expected, |name, version| ClusterRecord { name, version, record }))
     }
 
-    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         Box::pin(async move {
             let (text, mut values) = ("SELECT name, version, record FROM document WHERE name = ?", Values::default());
             values.add(name);
@@ -542,14 +546,14 @@ impl Store for SqliteStore {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         let text = "SELECT version FROM document WHERE name = ?";
         Box::pin(self.compare_and_put(text, name, expected, |name, version| Document { name, version, record }))
     }
 
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         let name = name.to_owned();
-        Box::pin(self.repeatable(move |connection, runner| {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let read = sqlx::query("SELECT 1 FROM cluster WHERE name = ?").bind(name.clone());
                 let row = read.fetch_optional(&mut *connection).await.map_err(|error| unwritten(&error))?;
@@ -561,15 +565,15 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         Box::pin(async move {
             let text = "SELECT id, heartbeat, record FROM member ORDER BY id";
             read::table(&self.readers, text, Values::default(), table::member::read).await
         })
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
-        Box::pin(self.repeatable(move |connection, runner| {
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 script.put([member].into_iter());
@@ -578,8 +582,8 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
-        Box::pin(self.repeatable(move |connection, runner| {
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 for id in ids {
@@ -590,16 +594,16 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        Box::pin(std::future::ready(Ok(self.life)))
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
+        Box::pin(std::future::ready(Ok(self.store_incarnation)))
     }
 
-    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
-        Box::pin(self.repeatable(move |connection, runner| {
+    fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
+        Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {
                 let read = sqlx::query("SELECT value FROM counter WHERE counter = 4");
                 let row = read.fetch_optional(&mut *connection).await.map_err(|error| unwritten(&error))?;
-                let id = row.map(|row| table::sixteen(&row, 0)).transpose().map_err(|error| unwritten(&error))?;
+                let id = row.map(|row| table::id_bytes(&row, 0)).transpose().map_err(|error| unwritten(&error))?;
                 let id = id.map_or(fresh, Uuid::from_bytes);
                 let incarnation = counter(connection, Counter::Incarnation, 0).await? + 1;
                 let mut script = Script::default();
@@ -611,7 +615,7 @@ impl Store for SqliteStore {
         }))
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move {
             // Close the writer last, so that it leaves a self-contained file.
             self.readers.close().await;
@@ -623,7 +627,7 @@ impl Store for SqliteStore {
     }
 }
 
-async fn counter(connection: &mut SqliteConnection, counter: Counter, fresh: i64) -> Result<i64, Trouble> {
+async fn counter(connection: &mut SqliteConnection, counter: Counter, fresh: i64) -> Result<i64, WriteError> {
     let read = sqlx::query("SELECT value FROM counter WHERE counter = ?").bind(counter.number());
     let row = read.fetch_optional(connection).await.map_err(|error| unwritten(&error))?;
     row.map_or(Ok(fresh), |row| column(&row, 0).map_err(|error| unwritten(&error)))

@@ -23,11 +23,11 @@ use tokio::{
 use super::value::arguments;
 use crate::{
     HistoryError, HistoryPage, Unavailable,
-    page::{self, Wanted},
+    page::{self, PageRequest},
     reads::Reads,
     select::{Dialect, Statement},
     stored_task,
-    table::{self, Malformed, Values, bytes, column, item, node::Found},
+    table::{self, Malformed, Values, bytes, column, item, node::StoredNode},
 };
 
 /// Connections for reads. A connection that is dropped in the middle of a read is closed, so that it does not keep an
@@ -76,7 +76,7 @@ impl Readers {
     /// Wait for reads in progress, reject new ones, and close idle connections.
     pub(crate) async fn close(&self) {
         if let Self::File { idle, permits, .. } = self {
-            let back = timeout(LAST_READS, permits.acquire_many(READERS)).await;
+            let back = timeout(CLOSE_TIMEOUT, permits.acquire_many(READERS)).await;
             permits.close();
             drop(back);
             let connections = std::mem::take(&mut *idle.lock().expect("never poisoned"));
@@ -126,7 +126,7 @@ impl Reader {
 pub(crate) const READERS: u32 = 3;
 
 /// How long closing a store waits for reads. A read that its caller abandoned never finishes.
-const LAST_READS: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error for a failed read.
 pub(crate) fn unavailable(error: sqlx::Error) -> Unavailable {
@@ -204,9 +204,9 @@ impl Reads for Readers {
         &self,
         workflow: &WorkflowKey,
         branch: &Branch,
-        wanted: Wanted,
+        request: PageRequest,
     ) -> impl Future<Output = Result<HistoryPage, HistoryError>> + Send {
-        history(self, workflow, branch, wanted)
+        history(self, workflow, branch, request)
     }
 
     fn filtered<T: Send>(
@@ -297,7 +297,7 @@ pub(crate) async fn runs(
     let mut runs = Vec::new();
     let read = reader.all(RUNS, values, |_, row| {
         let workflow = WorkflowKey { namespace, workflow: WorkflowId::from(column::<String>(&row, 0)?) };
-        runs.push(RunKey { workflow, run: RunId::from_bytes(table::sixteen(&row, 1)?) });
+        runs.push(RunKey { workflow, run: RunId::from_bytes(table::id_bytes(&row, 1)?) });
         Ok(())
     });
     read.await.map_err(unavailable)?;
@@ -368,8 +368,8 @@ async fn batches(
     first: EventId,
     end: EventId,
 ) -> Result<Vec<Bytes>, Unavailable> {
-    let wanted = Wanted { first, end, max_events: usize::MAX, max_bytes: usize::MAX };
-    match history(readers, workflow, branch, wanted).await {
+    let request = PageRequest { first, end, max_events: usize::MAX, max_bytes: usize::MAX };
+    match history(readers, workflow, branch, request).await {
         Ok(page) => Ok(page.batches.into_iter().map(|batch| batch.events).collect()),
         Err(HistoryError::NotFound) => Ok(Vec::new()),
         Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
@@ -399,27 +399,27 @@ const NODES_REVERSE: &str = "SELECT at.node, at.txn, node.next, node.previous, n
     ORDER BY at.node DESC, at.txn DESC LIMIT ?";
 
 /// A tree, and the connection on which it is read.
-struct Read<'r> {
+struct TreeReader<'r> {
     reader: &'r mut Reader,
     row: i64,
 }
 
-impl Read<'_> {
-    async fn nodes(&mut self, text: &'static str, values: Values) -> Result<Vec<Found>, Unavailable> {
+impl TreeReader<'_> {
+    async fn nodes(&mut self, text: &'static str, values: Values) -> Result<Vec<StoredNode>, Unavailable> {
         let query = sqlx::query_with(text, arguments(values.into_iter()));
         let rows = query.fetch_all(self.reader.connection()).await.map_err(unavailable)?;
-        rows.iter().map(Found::read).collect::<Result<_, _>>().map_err(unavailable)
+        rows.iter().map(StoredNode::read).collect::<Result<_, _>>().map_err(unavailable)
     }
 }
 
-impl page::Tree for Read<'_> {
+impl page::Tree for TreeReader<'_> {
     async fn ascending(
         &mut self,
         branch: BranchId,
         after: (i64, i64),
         end: i64,
         limit: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
+    ) -> Result<Vec<StoredNode>, Unavailable> {
         let mut values = Values::default();
         values.add(self.row).id(branch.as_bytes()).add(after.0).add(after.1).add(end).add(limit as i64);
         self.nodes(NODES, values).await
@@ -431,7 +431,7 @@ impl page::Tree for Read<'_> {
         first: i64,
         before: (i64, i64),
         limit: usize,
-    ) -> Result<Vec<Found>, Unavailable> {
+    ) -> Result<Vec<StoredNode>, Unavailable> {
         let mut values = Values::default();
         values.add(self.row).id(branch.as_bytes()).add(first).add(before.0).add(before.1).add(limit as i64);
         self.nodes(NODES_REVERSE, values).await
@@ -443,11 +443,11 @@ pub(crate) async fn history(
     readers: &Readers,
     workflow: &WorkflowKey,
     branch: &Branch,
-    wanted: Wanted,
+    request: PageRequest,
 ) -> Result<HistoryPage, HistoryError> {
     let mut reader = readers.get().await.map_err(HistoryError::Unavailable)?;
     let page = match tree(&mut reader, workflow, branch.tree).await? {
-        Some(row) => page::forward(&mut Read { reader: &mut reader, row }, branch, wanted).await,
+        Some(row) => page::forward(&mut TreeReader { reader: &mut reader, row }, branch, request).await,
         None => Err(HistoryError::NotFound),
     };
     finish(reader, page)
@@ -458,11 +458,11 @@ pub(crate) async fn history_reverse(
     readers: &Readers,
     workflow: &WorkflowKey,
     branch: &Branch,
-    wanted: Wanted,
+    request: PageRequest,
 ) -> Result<HistoryPage, HistoryError> {
     let mut reader = readers.get().await.map_err(HistoryError::Unavailable)?;
     let page = match tree(&mut reader, workflow, branch.tree).await? {
-        Some(row) => page::backward(&mut Read { reader: &mut reader, row }, branch, wanted).await,
+        Some(row) => page::backward(&mut TreeReader { reader: &mut reader, row }, branch, request).await,
         None => Err(HistoryError::NotFound),
     };
     finish(reader, page)

@@ -6,7 +6,7 @@ use replicator_types::ids::{NamespaceId, RecordVersion, RunId, WorkflowId};
 use super::read::{self, Readers};
 use crate::{
     ScannedRun, Unavailable,
-    table::{self, bytes, column, sixteen},
+    table::{self, bytes, column, id_bytes},
 };
 
 /// An entry may belong to a tree whose run is gone. A workflow's current-run pointer is the entry with an empty run id.
@@ -29,7 +29,7 @@ pub(super) async fn runs(
     read::table(readers, RUNS, values, |row| {
         Ok(ScannedRun {
             workflow: WorkflowId::from(column::<String>(row, 0)?),
-            run: RunId::from_bytes(sixteen(row, 1)?),
+            run: RunId::from_bytes(id_bytes(row, 1)?),
             record: RecordVersion(column(row, 2)?),
             state: bytes(row, 3)?,
             is_current: column(row, 4)?,

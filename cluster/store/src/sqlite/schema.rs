@@ -23,10 +23,10 @@ pub(crate) const APPLICATION: i32 = 0x4d72_646e;
 const INDEXED: i32 = 3;
 
 /// The schema version of this binary.
-pub(crate) const VERSION: i32 = STEPS.len() as i32;
+pub(crate) const VERSION: i32 = MIGRATIONS.len() as i32;
 
 /// The migration from each version to the next. Columns are documented in the module of their table.
-pub(crate) const STEPS: [&str; 4] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS];
+pub(crate) const MIGRATIONS: [&str; 4] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS];
 
 const TABLES: &str = "
 CREATE TABLE shard (id INTEGER PRIMARY KEY, range INTEGER NOT NULL, state BLOB NOT NULL);
@@ -81,7 +81,7 @@ CREATE TABLE document (name TEXT PRIMARY KEY, version INTEGER NOT NULL, record B
 
 /// The state of a file's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Found {
+pub(crate) enum SchemaState {
     /// No tables: the schema can be set up.
     Empty,
     /// Our schema, at this supported version.
@@ -89,11 +89,11 @@ pub(crate) enum Found {
 }
 
 /// Inspect a file without changing it.
-pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> Result<Found, Failed> {
+pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> Result<SchemaState, Failed> {
     let path = path.display();
-    let look = "SELECT (SELECT application_id FROM pragma_application_id()), \
+    let sql = "SELECT (SELECT application_id FROM pragma_application_id()), \
                 (SELECT user_version FROM pragma_user_version()), (SELECT count(*) FROM sqlite_schema)";
-    let row = connection.fetch_one(look).await.map_err(|error| match &error {
+    let row = connection.fetch_one(sql).await.map_err(|error| match &error {
         sqlx::Error::Database(cause) if cause.code().as_deref() == Some("26") => {
             Failed(format!("{path} is not a database: it holds something else"))
         }
@@ -104,41 +104,41 @@ pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> R
         return Err(Failed(format!("{path} cannot be read: its header holds no numbers")));
     };
     match (application, version, tables) {
-        (0, 0, 0) => Ok(Found::Empty),
+        (0, 0, 0) => Ok(SchemaState::Empty),
         (APPLICATION, version, _) if version > VERSION => Err(Failed(format!(
             "{path} has schema version {version} and this binary supports versions up to {VERSION}: it was \
                  written by a newer release, use that release or a later one"
         ))),
-        (APPLICATION, version, _) if version >= 1 => Ok(Found::Ours(version)),
+        (APPLICATION, version, _) if version >= 1 => Ok(SchemaState::Ours(version)),
         _ => Err(Failed(format!("{path} is a database of another program (its application id is {application})"))),
     }
 }
 
 /// Upgrade the schema to [`VERSION`], with all migrations in one transaction.
-pub(crate) async fn migrate(connection: &mut SqliteConnection, found: Found, path: &Path) -> Result<(), Failed> {
+pub(crate) async fn migrate(connection: &mut SqliteConnection, found: SchemaState, path: &Path) -> Result<(), Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{} cannot be prepared: {error}", path.display()));
     // Inspection has already rejected newer versions.
     let from = match found {
-        Found::Ours(VERSION) => return Ok(()),
-        Found::Ours(older) => older,
-        Found::Empty => 0,
+        SchemaState::Ours(VERSION) => return Ok(()),
+        SchemaState::Ours(older) => older,
+        SchemaState::Empty => 0,
     };
     let mut transaction = connection.begin().await.map_err(failed)?;
-    for (_, step) in (0..).zip(STEPS).skip_while(|(version, _)| *version < from) {
+    for (_, step) in (0..).zip(MIGRATIONS).skip_while(|(version, _)| *version < from) {
         transaction.execute(step).await.map_err(failed)?;
     }
     if (1..INDEXED).contains(&from) {
-        upgrade::index(&mut Old(&mut transaction), RECORDS).await.map_err(failed)?;
+        upgrade::index(&mut UpgradeConnection(&mut transaction), RECORDS).await.map_err(failed)?;
     }
-    let marks = format!("PRAGMA application_id = {APPLICATION}; PRAGMA user_version = {VERSION}");
-    transaction.execute(sqlx::AssertSqlSafe(marks)).await.map_err(failed)?;
+    let pragmas = format!("PRAGMA application_id = {APPLICATION}; PRAGMA user_version = {VERSION}");
+    transaction.execute(sqlx::AssertSqlSafe(pragmas)).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)
 }
 
 /// A file of an earlier release.
-struct Old<'c>(&'c mut SqliteConnection);
+struct UpgradeConnection<'c>(&'c mut SqliteConnection);
 
-impl upgrade::Old for Old<'_> {
+impl upgrade::UpgradeTarget for UpgradeConnection<'_> {
     async fn records(
         &mut self,
         text: &'static str,

@@ -16,22 +16,22 @@ pub(crate) fn script(plan: Plan) -> Script {
     for row in plan.adopted {
         script.add("DELETE FROM dropped WHERE tree = ?", |values| _ = values.add(row));
     }
-    for row in plan.emptied {
+    for row in plan.cleared_items {
         script.add("DELETE FROM item WHERE row = ?", |values| _ = values.add(row));
     }
-    for tree in plan.felled {
-        script.add(FELL_NODES, |values| _ = values.add(tree));
+    for tree in plan.deleted_trees {
+        script.add(DELETE_TREE_NODES, |values| _ = values.add(tree));
         script.add("DELETE FROM node_at WHERE tree = ?", |values| _ = values.add(tree));
         script.add("DELETE FROM dropped WHERE tree = ?", |values| _ = values.add(tree));
     }
-    for ((tree, branch), from) in plan.cut {
+    for ((tree, branch), from) in plan.truncated {
         let bind = |values: &mut Values| _ = values.add(tree).id(branch.as_bytes()).add(from);
-        script.add(CUT_NODES, bind);
+        script.add(TRUNCATE_BRANCH_NODES, bind);
         script.add("DELETE FROM node_at WHERE tree = ? AND branch = ? AND node >= ?", bind);
     }
     script.put(plan.dropped.into_iter().collect::<Vec<_>>().into_iter());
     for (shard, range) in plan.ranges {
-        script.add(TAKE_SHARD, |values| _ = values.add(i64::from(shard.0)).add(range.0));
+        script.add(ACQUIRE_SHARD, |values| _ = values.add(i64::from(shard.0)).add(range.0));
     }
     for (shard, state) in plan.states {
         let bind = |values: &mut Values| _ = values.add(state).add(i64::from(shard.0));
@@ -39,12 +39,12 @@ pub(crate) fn script(plan: Plan) -> Script {
     }
     for (shard, id) in plan.replicated {
         let category = task::number(Category::Replication);
-        script.add(FORGET_TASKS, |values| _ = values.add(i64::from(shard.0)).add(category).add(id.0));
+        script.add(TRIM_REPLICATION_TASKS, |values| _ = values.add(i64::from(shard.0)).add(category).add(id.0));
     }
     script.apply(plan.names, |key, row| name::Row { key, row });
     script.apply(keyed(plan.runs, run::Key), |_, row| row);
-    for (row, listed) in plan.moved {
-        let bind = |values: &mut Values| _ = values.add(listed.closed).add(listed.started).add(row);
+    for (row, position) in plan.moved {
+        let bind = |values: &mut Values| _ = values.add(position.closed).add(position.started).add(row);
         script.add("UPDATE run SET closed = ?, started = ? WHERE row = ?", bind);
     }
     script.apply(keyed(plan.starts, start::Key), |_, row| row);
@@ -59,11 +59,12 @@ pub(crate) fn script(plan: Plan) -> Script {
     script
 }
 
-const FELL_NODES: &str = "DELETE FROM node WHERE seq IN (SELECT seq FROM node_at WHERE tree = ?)";
-const CUT_NODES: &str =
+const DELETE_TREE_NODES: &str = "DELETE FROM node WHERE seq IN (SELECT seq FROM node_at WHERE tree = ?)";
+const TRUNCATE_BRANCH_NODES: &str =
     "DELETE FROM node WHERE seq IN (SELECT seq FROM node_at WHERE tree = ? AND branch = ? AND node >= ?)";
-const TAKE_SHARD: &str = "INSERT INTO shard VALUES (?, ?, x'') ON CONFLICT (id) DO UPDATE SET range = excluded.range";
-const FORGET_TASKS: &str = "DELETE FROM task WHERE shard = ? AND category = ? AND fire_time = 0 AND id <= ?";
+const ACQUIRE_SHARD: &str =
+    "INSERT INTO shard VALUES (?, ?, x'') ON CONFLICT (id) DO UPDATE SET range = excluded.range";
+const TRIM_REPLICATION_TASKS: &str = "DELETE FROM task WHERE shard = ? AND category = ? AND fire_time = 0 AND id <= ?";
 
 fn keyed<K: Ord, V>(rows: BTreeMap<i64, V>, key: fn(i64) -> K) -> BTreeMap<K, V> {
     rows.into_iter().map(|(row, value)| (key(row), value)).collect()

@@ -1,6 +1,6 @@
 //! Multi-row statements, prepared once.
 //!
-//! Sending SQL to the connection's thread costs more than most statements do, so up to [`ROWS`] rows of one table share
+//! Sending SQL to the connection's thread costs more than most statements do, so up to [`MAX_ROWS`] rows of one table share
 //! a statement. The transaction begins with the first SQL text and commits with the last. A small group is sent as a
 //! single text, because its combination of statements recurs often, as in a cluster under low load.
 
@@ -86,7 +86,7 @@ impl Script {
     ) {
         self.rows += rows.len();
         while rows.len() > 0 {
-            let (size, before) = (rows.len().min(ROWS), self.values.len());
+            let (size, before) = (rows.len().min(MAX_ROWS), self.values.len());
             rows.by_ref().take(size).for_each(|row| bind(row, &mut self.values));
             self.steps.push((text(size), self.values.len() - before));
         }
@@ -95,10 +95,10 @@ impl Script {
 
 /// Maximum number of rows in a statement. Each row count has its own SQL text, so there are about this many texts per
 /// table.
-pub(crate) const ROWS: usize = 32;
+pub(crate) const MAX_ROWS: usize = 32;
 
 /// Maximum number of rows in a script that is sent as one text. No transaction of an ordinary workflow has more.
-const SMALL: usize = 20;
+const MAX_SINGLE_TEXT_ROWS: usize = 20;
 
 /// Maximum number of distinct scripts that are sent as one text. A prepared text of ten statements takes about 40 KB.
 const MAX_SHAPES: usize = 64;
@@ -121,7 +121,7 @@ struct Piece {
 
 /// The failure of a script.
 #[derive(Debug)]
-pub(crate) struct Stopped {
+pub(crate) struct ScriptError {
     /// The database's error.
     pub(crate) error: sqlx::Error,
     /// Whether the commit failed. Before the commit, it is certain that nothing was written.
@@ -130,7 +130,7 @@ pub(crate) struct Stopped {
 
 impl Runner {
     /// Execute a script in one transaction, which is rolled back on failure.
-    pub(crate) async fn run(&mut self, connection: &mut SqliteConnection, script: Script) -> Result<(), Stopped> {
+    pub(crate) async fn run(&mut self, connection: &mut SqliteConnection, script: Script) -> Result<(), ScriptError> {
         let done = self.run_pieces(connection, script).await;
         if done.is_err() {
             // Most errors have already rolled the transaction back. This then fails, which is harmless.
@@ -139,8 +139,8 @@ impl Runner {
         done
     }
 
-    async fn run_pieces(&mut self, connection: &mut SqliteConnection, script: Script) -> Result<(), Stopped> {
-        let size = if self.is_handed_over_whole(&script) { script.steps.len() } else { 1 };
+    async fn run_pieces(&mut self, connection: &mut SqliteConnection, script: Script) -> Result<(), ScriptError> {
+        let size = if self.is_sent_as_one_text(&script) { script.steps.len() } else { 1 };
         let pieces = script.steps.len().div_ceil(size);
         let mut values = script.values.into_iter();
         for (at, steps) in script.steps.chunks(size).enumerate() {
@@ -152,17 +152,17 @@ impl Runner {
         Ok(())
     }
 
-    fn is_handed_over_whole(&mut self, script: &Script) -> bool {
-        if script.rows > SMALL || script.steps.len() == 1 {
+    fn is_sent_as_one_text(&mut self, script: &Script) -> bool {
+        if script.rows > MAX_SINGLE_TEXT_ROWS || script.steps.len() == 1 {
             return false;
         }
         let whole = Piece { begins: true, statements: script.shape(), commits: true };
         if self.texts.contains_key(&whole) {
             return true;
         }
-        let has_room = self.shapes < MAX_SHAPES;
-        self.shapes += usize::from(has_room);
-        has_room
+        let has_capacity = self.shapes < MAX_SHAPES;
+        self.shapes += usize::from(has_capacity);
+        has_capacity
     }
 
     async fn run_piece(
@@ -170,7 +170,7 @@ impl Runner {
         connection: &mut SqliteConnection,
         piece: Piece,
         values: SqliteArguments,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), ScriptError> {
         let (statements, commits) = (piece.count(), piece.commits);
         let text = match self.texts.get(&piece) {
             Some(text) => text.clone(),
@@ -191,7 +191,7 @@ impl Runner {
                     assert_eq!(done, statements, "every statement was executed");
                     return Ok(());
                 }
-                Err(error) => return Err(Stopped { error, committing: commits && done + 1 >= statements }),
+                Err(error) => return Err(ScriptError { error, committing: commits && done + 1 >= statements }),
             }
         }
     }

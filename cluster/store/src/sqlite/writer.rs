@@ -17,30 +17,33 @@ use tokio::sync::Mutex;
 
 use super::{
     script::script,
-    statement::{ROWS, Runner, Script, Stopped, tuples},
+    statement::{MAX_ROWS, Runner, Script, ScriptError, tuples},
     value::arguments,
 };
 use crate::{
-    group::{Member, Outcome, Queue, Trouble, TroubleKind, Turn},
-    plan::{self, Entry, Line, Numbers, Plan, StoredRun, Tree, View},
-    table::{self, Values, column, run::listed, sixteen},
+    group::{Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
+    plan::{self, BranchNodes, Entry, Numbers, Plan, StoredRun, Tree, View},
+    table::{self, Values, column, id_bytes, run::position},
 };
 
 /// A standalone job: reads and writes on the connection, and replies through a channel that it has captured.
-pub(crate) type Chore = Box<
-    dyn for<'c> FnOnce(&'c mut SqliteConnection, &'c mut Runner) -> Pin<Box<dyn Future<Output = Doubt> + Send + 'c>>
+pub(crate) type StandaloneJob = Box<
+    dyn for<'c> FnOnce(
+            &'c mut SqliteConnection,
+            &'c mut Runner,
+        ) -> Pin<Box<dyn Future<Output = JobFailure> + Send + 'c>>
         + Send,
 >;
 
 /// The error of a standalone job, if any, which says whether the connection is still usable.
-pub(crate) type Doubt = Option<Trouble>;
+pub(crate) type JobFailure = Option<WriteError>;
 
 /// The writer.
 pub(crate) struct Writer {
     pub(crate) connection: Arc<Mutex<SqliteConnection>>,
     /// Options for reconnecting; `None` for an in-memory database, which cannot be reconnected to.
     pub(crate) options: Option<SqliteConnectOptions>,
-    pub(crate) queue: Queue<Chore>,
+    pub(crate) queue: Queue<StandaloneJob>,
     pub(crate) numbers: Numbers,
     pub(crate) view: View,
     pub(crate) runner: Runner,
@@ -54,18 +57,18 @@ impl Writer {
         while let Some(turn) = self.queue.next().await {
             match turn {
                 Turn::Group(group) => self.write(group).await,
-                Turn::Chore(chore) => {
+                Turn::Standalone(job) => {
                     let connection = self.connection.clone();
                     let mut connection = connection.lock().await;
-                    if let Some(trouble) = chore(&mut connection, &mut self.runner).await {
-                        self.recover(&mut connection, &trouble).await;
+                    if let Some(write_error) = job(&mut connection, &mut self.runner).await {
+                        self.recover(&mut connection, &write_error).await;
                     }
                 }
             }
         }
         if let (Some(_), Ok(connection)) = (&self.options, Arc::try_unwrap(self.connection)) {
             let mut connection = connection.into_inner();
-            complete(&mut connection).await;
+            checkpoint(&mut connection).await;
             let _ = connection.close().await;
         }
         drop(self.lock);
@@ -82,16 +85,16 @@ impl Writer {
             match self.attempt(&mut connection, &group).await {
                 Ok(outcomes) => {
                     for (member, outcome) in group.into_iter().zip(outcomes) {
-                        member.answer(outcome);
+                        member.reply(outcome);
                     }
                 }
-                Err(trouble) => {
-                    self.recover(&mut connection, &trouble).await;
-                    if trouble.kind == TroubleKind::Rows && group.len() > 1 {
+                Err(write_error) => {
+                    self.recover(&mut connection, &write_error).await;
+                    if write_error.kind == WriteErrorKind::InvalidRow && group.len() > 1 {
                         parts.extend(group.into_iter().map(|member| vec![member]));
                     } else {
-                        tracing::warn!(error = trouble.text, members = group.len(), "a write failed");
-                        group.into_iter().for_each(|member| member.refuse(&trouble));
+                        tracing::warn!(error = write_error.text, members = group.len(), "a write failed");
+                        group.into_iter().for_each(|member| member.fail(&write_error));
                     }
                 }
             }
@@ -99,7 +102,11 @@ impl Writer {
         self.view.trim();
     }
 
-    async fn attempt(&mut self, connection: &mut SqliteConnection, group: &[Member]) -> Result<Vec<Outcome>, Trouble> {
+    async fn attempt(
+        &mut self,
+        connection: &mut SqliteConnection,
+        group: &[Member],
+    ) -> Result<Vec<Outcome>, WriteError> {
         self.look_up(connection, group).await.map_err(|error| unwritten(&error))?;
         let trees = self.look_up_trees(connection, group).await.map_err(|error| unwritten(&error))?;
         let mut plan = Plan::default();
@@ -117,7 +124,7 @@ impl Writer {
     /// Read the rows that the conditions of a group need and the view does not have.
     async fn look_up(&mut self, connection: &mut SqliteConnection, group: &[Member]) -> Result<(), sqlx::Error> {
         let mut shards = BTreeSet::new();
-        let mut wanted: Vec<(WorkflowKey, Option<RunId>)> = Vec::new();
+        let mut missing: Vec<(WorkflowKey, Option<RunId>)> = Vec::new();
         for member in group {
             let (shard, transaction) = match member {
                 Member::Commit(transaction, _) => (transaction.shard, Some(transaction)),
@@ -136,7 +143,7 @@ impl Writer {
                     Some(run) => known.entries.contains_key(&run),
                 };
                 if !is_known {
-                    wanted.push((workflow.clone(), run));
+                    missing.push((workflow.clone(), run));
                 }
             }
         }
@@ -146,7 +153,7 @@ impl Writer {
             let row = row.as_ref().map(table::shard::Row::read).transpose()?;
             self.view.shards.insert(shard, row.map(|row| (row.range, row.state)));
         }
-        for some in wanted.chunks(ROWS) {
+        for some in missing.chunks(MAX_ROWS) {
             self.look_up_entries(connection, some).await?;
         }
         Ok(())
@@ -155,10 +162,10 @@ impl Writer {
     async fn look_up_entries(
         &mut self,
         connection: &mut SqliteConnection,
-        wanted: &[(WorkflowKey, Option<RunId>)],
+        missing: &[(WorkflowKey, Option<RunId>)],
     ) -> Result<(), sqlx::Error> {
         let mut values = Values::default();
-        for (at, (workflow, run)) in wanted.iter().enumerate() {
+        for (at, (workflow, run)) in missing.iter().enumerate() {
             let key = table::name::Key { workflow: workflow.clone(), run: *run };
             table::Key::bind(&key, values.add(at as i64));
             let known = self.view.workflows.get_mut(workflow).expect("inserted by the caller");
@@ -176,25 +183,25 @@ impl Writer {
              AND a.started = run.started AND a.run = run.id) FROM want \
              CROSS JOIN name ON name.namespace = want.namespace AND name.workflow = want.workflow AND name.run = want.run \
              LEFT JOIN run ON run.row = name.row",
-            tuples(4, wanted.len())
+            tuples(4, missing.len())
         );
         let query = sqlx::query_with(AssertSqlSafe(text), arguments(values.into_iter()));
         let mut rows = query.fetch(&mut *connection);
         while let Some(row) = rows.try_next().await? {
             let at = column::<i64>(&row, 0)?;
             let (workflow, run) =
-                usize::try_from(at).ok().and_then(|at| wanted.get(at)).expect("an index that was bound");
+                usize::try_from(at).ok().and_then(|at| missing.get(at)).expect("an index that was bound");
             let known = self.view.workflows.get_mut(workflow).expect("inserted by the caller");
             let stored = match column::<Option<i64>>(&row, 3)? {
                 Some(record) => Some(StoredRun {
                     record: RecordVersion(record),
-                    listed: listed(&row, 4)?,
+                    position: position(&row, 4)?,
                     is_indexed: column(&row, 6)?,
                 }),
                 None => None,
             };
             match run {
-                None => known.pointer = Some(Some(RunId::from_bytes(sixteen(&row, 2)?))),
+                None => known.pointer = Some(Some(RunId::from_bytes(id_bytes(&row, 2)?))),
                 Some(run) => {
                     known.entries.insert(*run, Some(Entry { row: column(&row, 1)?, run: stored }));
                 }
@@ -217,19 +224,19 @@ impl Writer {
                 let query =
                     sqlx::query("SELECT branch, min(node) FROM node_at WHERE tree = ? GROUP BY branch").bind(row);
                 for branch in query.fetch_all(&mut *connection).await? {
-                    let line = Line { first: column(&branch, 1)?, ends: BTreeSet::new() };
-                    tree.branches.insert(BranchId::from_bytes(sixteen(&branch, 0)?), line);
+                    let line = BranchNodes { first: column(&branch, 1)?, ends: BTreeSet::new() };
+                    tree.branches.insert(BranchId::from_bytes(id_bytes(&branch, 0)?), line);
                 }
                 if tree.branches.len() > 1 {
                     let ends = "SELECT at.branch, node.next FROM node_at AS at CROSS JOIN node ON node.seq = at.seq \
                                 WHERE at.tree = ?";
                     for node in sqlx::query(ends).bind(row).fetch_all(&mut *connection).await? {
-                        let line = tree.branches.get_mut(&BranchId::from_bytes(sixteen(&node, 0)?));
+                        let line = tree.branches.get_mut(&BranchId::from_bytes(id_bytes(&node, 0)?));
                         line.expect("read above").ends.insert(column(&node, 1)?);
                     }
                     let query = sqlx::query("SELECT branch FROM dropped WHERE tree = ?").bind(row);
                     for branch in query.fetch_all(&mut *connection).await? {
-                        tree.dropped.insert(BranchId::from_bytes(sixteen(&branch, 0)?));
+                        tree.dropped.insert(BranchId::from_bytes(id_bytes(&branch, 0)?));
                     }
                 }
                 trees.insert(row, tree);
@@ -239,9 +246,9 @@ impl Writer {
     }
 
     /// Drop the cache, and reconnect if necessary.
-    async fn recover(&mut self, connection: &mut SqliteConnection, trouble: &Trouble) {
+    async fn recover(&mut self, connection: &mut SqliteConnection, write_error: &WriteError) {
         self.view = View::default();
-        if trouble.reconnect
+        if write_error.reconnect
             && let Some(options) = &self.options
         {
             match options.connect().await {
@@ -254,7 +261,7 @@ impl Writer {
 
 /// Checkpoint the WAL, so that the file is complete without it and the next start is faster. SQLite does so when the
 /// last connection closes, but another process may have the file open.
-async fn complete(connection: &mut SqliteConnection) {
+async fn checkpoint(connection: &mut SqliteConnection) {
     let emptied = connection.fetch_one("PRAGMA wal_checkpoint(TRUNCATE)").await;
     match emptied.and_then(|row| column::<i64>(&row, 0)) {
         Ok(0) => {}
@@ -270,19 +277,19 @@ pub(crate) async fn write(
     connection: &mut SqliteConnection,
     runner: &mut Runner,
     script: Script,
-) -> Result<(), Trouble> {
+) -> Result<(), WriteError> {
     if script.is_empty() {
         return Ok(());
     }
-    runner.run(connection, script).await.map_err(|stopped: Stopped| trouble(&stopped.error, stopped.committing))
+    runner.run(connection, script).await.map_err(|failure: ScriptError| write_error(&failure.error, failure.committing))
 }
 
 /// A read failed, so nothing was written.
-pub(crate) fn unwritten(error: &sqlx::Error) -> Trouble {
-    trouble(error, false)
+pub(crate) fn unwritten(error: &sqlx::Error) -> WriteError {
+    write_error(error, false)
 }
 
-fn trouble(error: &sqlx::Error, committing: bool) -> Trouble {
+fn write_error(error: &sqlx::Error, committing: bool) -> WriteError {
     let code = match error {
         sqlx::Error::Database(cause) => cause.code().and_then(|code| code.parse::<i32>().ok()),
         _ => None,
@@ -290,18 +297,18 @@ fn trouble(error: &sqlx::Error, committing: bool) -> Trouble {
     // The low byte is the primary result code; the rest is the extended code.
     let kind = match code.map(|code| code & 0xff) {
         // Busy, locked, full: SQLite reports these before the commit reaches the WAL.
-        Some(5 | 6 | 13) => TroubleKind::World,
-        _ if committing => TroubleKind::Unknown,
+        Some(5 | 6 | 13) => WriteErrorKind::Environment,
+        _ if committing => WriteErrorKind::Unknown,
         // Out of memory, read-only, interrupted, I/O error, cannot open, corrupt, not a database.
-        Some(7..=11 | 14 | 26) => TroubleKind::World,
-        Some(_) => TroubleKind::Rows,
+        Some(7..=11 | 14 | 26) => WriteErrorKind::Environment,
+        Some(_) => WriteErrorKind::InvalidRow,
         // The connection is gone, and the transaction with it.
-        None => TroubleKind::World,
+        None => WriteErrorKind::Environment,
     };
     let text = match code.map(|code| code & 0xff) {
         Some(5 | 6) => "the database is locked by another program".to_owned(),
         Some(13) => "the disk that holds the database is full".to_owned(),
         _ => format!("the database request failed: {error}"),
     };
-    Trouble { text, kind, reconnect: code.is_none() || kind == TroubleKind::Unknown }
+    WriteError { text, kind, reconnect: code.is_none() || kind == WriteErrorKind::Unknown }
 }

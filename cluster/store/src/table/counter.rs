@@ -16,13 +16,13 @@ pub(crate) enum Counter {
     /// Id of this cluster: sixteen bytes.
     Cluster = 4,
     /// The store incarnation, counted from 1.
-    Life = 5,
+    StoreIncarnation = 5,
     /// A fingerprint of the database, which differs in a copy; 0: unknown.
-    Place = 6,
+    Fingerprint = 6,
     /// A second such fingerprint; missing: unknown. Each store defines which of the two takes precedence.
-    Sign = 7,
+    SecondFingerprint = 7,
     /// The fingerprint of the MariaDB or MySQL primary server.
-    Server = 8,
+    ServerFingerprint = 8,
 }
 
 impl Counter {

@@ -25,14 +25,14 @@ impl Record for Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{column, sixteen};
+    use crate::table::{column, id_bytes};
     use uuid::Uuid;
 
     #[test]
     fn a_row_is_read_as_written() {
         let row = Row { tree: 3, branch: BranchId(Uuid::from_u128(4)) };
         super::super::round_trip::check(row, |row| {
-            Ok(Row { tree: column(row, 0)?, branch: BranchId::from_bytes(sixteen(row, 1)?) })
+            Ok(Row { tree: column(row, 0)?, branch: BranchId::from_bytes(id_bytes(row, 1)?) })
         });
     }
 }

@@ -29,11 +29,11 @@ pub(crate) fn number(kind: ItemKind) -> i64 {
         ItemKind::Timer => 3,
         ItemKind::SignalRequest => 4,
         ItemKind::Reapplied => 5,
-        ItemKind::Tie => 6,
+        ItemKind::PendingExternal => 6,
         ItemKind::Operation => 7,
         ItemKind::Callback => 8,
         ItemKind::Update => 12,
-        ItemKind::Fate => 16,
+        ItemKind::InputOutcome => 16,
     }
 }
 
@@ -44,11 +44,11 @@ const KINDS: [ItemKind; 10] = [
     ItemKind::Timer,
     ItemKind::SignalRequest,
     ItemKind::Reapplied,
-    ItemKind::Tie,
+    ItemKind::PendingExternal,
     ItemKind::Operation,
     ItemKind::Callback,
     ItemKind::Update,
-    ItemKind::Fate,
+    ItemKind::InputOutcome,
 ];
 
 /// The kind of a stored number.

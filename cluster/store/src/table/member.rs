@@ -5,7 +5,7 @@
 use replicator_types::time::Timestamp;
 use uuid::Uuid;
 
-use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};
+use super::{Columns, Malformed, Record, Values, bytes, column, id_bytes};
 use crate::MemberRecord;
 
 impl Record for MemberRecord {
@@ -19,7 +19,7 @@ impl Record for MemberRecord {
 
 /// Read `id, heartbeat, record`.
 pub(crate) fn read(row: &impl Columns) -> Result<MemberRecord, Malformed> {
-    let (id, heartbeat) = (Uuid::from_bytes(sixteen(row, 0)?), Timestamp(column(row, 1)?));
+    let (id, heartbeat) = (Uuid::from_bytes(id_bytes(row, 0)?), Timestamp(column(row, 1)?));
     Ok(MemberRecord { id, heartbeat, record: bytes(row, 2)? })
 }
 

@@ -210,7 +210,7 @@ pub(crate) fn bytes(row: &impl Columns, at: usize) -> Result<Bytes, Malformed> {
 }
 
 /// Read a column as a 16-byte id.
-pub(crate) fn sixteen(row: &impl Columns, at: usize) -> Result<[u8; 16], Malformed> {
+pub(crate) fn id_bytes(row: &impl Columns, at: usize) -> Result<[u8; 16], Malformed> {
     let bytes = row.blob(at)?.ok_or_else(|| malformed(at, "is null"))?;
     bytes.try_into().map_err(|_| malformed(at, "is not a 16-byte id"))
 }
@@ -233,14 +233,14 @@ pub(crate) mod round_trip {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let mut connection = SqliteConnectOptions::new().in_memory(true).connect().await.unwrap();
-            for step in crate::sqlite::schema::STEPS {
+            for step in crate::sqlite::schema::MIGRATIONS {
                 connection.execute(step).await.unwrap();
             }
             let mut values = Values::default();
             row.clone().bind(&mut values);
             assert_eq!(values.len(), R::COLUMNS);
-            let marks = vec!["?"; R::COLUMNS].join(",");
-            let put = format!("INSERT INTO {} VALUES ({marks})", R::TABLE);
+            let placeholders = vec!["?"; R::COLUMNS].join(",");
+            let put = format!("INSERT INTO {} VALUES ({placeholders})", R::TABLE);
             let values = crate::sqlite::value::arguments(values.into_iter());
             sqlx::query_with(AssertSqlSafe(put), values).execute(&mut connection).await.unwrap();
             let get = format!("SELECT * FROM {}", R::TABLE);

@@ -48,7 +48,7 @@ impl Record for Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{bytes, column, sixteen};
+    use crate::table::{bytes, column, id_bytes};
     use replicator_types::ids::{NamespaceId, WorkflowId};
     use uuid::Uuid;
 
@@ -58,7 +58,7 @@ mod tests {
         for run in [None, Some(RunId(Uuid::from_u128(2)))] {
             let row = Row { key: Key { workflow: workflow.clone(), run }, row: 1 << 40 };
             super::super::round_trip::check(row, |row| {
-                let namespace = NamespaceId::from_bytes(sixteen(row, 0)?);
+                let namespace = NamespaceId::from_bytes(id_bytes(row, 0)?);
                 let workflow = WorkflowKey { namespace, workflow: WorkflowId::from(column::<String>(row, 1)?) };
                 let run = bytes(row, 2)?.as_ref().try_into().ok().map(RunId::from_bytes);
                 Ok(Row { key: Key { workflow, run }, row: column(row, 3)? })

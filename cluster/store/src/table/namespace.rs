@@ -4,7 +4,7 @@
 
 use replicator_types::ids::NamespaceId;
 
-use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};
+use super::{Columns, Malformed, Record, Values, bytes, column, id_bytes};
 use crate::NamespaceRecord;
 
 impl Record for NamespaceRecord {
@@ -18,7 +18,7 @@ impl Record for NamespaceRecord {
 
 /// Read `id, notification, record` from column `at` on.
 pub(crate) fn read(row: &impl Columns, at: usize) -> Result<NamespaceRecord, Malformed> {
-    let id = NamespaceId::from_bytes(sixteen(row, at)?);
+    let id = NamespaceId::from_bytes(id_bytes(row, at)?);
     Ok(NamespaceRecord { id, notification: column(row, at + 1)?, record: bytes(row, at + 2)? })
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct Row {
 
 /// A row of `node_at`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     pub(crate) tree: i64,
     pub(crate) branch: BranchId,
     pub(crate) node: i64,
@@ -30,7 +30,7 @@ pub(crate) struct Place {
 
 /// A batch as it is read: `node, txn, next, previous, events`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Found {
+pub(crate) struct StoredNode {
     pub(crate) node: i64,
     pub(crate) transaction: i64,
     pub(crate) next: i64,
@@ -47,7 +47,7 @@ impl Record for Row {
     }
 }
 
-impl Record for Place {
+impl Record for Position {
     const TABLE: &'static str = "node_at";
     const COLUMNS: usize = 5;
 
@@ -56,7 +56,7 @@ impl Record for Place {
     }
 }
 
-impl Found {
+impl StoredNode {
     /// Read `node, txn, next, previous, events`.
     pub(crate) fn read(row: &impl Columns) -> Result<Self, Malformed> {
         Ok(Self {
@@ -72,7 +72,7 @@ impl Found {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::sixteen;
+    use crate::table::id_bytes;
     use uuid::Uuid;
 
     #[test]
@@ -81,11 +81,12 @@ mod tests {
         super::super::round_trip::check(row, |row| {
             Ok(Row { seq: column(row, 0)?, next: column(row, 1)?, previous: column(row, 2)?, events: bytes(row, 3)? })
         });
-        let place = Place { tree: 3, branch: BranchId(Uuid::from_u128(4)), node: 1, transaction: 1 << 50, seq: 1 };
-        super::super::round_trip::check(place, |row| {
-            Ok(Place {
+        let position =
+            Position { tree: 3, branch: BranchId(Uuid::from_u128(4)), node: 1, transaction: 1 << 50, seq: 1 };
+        super::super::round_trip::check(position, |row| {
+            Ok(Position {
                 tree: column(row, 0)?,
-                branch: BranchId::from_bytes(sixteen(row, 1)?),
+                branch: BranchId::from_bytes(id_bytes(row, 1)?),
                 node: column(row, 2)?,
                 transaction: column(row, 3)?,
                 seq: column(row, 4)?,

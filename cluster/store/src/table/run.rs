@@ -5,11 +5,11 @@
 use bytes::Bytes;
 use replicator_types::ids::{RecordVersion, RunId};
 
-use super::{Columns, Malformed, Record, Values, bytes, column, sixteen};
+use super::{Columns, Malformed, Record, Values, bytes, column, id_bytes};
 
 /// A run's position in the visibility order of its namespace.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Listed {
+pub(crate) struct VisibilityPosition {
     /// Close time; the maximum timestamp for open runs.
     pub(crate) closed: i64,
     /// Start time.
@@ -37,7 +37,7 @@ pub(crate) struct Row {
     pub(crate) id: RunId,
     pub(crate) record: RecordVersion,
     pub(crate) state: Bytes,
-    pub(crate) listed: Option<Listed>,
+    pub(crate) position: Option<VisibilityPosition>,
 }
 
 impl Record for Row {
@@ -46,7 +46,7 @@ impl Record for Row {
 
     fn bind(self, into: &mut Values) {
         into.add(self.row).id(self.id.as_bytes()).add(self.record.0);
-        into.add(self.listed.map(|listed| listed.closed)).add(self.listed.map(|listed| listed.started));
+        into.add(self.position.map(|position| position.closed)).add(self.position.map(|position| position.started));
         into.add(self.state);
     }
 }
@@ -56,18 +56,18 @@ impl Row {
     pub(crate) fn read(row: &impl Columns, at: usize) -> Result<Self, Malformed> {
         Ok(Self {
             row: column(row, at)?,
-            id: RunId::from_bytes(sixteen(row, at + 1)?),
+            id: RunId::from_bytes(id_bytes(row, at + 1)?),
             record: RecordVersion(column(row, at + 2)?),
-            listed: listed(row, at + 3)?,
+            position: position(row, at + 3)?,
             state: bytes(row, at + 5)?,
         })
     }
 }
 
 /// Read `closed, started`.
-pub(crate) fn listed(row: &impl Columns, at: usize) -> Result<Option<Listed>, Malformed> {
+pub(crate) fn position(row: &impl Columns, at: usize) -> Result<Option<VisibilityPosition>, Malformed> {
     let (closed, started) = (column::<Option<i64>>(row, at)?, column::<Option<i64>>(row, at + 1)?);
-    Ok(closed.zip(started).map(|(closed, started)| Listed { closed, started }))
+    Ok(closed.zip(started).map(|(closed, started)| VisibilityPosition { closed, started }))
 }
 
 #[cfg(test)]
@@ -77,9 +77,9 @@ mod tests {
 
     #[test]
     fn a_row_is_read_as_written() {
-        for listed in [None, Some(Listed { closed: i64::MAX, started: -1 })] {
+        for position in [None, Some(VisibilityPosition { closed: i64::MAX, started: -1 })] {
             let (id, state) = (RunId(Uuid::from_u128(5)), Bytes::from_static(&[0, 255]));
-            let row = Row { row: 3, id, record: RecordVersion(9), state, listed };
+            let row = Row { row: 3, id, record: RecordVersion(9), state, position };
             super::super::round_trip::check(row, |row| Row::read(row, 0));
         }
     }

@@ -10,13 +10,13 @@ use replicator_types::{
     time::Timestamp,
 };
 
-use super::{Columns, Malformed, Record, Values, bytes, column, run::Listed, sixteen};
+use super::{Columns, Malformed, Record, Values, bytes, column, id_bytes, run::VisibilityPosition};
 
 /// The key of a record.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Key {
     pub(crate) namespace: NamespaceId,
-    pub(crate) listed: Listed,
+    pub(crate) position: VisibilityPosition,
     pub(crate) run: RunId,
 }
 
@@ -29,8 +29,8 @@ pub(crate) const COLUMNS: &str = "namespace, closed, started, run, workflow, typ
                                   size, transitions, parent_workflow, parent_run, root_workflow, root_run, memo, search";
 
 /// The position of a record in the visibility order.
-pub(crate) fn listed(record: &VisibilityRecord) -> Listed {
-    Listed { closed: record.close_time.unwrap_or(Timestamp::MAX).0, started: record.start_time.0 }
+pub(crate) fn position(record: &VisibilityRecord) -> VisibilityPosition {
+    VisibilityPosition { closed: record.close_time.unwrap_or(Timestamp::MAX).0, started: record.start_time.0 }
 }
 
 impl super::Key for Key {
@@ -39,7 +39,7 @@ impl super::Key for Key {
     const COLUMNS: usize = 4;
 
     fn bind(&self, into: &mut Values) {
-        into.id(self.namespace.as_bytes()).add(self.listed.closed).add(self.listed.started);
+        into.id(self.namespace.as_bytes()).add(self.position.closed).add(self.position.started);
         into.id(self.run.as_bytes());
     }
 }
@@ -51,7 +51,7 @@ impl Record for Row {
     fn bind(self, into: &mut Values) {
         let record = *self.0;
         let namespace = record.run.workflow.namespace;
-        super::Key::bind(&Key { namespace, listed: listed(&record), run: record.run.run }, into);
+        super::Key::bind(&Key { namespace, position: position(&record), run: record.run.run }, into);
         // Fields that are known only for closed runs are null until then, so that filters do not match them.
         let closed = record.close_time.is_some();
         into.add(record.run.workflow.workflow.0).add(record.workflow_type).add(record.task_queue).add(record.status);
@@ -80,8 +80,8 @@ impl Row {
         let workflow = WorkflowId::from(column::<String>(row, 4)?);
         Ok(Self(Box::new(VisibilityRecord {
             run: RunKey {
-                workflow: WorkflowKey { namespace: NamespaceId::from_bytes(sixteen(row, 0)?), workflow },
-                run: RunId::from_bytes(sixteen(row, 3)?),
+                workflow: WorkflowKey { namespace: NamespaceId::from_bytes(id_bytes(row, 0)?), workflow },
+                run: RunId::from_bytes(id_bytes(row, 3)?),
             },
             start_time: Timestamp(column(row, 2)?),
             close_time: (closed != Timestamp::MAX).then_some(closed),

@@ -13,7 +13,7 @@ use replicator_types::{
     io::VisibilityRecord,
     search::{
         Names, Type,
-        check::LARGEST_VALUE,
+        check::MAX_VALUE_SIZE,
         value::{self, Value},
     },
 };
@@ -27,9 +27,9 @@ pub(crate) fn entries(search_attributes: &Bytes) -> Vec<(String, Bytes)> {
         return Vec::new();
     }
     let attributes = decode(search_attributes);
-    let known = value::each(&attributes).filter(|(name, ..)| name.len() <= Names::LONGEST);
+    let known = value::each(&attributes).filter(|(name, ..)| name.len() <= Names::MAX_LENGTH);
     let keys = known.flat_map(|(name, kind, values)| {
-        let keys: BTreeSet<_> = found_by(kind, values).iter().map(|value| key(kind, value)).collect();
+        let keys: BTreeSet<_> = indexed_values(kind, values).iter().map(|value| key(kind, value)).collect();
         keys.into_iter().map(|key| (name.to_owned(), key))
     });
     keys.collect()
@@ -39,15 +39,15 @@ pub(crate) fn entries(search_attributes: &Bytes) -> Vec<(String, Bytes)> {
 #[must_use]
 pub fn fields(record: &VisibilityRecord) -> Vec<(Field, Vec<Value>)> {
     let attributes = decode(&record.search_attributes);
-    let known = value::each(&attributes).filter(|(name, ..)| name.len() <= Names::LONGEST);
-    known.map(|(name, kind, values)| (Field { name: name.into(), kind }, found_by(kind, values))).collect()
+    let known = value::each(&attributes).filter(|(name, ..)| name.len() <= Names::MAX_LENGTH);
+    known.map(|(name, kind, values)| (Field { name: name.into(), kind }, indexed_values(kind, values))).collect()
 }
 
 /// The indexed values of one attribute of a record.
 pub(super) fn values(record: &VisibilityRecord, field: &Field) -> Vec<Value> {
     let attributes = decode(&record.search_attributes);
     let same = value::each(&attributes).find(|(name, kind, _)| *name == &*field.name && *kind == field.kind);
-    same.map_or_else(Vec::new, |(_, kind, values)| found_by(kind, values))
+    same.map_or_else(Vec::new, |(_, kind, values)| indexed_values(kind, values))
 }
 
 /// This cluster encoded the attributes. If they cannot be decoded, the run is treated as having none.
@@ -55,7 +55,7 @@ fn decode(search_attributes: &Bytes) -> SearchAttributes {
     SearchAttributes::decode(search_attributes.clone()).unwrap_or_default()
 }
 
-fn found_by(kind: Type, values: Vec<Value>) -> Vec<Value> {
+fn indexed_values(kind: Type, values: Vec<Value>) -> Vec<Value> {
     match (kind, &values[..]) {
         (Type::Text, [Value::Text(text)]) => words(text).into_iter().chain([String::new()]).map(Value::Text).collect(),
         _ => values,
@@ -71,12 +71,12 @@ pub(super) fn words(text: &str) -> BTreeSet<String> {
 /// The key of a value.
 pub(crate) fn key(kind: Type, value: &Value) -> Bytes {
     let mut key = BytesMut::new();
-    key.put_u8(mark(kind));
+    key.put_u8(type_tag(kind));
     match value {
         // Negative numbers sort first.
         Value::Number(number) => key.put_i64(number ^ i64::MIN),
         // Longer values cannot be set.
-        Value::Text(text) => key.put_slice(&text.as_bytes()[..text.len().min(LARGEST_VALUE)]),
+        Value::Text(text) => key.put_slice(&text.as_bytes()[..text.len().min(MAX_VALUE_SIZE)]),
     }
     key.freeze()
 }
@@ -92,13 +92,13 @@ pub(crate) fn after(key: &[u8]) -> Bytes {
 
 /// The half-open range of the keys of a type.
 pub(crate) fn bounds(kind: Type) -> (Bytes, Bytes) {
-    let first = Bytes::copy_from_slice(&[mark(kind)]);
+    let first = Bytes::copy_from_slice(&[type_tag(kind)]);
     let end = after(&first);
     (first, end)
 }
 
 /// The tag of a type. The numbers are on-disk format.
-fn mark(kind: Type) -> u8 {
+fn type_tag(kind: Type) -> u8 {
     match kind {
         Type::Text => 1,
         Type::Keyword => 2,

@@ -16,7 +16,7 @@ pub(crate) struct Listing<'q> {
 }
 
 impl<'q> Listing<'q> {
-    /// Build the statement for the page that a token refers to. `first`: see [`select::narrowest`].
+    /// Build the statement for the page that a token refers to. `first`: see [`select::most_selective`].
     pub(crate) fn new(
         dialect: &'static Dialect,
         namespace: NamespaceId,

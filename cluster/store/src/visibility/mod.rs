@@ -69,6 +69,6 @@ impl std::error::Error for VisibilityError {}
 
 /// The effective page size for a requested size.
 #[must_use]
-pub fn page_size(asked: usize) -> usize {
-    if (1..=MAX_PAGE_SIZE).contains(&asked) { asked } else { MAX_PAGE_SIZE }
+pub fn page_size(requested: usize) -> usize {
+    if (1..=MAX_PAGE_SIZE).contains(&requested) { requested } else { MAX_PAGE_SIZE }
 }

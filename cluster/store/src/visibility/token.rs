@@ -51,7 +51,7 @@ pub fn encode(last: &VisibilityRecord, query: &Query) -> Bytes {
     token.put_i64(after.started);
     token.put_slice(after.run.as_bytes());
     for (order, key) in query.order_by.iter().zip(&after.keys) {
-        token.put_u8(mark(order));
+        token.put_u8(order_tag(order));
         match key {
             Value::Number(number) => token.put_i64(*number),
             Value::Text(text) => {
@@ -86,7 +86,7 @@ fn read(token: &[u8], query: &Query) -> Option<After> {
     let mut keys = Vec::new();
     for order in &query.order_by {
         let (&[found], after) = rest.split_first_chunk()?;
-        if found != mark(order) {
+        if found != order_tag(order) {
             return None;
         }
         rest = if order.attribute.is_text() {
@@ -110,7 +110,7 @@ fn read(token: &[u8], query: &Query) -> Option<After> {
 
 /// Attribute and direction in one byte. An attribute that only some runs have is encoded as its type, so that the
 /// values match it.
-fn mark(order: &Order) -> u8 {
+fn order_tag(order: &Order) -> u8 {
     let attribute = match &order.attribute {
         Attribute::Column(column) => *column as u8,
         Attribute::Field(field) => 0x40 | field.kind as u8,

@@ -13,7 +13,7 @@ use store::{
 };
 
 /// The environment variable that passes the store's location to the child.
-pub(crate) const PLACE: &str = "STORE_CHILD";
+pub(crate) const LOCATION_VARIABLE: &str = "STORE_CHILD";
 
 /// Write, and print each acknowledged write, until this process is killed.
 pub(crate) async fn write_for_ever(owner: Owner) {
@@ -51,20 +51,20 @@ pub(crate) struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Run this binary as the test `child`, with `place` in its environment, and kill it after a few hundred
+    /// Run this binary as the test `child`, with `location` in its environment, and kill it after a few hundred
     /// acknowledgements. Repeats four times.
-    pub(crate) fn by_children(place: &str) -> Self {
+    pub(crate) fn by_children(location: &str) -> Self {
         let mut all = Self::default();
         for round in 1..=4 {
-            all.by_child(Command::new(std::env::current_exe().expect("this test")), place, 100 * round, || {});
+            all.by_child(Command::new(std::env::current_exe().expect("this test")), location, 100 * round, || {});
         }
         assert!(all.workflows.len() > 100, "{} commits", all.workflows.len());
         all
     }
 
     /// Run this binary through `command` as the test `child`. After `count` lines of output, call `before` and kill it.
-    pub(crate) fn by_child(&mut self, mut command: Command, place: &str, count: usize, before: impl FnOnce()) {
-        command.args(["child", "--exact", "--nocapture"]).env(PLACE, place).stdout(Stdio::piped());
+    pub(crate) fn by_child(&mut self, mut command: Command, location: &str, count: usize, before: impl FnOnce()) {
+        command.args(["child", "--exact", "--nocapture"]).env(LOCATION_VARIABLE, location).stdout(Stdio::piped());
         let mut child = command.spawn().expect("starts");
         let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
         lines.by_ref().take(count).for_each(|line| self.take(&line));

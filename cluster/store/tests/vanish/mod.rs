@@ -39,13 +39,13 @@ impl Machine {
         format!("{}.1", self.network)
     }
 
-    /// Run the test `child` on the machine, writing to `place`, and cut its network in the middle of that. Nothing that
+    /// Run the test `child` on the machine, writing to `location`, and cut its network in the middle of that. Nothing that
     /// it sends afterwards arrives, not even the closing of its connections.
-    pub(crate) fn write_and_vanish(&self, place: &str) -> Acknowledged {
+    pub(crate) fn write_and_vanish(&self, location: &str) -> Acknowledged {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.name]).arg(std::env::current_exe().expect("this test"));
         let mut all = Acknowledged::default();
-        all.by_child(command, place, 200, || assert!(ip(&format!("link set {} down", self.name))));
+        all.by_child(command, location, 200, || assert!(ip(&format!("link set {} down", self.name))));
         all
     }
 }

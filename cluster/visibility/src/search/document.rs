@@ -9,7 +9,7 @@ use proto::meridian::visibility::v1::Record;
 use replicator::{
     ids::{NamespaceId, RunId, RunKey, WorkflowKey},
     io::VisibilityRecord,
-    search::check::LARGEST_VALUE,
+    search::check::MAX_VALUE_SIZE,
 };
 use serde_json::{Value as Json, json};
 use store::visibility::{
@@ -54,7 +54,7 @@ pub(super) fn write(record: &VisibilityRecord) -> Json {
     for (field, values) in visibility::fields(record).into_iter().filter(|(_, values)| !values.is_empty()) {
         terms.push(name(&field));
         terms.extend(values.iter().map(|value| term(&field, value)));
-        if !Attribute::Field(field.clone()).is_plural() {
+        if !Attribute::Field(field.clone()).is_multi_valued() {
             sorted.push(json!({"Name": name(&field), "Term": terms.last()}));
         }
     }
@@ -84,7 +84,7 @@ pub(super) fn name(field: &Field) -> String {
 fn term(field: &Field, value: &Value) -> String {
     match value {
         Value::Number(number) => format!("{}={:016x}", name(field), number ^ i64::MIN),
-        Value::Text(text) => format!("{}={}", name(field), &text[..text.floor_char_boundary(LARGEST_VALUE)]),
+        Value::Text(text) => format!("{}={}", name(field), &text[..text.floor_char_boundary(MAX_VALUE_SIZE)]),
     }
 }
 

@@ -11,7 +11,7 @@ use http::{Method, Request, StatusCode, header};
 use replicator::ids::NamespaceId;
 use serde_json::{Value as Json, json};
 use store::{
-    Answer, Failed, Unavailable,
+    Failed, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query, page_size, token},
 };
 
@@ -52,14 +52,14 @@ impl SearchIndex {
     ///
     /// The server cannot be queried, or the index belongs to another application.
     pub async fn version(&self) -> Result<Option<i64>, Unavailable> {
-        let answer = self.ask(Method::GET, "/_mapping", String::new()).await?;
-        if answer.0 == StatusCode::NOT_FOUND {
+        let response = self.send(Method::GET, "/_mapping", String::new()).await?;
+        if response.0 == StatusCode::NOT_FOUND {
             return Ok(None);
         }
-        let indexes = self.accepted(answer)?;
+        let indexes = self.check_status(response)?;
         let only = indexes.as_object().filter(|all| all.len() == 1).and_then(|all| all.values().next());
         let version = only.and_then(|index| index["mappings"]["_meta"]["meridian"].as_i64());
-        version.map(Some).ok_or_else(|| self.trouble("it has the mapping of another application"))
+        version.map(Some).ok_or_else(|| self.unavailable("it has the mapping of another application"))
     }
 
     /// Creates the index with this many copies of each document, unless it exists.
@@ -77,7 +77,7 @@ impl SearchIndex {
             }
             let body =
                 json!({"aliases": {&self.config.name: {}}, "settings": settings, "mappings": document::mapping()});
-            self.accepted(self.ask(Method::PUT, &format!("-v{VERSION}"), body.to_string()).await?)?;
+            self.check_status(self.send(Method::PUT, &format!("-v{VERSION}"), body.to_string()).await?)?;
         }
         self.check().await
     }
@@ -92,9 +92,9 @@ impl SearchIndex {
             match self.version().await? {
                 Some(VERSION) => self.is_checked.store(true, Relaxed),
                 Some(other) => {
-                    return Err(self.trouble(format!("it has version {other}, and this binary supports {VERSION}")));
+                    return Err(self.unavailable(format!("it has version {other}, and this binary supports {VERSION}")));
                 }
-                None => return Err(self.trouble("it does not exist: run meridian schema setup --store URL")),
+                None => return Err(self.unavailable("it does not exist: run meridian schema setup --store URL")),
             }
         }
         Ok(())
@@ -103,19 +103,19 @@ impl SearchIndex {
     /// Sends bulk actions. Rejected ones are retried as long as the server accepts some in each request.
     async fn bulk(&self, mut actions: Vec<String>) -> Result<(), Unavailable> {
         const PATH: &str = "/_bulk?require_alias=true&filter_path=error,items.*.status,items.*.error";
-        let (mut waiting, mut most) = (Vec::new(), usize::MAX);
+        let (mut waiting, mut max_actions) = (Vec::new(), usize::MAX);
         while !actions.is_empty() {
-            waiting.splice(..0, actions.split_off(most.min(actions.len())));
-            let answer = self.ask(Method::POST, PATH, actions.concat()).await?;
+            waiting.splice(..0, actions.split_off(max_actions.min(actions.len())));
+            let response = self.send(Method::POST, PATH, actions.concat()).await?;
             // A proxy may have a lower size limit than the server.
-            if answer.0 == StatusCode::PAYLOAD_TOO_LARGE && 1 < actions.len() {
-                most = actions.len() / 2;
+            if response.0 == StatusCode::PAYLOAD_TOO_LARGE && 1 < actions.len() {
+                max_actions = actions.len() / 2;
                 continue;
             }
-            let answer = self.accepted(answer)?;
+            let response = self.check_status(response)?;
             let sent = actions.len();
-            let items = answer["items"].as_array().filter(|items| items.len() == sent);
-            let items = items.ok_or_else(|| self.trouble("its bulk response is incomplete"))?;
+            let items = response["items"].as_array().filter(|items| items.len() == sent);
+            let items = items.ok_or_else(|| self.unavailable("its bulk response is incomplete"))?;
             let outcome = |at: usize| items[at].get("index").unwrap_or(&items[at]["delete"]);
             // Deleting a missing document is not an error.
             let is_done =
@@ -123,7 +123,7 @@ impl SearchIndex {
             actions =
                 actions.into_iter().enumerate().filter(|(at, _)| !is_done(*at)).map(|(_, action)| action).collect();
             if actions.len() == sent {
-                return Err(self.trouble(reason(outcome(0))));
+                return Err(self.unavailable(reason(outcome(0))));
             }
             actions.append(&mut waiting);
         }
@@ -155,17 +155,17 @@ impl SearchIndex {
 
     async fn search(&self, body: Json) -> Result<Json, VisibilityError> {
         self.check().await.map_err(VisibilityError::Unavailable)?;
-        let answer = self.ask(Method::POST, "/_search?allow_partial_search_results=false", body.to_string()).await;
-        match answer.map_err(VisibilityError::Unavailable)? {
+        let response = self.send(Method::POST, "/_search?allow_partial_search_results=false", body.to_string()).await;
+        match response.map_err(VisibilityError::Unavailable)? {
             (StatusCode::BAD_REQUEST, why) if why["error"]["type"] != "index_closed_exception" => {
                 Err(VisibilityError::InvalidArgument(format!("invalid query: {}", reason(&why))))
             }
-            answer => self.accepted(answer).map_err(VisibilityError::Unavailable),
+            response => self.check_status(response).map_err(VisibilityError::Unavailable),
         }
     }
 
     /// `rest` follows the name of the index in the URL.
-    async fn ask(&self, method: Method, rest: &str, body: String) -> Result<(StatusCode, Json), Unavailable> {
+    async fn send(&self, method: Method, rest: &str, body: String) -> Result<(StatusCode, Json), Unavailable> {
         let config::SearchIndex { origin, name, login, .. } = &self.config;
         let mut request = Request::builder().method(method).uri(format!("{origin}/{name}{rest}"));
         if let Some(config::Login { user, password }) = login {
@@ -173,26 +173,26 @@ impl SearchIndex {
                 .header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
         }
         let request = request.header(header::CONTENT_TYPE, "application/json").body(body.into());
-        let response = self.client.send(request.map_err(|why| self.trouble(why))?, PATIENCE).await;
-        let response = response.map_err(|why| self.trouble(why))?;
+        let response = self.client.send(request.map_err(|why| self.unavailable(why))?, REQUEST_TIMEOUT).await;
+        let response = response.map_err(|why| self.unavailable(why))?;
         Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
     }
 
-    fn accepted(&self, (status, body): (StatusCode, Json)) -> Result<Json, Unavailable> {
-        if status.is_success() { Ok(body) } else { Err(self.trouble(format!("{status}: {}", reason(&body)))) }
+    fn check_status(&self, (status, body): (StatusCode, Json)) -> Result<Json, Unavailable> {
+        if status.is_success() { Ok(body) } else { Err(self.unavailable(format!("{status}: {}", reason(&body)))) }
     }
 
-    fn trouble(&self, why: impl fmt::Display) -> Unavailable {
+    fn unavailable(&self, why: impl fmt::Display) -> Unavailable {
         Unavailable(format!("{self}: {why}"))
     }
 
-    fn understood<T>(&self, answer: Option<T>) -> Result<T, VisibilityError> {
-        answer.ok_or_else(|| VisibilityError::Unavailable(self.trouble("its response cannot be read")))
+    fn require_parsed<T>(&self, response: Option<T>) -> Result<T, VisibilityError> {
+        response.ok_or_else(|| VisibilityError::Unavailable(self.unavailable("its response cannot be read")))
     }
 }
 
-fn reason(answer: &Json) -> &str {
-    let error = &answer["error"];
+fn reason(response: &Json) -> &str {
+    let error = &response["error"];
     [&error["root_cause"][0]["reason"], &error["reason"], error]
         .into_iter()
         .find_map(Json::as_str)
@@ -200,7 +200,7 @@ fn reason(answer: &Json) -> &str {
 }
 
 impl Index for SearchIndex {
-    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> StoreFuture<'a, Result<(), Unavailable>> {
         Box::pin(async { self.write_all(entries).await.inspect_err(|_| self.is_checked.store(false, Relaxed)) })
     }
 
@@ -210,37 +210,42 @@ impl Index for SearchIndex {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         Box::pin(async move {
             let after =
                 query.check_for_list().and(token::decode(token, query)).map_err(VisibilityError::InvalidArgument)?;
             let mut size = page_size(size);
             // A page of runs with large memos ends early.
-            let answer = loop {
+            let response = loop {
                 match self.search(query::list(namespace, query, size, after.clone())).await {
                     Err(VisibilityError::Unavailable(why)) if why.0.ends_with(web::TOO_LARGE) && 1 < size => {
                         size = size.div_ceil(4);
                     }
-                    answer => break answer?,
+                    response => break response?,
                 }
             };
-            let hits = self.understood(answer["hits"]["hits"].as_array())?;
+            let hits = self.require_parsed(response["hits"]["hits"].as_array())?;
             let records =
-                self.understood(hits.iter().map(|hit| document::read(namespace, &hit["_source"])).collect())?;
+                self.require_parsed(hits.iter().map(|hit| document::read(namespace, &hit["_source"])).collect())?;
             Ok(Page::of(records, size, query))
         })
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         Box::pin(async move {
             query.check_for_count().map_err(VisibilityError::InvalidArgument)?;
-            let answer = self.search(query::count(namespace, query)).await?;
+            let response = self.search(query::count(namespace, query)).await?;
             let group =
                 |group: &Json| Some((i32::try_from(group["key"].as_i64()?).ok()?, group["doc_count"].as_i64()?));
-            let groups =
-                answer["aggregations"]["groups"]["buckets"].as_array().and_then(|all| all.iter().map(group).collect());
-            let groups = query.group_by.as_ref().map(|_| self.understood(groups)).transpose()?;
-            Ok(Count { total: self.understood(answer["hits"]["total"]["value"].as_i64())?, groups })
+            let groups = response["aggregations"]["groups"]["buckets"]
+                .as_array()
+                .and_then(|all| all.iter().map(group).collect());
+            let groups = query.group_by.as_ref().map(|_| self.require_parsed(groups)).transpose()?;
+            Ok(Count { total: self.require_parsed(response["hits"]["total"]["value"].as_i64())?, groups })
         })
     }
 }
@@ -248,4 +253,4 @@ impl Index for SearchIndex {
 /// A bulk request is sent once it exceeds this size.
 const BULK_BYTES: usize = 4 << 20;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

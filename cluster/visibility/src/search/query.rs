@@ -11,9 +11,9 @@ use super::document::{NAMESPACE, SOURCE, TERMS, name, value};
 
 /// The body of a search for one run more than the page size.
 pub(super) fn list(namespace: NamespaceId, query: &Query, size: usize, after: Option<After>) -> Json {
-    let usual = [Column::CloseTime, Column::StartTime, Column::RunId]
+    let default_order = [Column::CloseTime, Column::StartTime, Column::RunId]
         .map(|column| Order { attribute: Attribute::Column(column), descending: true });
-    let orders = || query.order_by.iter().chain(&usual);
+    let orders = || query.order_by.iter().chain(&default_order);
     let mut body =
         json!({"query": runs(namespace, query), "size": size + 1, "track_total_hits": false, "_source": SOURCE});
     body["sort"] = orders().map(sort).collect();
@@ -38,36 +38,38 @@ pub(super) fn count(namespace: NamespaceId, query: &Query) -> Json {
 fn sort(order: &Order) -> Json {
     let attribute = &order.attribute;
     let direction = if order.descending { "desc" } else { "asc" };
-    let mut how = json!({"order": direction, "missing": value(attribute, &attribute.lowest())});
+    let mut options = json!({"order": direction, "missing": value(attribute, &attribute.lowest())});
     match attribute {
-        Attribute::Column(Column::CloseTime) => how["missing"] = Timestamp::MAX.0.into(),
+        Attribute::Column(Column::CloseTime) => options["missing"] = Timestamp::MAX.0.into(),
         Attribute::Column(_) => {}
         Attribute::Field(field) => {
-            how["nested"] = json!({"path": "Sorted", "filter": {"term": {"Sorted.Name": name(field)}}});
-            return json!({"Sorted.Term": how});
+            options["nested"] = json!({"path": "Sorted", "filter": {"term": {"Sorted.Name": name(field)}}});
+            return json!({"Sorted.Term": options});
         }
     }
-    json!({attribute.name(): how})
+    json!({attribute.name(): options})
 }
 
 fn runs(namespace: NamespaceId, query: &Query) -> Json {
-    let condition = query.condition.iter().map(|condition| those(condition, true));
+    let condition = query.condition.iter().map(|condition| condition_query(condition, true));
     all(condition.chain([json!({"term": {NAMESPACE: namespace.to_string()}})]))
 }
 
 /// Matches the runs for which a condition evaluates to `truth`. A run for which it is null matches neither true nor
 /// false.
-fn those(condition: &Condition, truth: bool) -> Json {
+fn condition_query(condition: &Condition, truth: bool) -> Json {
     let (attribute, matches, truth) = match condition {
         Condition::All(parts) | Condition::Any(parts) => {
-            let each = parts.iter().map(|part| those(part, truth));
+            let each = parts.iter().map(|part| condition_query(part, truth));
             return if matches!(condition, Condition::All(_)) == truth { all(each) } else { any(each) };
         }
-        Condition::Not(part) => return those(part, !truth),
+        Condition::Not(part) => return condition_query(part, !truth),
         Condition::IsNull(attribute) => return if truth { not(has(attribute)) } else { has(attribute) },
         Condition::Compare(attribute, comparison, to) => {
             let matches = match comparison {
-                Comparison::Equal | Comparison::NotEqual => json!({"term": {place(attribute): value(attribute, to)}}),
+                Comparison::Equal | Comparison::NotEqual => {
+                    json!({"term": {index_field(attribute): value(attribute, to)}})
+                }
                 Comparison::Less => range(attribute, &[("lt", to)]),
                 Comparison::LessOrEqual => range(attribute, &[("lte", to)]),
                 Comparison::Greater => range(attribute, &[("gt", to)]),
@@ -80,24 +82,24 @@ fn those(condition: &Condition, truth: bool) -> Json {
         }
         Condition::In(attribute, values) => {
             let values: Json = values.iter().map(|one| value(attribute, one)).collect();
-            (attribute, json!({"terms": {place(attribute): values}}), truth)
+            (attribute, json!({"terms": {index_field(attribute): values}}), truth)
         }
         Condition::StartsWith(attribute, prefix) => {
             let prefix = value(attribute, &Value::Text(prefix.clone()));
             match is_long(&prefix) {
                 true => (attribute, scripted(attribute, json!({"prefix": prefix})), truth),
-                false => (attribute, json!({"prefix": {place(attribute): prefix}}), truth),
+                false => (attribute, json!({"prefix": {index_field(attribute): prefix}}), truth),
             }
         }
     };
     match truth {
         true => matches,
-        false if attribute.is_plural() => not(matches),
+        false if attribute.is_multi_valued() => not(matches),
         false => all([has(attribute), not(matches)]),
     }
 }
 
-fn place(attribute: &Attribute) -> &str {
+fn index_field(attribute: &Attribute) -> &str {
     if matches!(attribute, Attribute::Field(_)) { TERMS } else { attribute.name() }
 }
 
@@ -109,7 +111,7 @@ fn has(attribute: &Attribute) -> Json {
 }
 
 fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
-    let mut bounds: Json = ends.iter().map(|(how, end)| (*how, value(attribute, end))).collect();
+    let mut bounds: Json = ends.iter().map(|(operator, end)| (*operator, value(attribute, end))).collect();
     if bounds.as_object().is_some_and(|bounds| bounds.values().any(is_long)) {
         return scripted(attribute, bounds);
     }
@@ -119,7 +121,7 @@ fn range(attribute: &Attribute, ends: &[(&str, &Value)]) -> Json {
         (Attribute::Field(field), [_]) => bounds["lt"] = (name(field) + ">").into(),
         _ => {}
     }
-    json!({"range": {place(attribute): bounds}})
+    json!({"range": {index_field(attribute): bounds}})
 }
 
 /// Lucene builds an automaton for a prefix or a range, and refuses to for more than about 1,000 bytes.

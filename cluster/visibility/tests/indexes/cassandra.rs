@@ -17,7 +17,9 @@ use scratch_servers::{
 use store::{
     Store,
     cassandra::{self, CassandraStore, Options, schema},
-    conformance::model::{Owner, SHARD, acquire, batch, delete, namespace, nothing, put, root, run, start, timer},
+    conformance::model::{
+        Owner, SHARD, acquire, batch, delete, empty_transaction, namespace, put, root, run, start, timer,
+    },
 };
 
 /// A server that fails a read after only a few tombstones.
@@ -80,11 +82,11 @@ async fn nodes_of_failed_batches_and_of_former_owners_are_not_read() {
     let (former, run) = (keyspace.owner().await, run("w", 1));
     let branch = root(&run, 1);
     former.commits(Transaction { history: vec![batch(&branch, 1, 3, 10, 0)], ..start(&run) }).await;
-    let next = |history| Transaction { runs: vec![put(&run, Some(1), 2)], history, ..nothing() };
+    let next = |history| Transaction { runs: vec![put(&run, Some(1), 2)], history, ..empty_transaction() };
     let lost = next(vec![batch(&branch, 3, 5, 11, 10), batch(&branch, 5, 8, 12, 11)]);
     keyspace.comes_late(&former, lost.clone()).await;
     // This makes the former owner believe that it knows the run.
-    former.commits(Transaction { runs: vec![put(&run, Some(1), 1)], ..nothing() }).await;
+    former.commits(Transaction { runs: vec![put(&run, Some(1), 1)], ..empty_transaction() }).await;
     let owner = keyspace.owner().await;
     owner.commits(next(vec![batch(&branch, 3, 8, 20, 10)])).await;
     assert_eq!(former.commit(lost).await, CommitOutcome::ShardOwnershipLost);
@@ -93,7 +95,7 @@ async fn nodes_of_failed_batches_and_of_former_owners_are_not_read() {
 }
 
 #[tokio::test]
-async fn without_a_quorum_the_store_says_what_it_knows_and_goes_on_afterwards() {
+async fn without_a_quorum_the_store_reports_what_it_knows_and_recovers_afterwards() {
     let keyspace = Keyspace::new(Fault::QuorumGoes);
     let (owner, first, second) = (keyspace.owner().await, run("w", 1), run("v", 2));
     assert_eq!(owner.commit(start(&first)).await, CommitOutcome::Unknown);
@@ -116,7 +118,7 @@ async fn reads_do_not_meet_the_tombstones_of_all_that_was_deleted() {
         .await;
         let deletions = runs.iter().filter(|(id, _)| id % 99 != 0).map(|(id, run)| {
             let completed = vec![(Category::Timer, timer(run, *id, *id).key)];
-            owner.commits(Transaction { runs: vec![delete(run, 1, &[])], completed, ..nothing() })
+            owner.commits(Transaction { runs: vec![delete(run, 1, &[])], completed, ..empty_transaction() })
         });
         join_all(deletions).await;
     }

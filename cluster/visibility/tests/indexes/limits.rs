@@ -10,7 +10,7 @@ use replicator::ids::RangeId;
 use scratch_servers::fresh_name;
 use serde_json::{Value as Json, json};
 use store::{
-    conformance::model::{SHARD, listed, namespace, run},
+    conformance::model::{SHARD, namespace, run, visibility_record},
     visibility::{
         VisibilityError,
         filter::{Attribute, Column, Comparison, Condition, Query, Value},
@@ -22,13 +22,13 @@ use crate::{OPENSEARCH, search_at};
 
 fn entry(workflow: &str, number: u128) -> Entry {
     let (run, version) = (run(workflow, number), Version { shard: SHARD, range: RangeId(1), number: 1 << 32 });
-    Entry { record: Some(listed(&run, 1)), run, version }
+    Entry { record: Some(visibility_record(&run, 1)), run, version }
 }
 
 /// An index whose stub server returns a status, a length and a body for each request. Request bodies are forwarded to
 /// the returned channel.
-fn answering(answer: fn(&str) -> (u16, Option<usize>, Json)) -> (SearchIndex, mpsc::Receiver<String>) {
-    let (listener, (tell, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
+fn stub_index(respond: fn(&str) -> (u16, Option<usize>, Json)) -> (SearchIndex, mpsc::Receiver<String>) {
+    let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), mpsc::channel());
     let index = search_at(&listener.local_addr().unwrap().to_string(), "runs");
     std::thread::spawn(move || {
         for client in listener.incoming() {
@@ -39,9 +39,9 @@ fn answering(answer: fn(&str) -> (u16, Option<usize>, Json)) -> (SearchIndex, mp
             let request = std::io::read_to_string(client.by_ref().take(length.unwrap_or(0))).unwrap();
             let (status, length, body) = match request.as_str() {
                 "" => (200, None, json!({"runs-v1": {"mappings": {"_meta": {"meridian": 1}}}})),
-                request => answer(request),
+                request => respond(request),
             };
-            let _ = tell.send(request);
+            let _ = sender.send(request);
             let length = length.unwrap_or(body.to_string().len());
             let _ = write!(
                 client.get_mut(),
@@ -54,7 +54,7 @@ fn answering(answer: fn(&str) -> (u16, Option<usize>, Json)) -> (SearchIndex, mp
 
 #[tokio::test]
 async fn a_bulk_that_is_too_large_is_sent_in_parts() {
-    let (index, requests) = answering(|request| match request.lines().count() / 2 {
+    let (index, requests) = stub_index(|request| match request.lines().count() / 2 {
         actions @ ..=2 => (200, None, json!({"items": vec![json!({"index": {"status": 201}}); actions]})),
         _ => (413, None, Json::Null),
     });
@@ -65,7 +65,7 @@ async fn a_bulk_that_is_too_large_is_sent_in_parts() {
 
 #[tokio::test]
 async fn a_page_that_is_too_large_is_asked_for_with_fewer_runs() {
-    let (index, requests) = answering(|request| {
+    let (index, requests) = stub_index(|request| {
         let size = serde_json::from_str::<Json>(request).unwrap()["size"].as_u64().unwrap();
         (200, (100 < size).then_some(200 << 20), json!({"hits": {"hits": []}}))
     });

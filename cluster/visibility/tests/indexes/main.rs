@@ -17,12 +17,12 @@ use replicator::{
 };
 use scratch_servers::{Server, cql::Fault, fresh_name};
 use store::{
-    Answer, Spawner, Store, Unavailable,
+    Spawner, Store, StoreFuture, Unavailable,
     conformance::Fixture,
     mysql, postgres, sqlite,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
-use visibility::{Entry, Index, Parts, Queued, SqlIndex, search::SearchIndex};
+use visibility::{Entry, Index, Parts, QueuedStore, SqlIndex, search::SearchIndex};
 
 mod cassandra;
 mod limits;
@@ -39,36 +39,36 @@ async fn memory() -> Arc<dyn Store> {
 }
 
 fn search_at(address: &str, name: &str) -> SearchIndex {
-    let tls = config::TlsClient { verify_host: false, ..config::TlsClient::usual("tls") };
+    let tls = config::TlsClient { verify_host: false, ..config::TlsClient::with_system_roots("tls") };
     let login = Some(config::Login { user: "me".into(), password: "hunter2".into() });
     SearchIndex::new(config::SearchIndex { origin: format!("http://{address}"), name: name.into(), login, tls })
         .expect("a client")
 }
 
-fn queued(store: Arc<dyn Store>, indexes: &[&Arc<dyn Index>]) -> Arc<Queued> {
+fn queued(store: Arc<dyn Store>, indexes: &[&Arc<dyn Index>]) -> Arc<QueuedStore> {
     let indexes = indexes.iter().map(|index| (fresh_name(), Some(Arc::clone(index)))).collect();
-    Arc::new(Queued::start(Parts { store, indexes, shards: 4, clock: Arc::new(|| Timestamp(7)) }, &spawner()))
+    Arc::new(QueuedStore::start(Parts { store, indexes, shards: 4, clock: Arc::new(|| Timestamp(7)) }, &spawner()))
 }
 
 async fn until<F: Future<Output = bool>>(holds: impl Fn() -> F) {
-    let looking = async {
+    let polling = async {
         while !holds().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), looking).await.expect("it comes to pass");
+    tokio::time::timeout(Duration::from_secs(120), polling).await.expect("it comes to pass");
 }
 
 /// Where visibility records are kept.
 #[derive(Clone)]
-enum Lists {
+enum Backend {
     Sqlite,
     Postgres,
     Mariadb,
     Search(String),
 }
 
-impl Lists {
+impl Backend {
     async fn index(&self) -> Arc<dyn Index> {
         let store: Arc<dyn Store> = match self {
             Self::Sqlite => memory().await,
@@ -99,17 +99,17 @@ impl Lists {
 }
 
 /// An index on which every other write fails halfway.
-struct Unsteady {
+struct FlakyIndex {
     index: Arc<dyn Index>,
-    lists: Lists,
+    backend: Backend,
     works: AtomicBool,
 }
 
-impl Index for Unsteady {
-    fn write<'a>(&'a self, entries: &'a [Entry]) -> Answer<'a, Result<(), Unavailable>> {
+impl Index for FlakyIndex {
+    fn write<'a>(&'a self, entries: &'a [Entry]) -> StoreFuture<'a, Result<(), Unavailable>> {
         Box::pin(async {
             if self.works.fetch_not(Ordering::Relaxed) {
-                return self.index.write(entries).await.map(|()| self.lists.refresh());
+                return self.index.write(entries).await.map(|()| self.backend.refresh());
             }
             self.index.write(&entries[entries.len() / 2..]).await.and(Err(Unavailable("broken off".into())))
         })
@@ -121,35 +121,35 @@ impl Index for Unsteady {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         self.index.list(of, query, size, token)
     }
 
-    fn count<'a>(&'a self, of: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(&'a self, of: NamespaceId, query: &'a Query) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         self.index.count(of, query)
     }
 }
 
 /// Serves visibility queries only once the index has caught up.
-struct AtRest {
-    store: Arc<Queued>,
+struct CaughtUpStore {
+    store: Arc<QueuedStore>,
 }
 
-impl AtRest {
-    async fn rested(&self) -> &Queued {
+impl CaughtUpStore {
+    async fn caught_up(&self) -> &QueuedStore {
         until(|| async { self.store.is_caught_up() }).await;
         &self.store
     }
 }
 
-impl Store for AtRest {
+impl Store for CaughtUpStore {
     store::forward!(store);
 
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         self.store.commit(transaction)
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
         self.store.load(shard, load)
     }
 
@@ -159,31 +159,32 @@ impl Store for AtRest {
         query: &'a Query,
         size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
-        Box::pin(async move { self.rested().await.list(of, query, size, token).await })
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
+        Box::pin(async move { self.caught_up().await.list(of, query, size, token).await })
     }
 
-    fn count<'a>(&'a self, of: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
-        Box::pin(async move { self.rested().await.count(of, query).await })
+    fn count<'a>(&'a self, of: NamespaceId, query: &'a Query) -> StoreFuture<'a, Result<Count, VisibilityError>> {
+        Box::pin(async move { self.caught_up().await.count(of, query).await })
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         self.store.close()
     }
 }
 
 /// A store in Cassandra or in memory, and its visibility backend.
-struct Scratch(Option<cassandra::Keyspace>, Lists);
+struct Scratch(Option<cassandra::Keyspace>, Backend);
 
 impl Fixture for Scratch {
-    fn open(&self) -> Answer<'_, Arc<dyn Store>> {
+    fn open(&self) -> StoreFuture<'_, Arc<dyn Store>> {
         Box::pin(async {
-            let index = Unsteady { index: self.1.index().await, lists: self.1.clone(), works: AtomicBool::new(false) };
+            let index =
+                FlakyIndex { index: self.1.index().await, backend: self.1.clone(), works: AtomicBool::new(false) };
             let store = match &self.0 {
                 Some(keyspace) => keyspace.open().await,
                 None => memory().await,
             };
-            Arc::new(AtRest { store: queued(store, &[&(Arc::new(index) as _)]) }) as Arc<dyn Store>
+            Arc::new(CaughtUpStore { store: queued(store, &[&(Arc::new(index) as _)]) }) as Arc<dyn Store>
         })
     }
 
@@ -195,17 +196,17 @@ impl Fixture for Scratch {
 /// The response to every batch of a shard is lost, so the store has to read each one back.
 mod cassandra_and_opensearch {
     use super::*;
-    store::suite!(Scratch(Some(cassandra::Keyspace::new(Fault::AnswerIsLost)), Lists::Search(fresh_name())));
+    store::suite!(Scratch(Some(cassandra::Keyspace::new(Fault::ResponseIsLost)), Backend::Search(fresh_name())));
 }
 
 mod lists_in_sqlite {
-    store::suite!(lists of super::Scratch(None, super::Lists::Sqlite));
+    store::suite!(lists of super::Scratch(None, super::Backend::Sqlite));
 }
 
 mod lists_in_postgres {
-    store::suite!(lists of super::Scratch(None, super::Lists::Postgres));
+    store::suite!(lists of super::Scratch(None, super::Backend::Postgres));
 }
 
 mod lists_in_mariadb {
-    store::suite!(lists of super::Scratch(None, super::Lists::Mariadb));
+    store::suite!(lists of super::Scratch(None, super::Backend::Mariadb));
 }

@@ -7,41 +7,42 @@
 use alloc::{collections::BTreeSet, format, vec::Vec};
 use core::time::Duration;
 
-use super::confirmations::{Partner, Waiting};
+use super::confirmations::{HeldReply, SyncReplica};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId, WorkflowKey},
     io::{Failure, Output, RequestId},
     namespace::Namespace,
-    shard::{Shard, status::Confirmation, workflows::Slot},
+    shard::{Shard, status::ConfirmationStatus, workflows::Slot},
     time::Timestamp,
     version::ClusterName,
 };
 
 impl Shard {
     /// Updates the namespace's synchronous replica from its record.
-    pub(in crate::shard) fn note_partner(&mut self, namespace: &Namespace) {
+    pub(in crate::shard) fn update_sync_replica(&mut self, namespace: &Namespace) {
         let id = namespace.id;
         let is_active = namespace.is_active_in(self.topology.current());
         if is_active {
-            self.failover.confirmations.deposed.remove(&id);
+            self.failover.confirmations.taken_over.remove(&id);
         }
-        match namespace.partner.as_ref().filter(|_| is_active) {
-            Some(name) if self.failover.confirmations.partners.get(&id).is_some_and(|known| known.name == *name) => {}
+        match namespace.sync_replica.as_ref().filter(|_| is_active) {
+            Some(name)
+                if self.failover.confirmations.sync_replicas.get(&id).is_some_and(|known| known.name == *name) => {}
             Some(name) => {
-                let partner = Partner { name: name.clone(), before: None };
-                self.failover.confirmations.partners.insert(id, partner);
+                let replica = SyncReplica { name: name.clone(), initial_backlog: None };
+                self.failover.confirmations.sync_replicas.insert(id, replica);
             }
-            None if self.failover.confirmations.partners.remove(&id).is_none() => {}
+            None if self.failover.confirmations.sync_replicas.remove(&id).is_none() => {}
             None => {
                 if !is_active {
-                    self.failover.confirmations.deposed.insert(id);
+                    self.failover.confirmations.taken_over.insert(id);
                 }
-                for waiting in self.failover.confirmations.take(id) {
+                for held in self.failover.confirmations.take_namespace(id) {
                     match is_active {
-                        true => self.storage.say(Output::Reply(waiting.request, waiting.reply)),
+                        true => self.storage.emit(Output::Reply(held.request, held.reply)),
                         // The new active cluster may not have the write.
-                        false => self.refuse_unconfirmed(waiting.request, TAKEN_OVER),
+                        false => self.fail_unconfirmed(held.request, TAKEN_OVER),
                     }
                 }
             }
@@ -51,145 +52,155 @@ impl Shard {
     /// Returns the output, unless it is a reply that must wait for the synchronous replica.
     pub(in crate::shard) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
         let Output::Reply(request, reply) = output else { return Some(output) };
-        let Some(workflow) = self.failover.confirmations.asked.remove(&request) else {
+        let Some(workflow) = self.failover.confirmations.tracked_requests.remove(&request) else {
             return Some(Output::Reply(request, reply));
         };
         let namespace = workflow.namespace;
-        if reply.is_ok() && self.failover.confirmations.deposed.contains(&namespace) {
-            self.refuse_unconfirmed(request, TAKEN_OVER);
+        if reply.is_ok() && self.failover.confirmations.taken_over.contains(&namespace) {
+            self.fail_unconfirmed(request, TAKEN_OVER);
             return None;
         }
-        let has_partner = self.failover.confirmations.partners.contains_key(&namespace);
-        if reply.is_err() || !has_partner || planted(Defect::PartnerIsNotWaitedFor) {
+        let has_replica = self.failover.confirmations.sync_replicas.contains_key(&namespace);
+        if reply.is_err() || !has_replica || planted(Defect::PartnerIsNotWaitedFor) {
             return Some(Output::Reply(request, reply));
         }
-        let until = self.failover.confirmations.now + PATIENCE;
-        self.failover.confirmations.due.insert((until, request));
-        let waiting = Waiting { request, until, reply };
+        let deadline = self.failover.confirmations.now + CONFIRMATION_TIMEOUT;
+        self.failover.confirmations.deadlines.insert((deadline, request));
+        let held = HeldReply { request, deadline, reply };
         // The write in flight may be flushing the buffer, and may still fail.
         let is_writing = self.workflows.get(&workflow).is_some_and(Slot::is_writing);
-        match is_writing || self.has_buffered(&workflow) {
-            true => self.failover.confirmations.buffered.entry(workflow).or_default().push(waiting),
-            false => self.wait_for_partner(namespace, waiting),
+        match is_writing || self.has_buffered_events(&workflow) {
+            true => self.failover.confirmations.awaiting_flush.entry(workflow).or_default().push(held),
+            false => self.hold_for_ack(namespace, held),
         }
-        self.look_at_confirmations();
+        self.release_confirmed_replies();
         None
     }
 
     /// Checks after a write whether the workflow's event buffer is empty. If so, its replies start waiting for the
     /// replica's acknowledgement.
-    pub(in crate::shard) fn look_at_buffer(&mut self, workflow: &WorkflowKey) {
-        let partner = self.failover.confirmations.partners.get(&workflow.namespace);
-        let is_older =
-            partner.and_then(|partner| partner.before.as_ref()).is_some_and(|(_, old)| old.contains(workflow));
-        if !is_older && !self.failover.confirmations.waits_at(workflow) || self.has_buffered(workflow) {
+    pub(in crate::shard) fn check_buffer_flushed(&mut self, workflow: &WorkflowKey) {
+        let replica = self.failover.confirmations.sync_replicas.get(&workflow.namespace);
+        let is_in_backlog = replica
+            .and_then(|replica| replica.initial_backlog.as_ref())
+            .is_some_and(|(_, unflushed)| unflushed.contains(workflow));
+        if !is_in_backlog && !self.failover.confirmations.is_awaiting_flush(workflow)
+            || self.has_buffered_events(workflow)
+        {
             return;
         }
-        let end = self.storage.drawn_end();
-        if let Some(partner) = self.failover.confirmations.partners.get_mut(&workflow.namespace)
-            && let Some((mark, old)) = &mut partner.before
-            && old.remove(workflow)
+        let end = self.storage.next_task_id();
+        if let Some(replica) = self.failover.confirmations.sync_replicas.get_mut(&workflow.namespace)
+            && let Some((watermark, unflushed)) = &mut replica.initial_backlog
+            && unflushed.remove(workflow)
         {
-            *mark = end;
+            *watermark = end;
         }
-        for waiting in self.failover.confirmations.buffered.remove(workflow).into_iter().flatten() {
-            self.wait_for_partner(workflow.namespace, waiting);
+        for held in self.failover.confirmations.awaiting_flush.remove(workflow).into_iter().flatten() {
+            self.hold_for_ack(workflow.namespace, held);
         }
     }
 
     /// Checks the buffer after a turn that wrote nothing. Replies may have been waiting for an earlier write that
     /// failed.
-    pub(in crate::shard) fn look_at_buffer_again(&mut self, now: Timestamp, workflow: &WorkflowKey) {
-        if self.failover.confirmations.waits_at(workflow) {
-            self.look_at_buffer(workflow);
-            self.look_at_confirmations();
-            self.pump_soon(now);
+    pub(in crate::shard) fn recheck_buffer_flushed(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        if self.failover.confirmations.is_awaiting_flush(workflow) {
+            self.check_buffer_flushed(workflow);
+            self.release_confirmed_replies();
+            self.schedule_send(now);
         }
     }
 
-    fn wait_for_partner(&mut self, namespace: NamespaceId, waiting: Waiting) {
-        let mark = self.storage.drawn_end();
-        self.failover.confirmations.sent.entry(namespace).or_default().push_back((mark, waiting));
+    fn hold_for_ack(&mut self, namespace: NamespaceId, held: HeldReply) {
+        let watermark = self.storage.next_task_id();
+        self.failover.confirmations.awaiting_ack.entry(namespace).or_default().push_back((watermark, held));
     }
 
     /// Whether a run of the workflow has buffered events, which are not replicated yet.
-    fn has_buffered(&self, workflow: &WorkflowKey) -> bool {
+    fn has_buffered_events(&self, workflow: &WorkflowKey) -> bool {
         match self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()) {
             Some(slot) => slot.runs().any(|run| !run.state.local.buffered.is_empty()),
-            None => self.queues.with_a_worker(workflow.namespace).any(|run| run.workflow == *workflow),
+            None => self.queues.runs_with_started_task(workflow.namespace).any(|run| run.workflow == *workflow),
         }
     }
 
     /// Emits the held replies whose writes the synchronous replica has applied.
-    pub(super) fn look_at_confirmations(&mut self) {
-        if self.failover.confirmations.sent.is_empty() {
+    pub(super) fn release_confirmed_replies(&mut self) {
+        if self.failover.confirmations.awaiting_ack.is_empty() {
             return;
         }
         let mut confirmed = Vec::new();
-        for (namespace, queue) in &self.failover.confirmations.sent {
-            let Some(partner) = self.failover.confirmations.partners.get(namespace) else { continue };
-            let is_there = |(mark, _): &&(TaskId, Waiting)| self.has_applied(&partner.name, *namespace, *mark);
-            let count = queue.iter().take_while(is_there).count();
+        for (namespace, queue) in &self.failover.confirmations.awaiting_ack {
+            let Some(replica) = self.failover.confirmations.sync_replicas.get(namespace) else { continue };
+            let is_confirmed =
+                |(watermark, _): &&(TaskId, HeldReply)| self.has_applied(&replica.name, *namespace, *watermark);
+            let count = queue.iter().take_while(is_confirmed).count();
             if count > 0 {
                 confirmed.push((*namespace, count));
             }
         }
         for (namespace, count) in confirmed {
-            let queue = self.failover.confirmations.sent.entry(namespace).or_default();
-            for (_, waiting) in queue.drain(..count).collect::<Vec<_>>() {
-                self.failover.confirmations.due.remove(&(waiting.until, waiting.request));
-                self.storage.say(Output::Reply(waiting.request, waiting.reply));
+            let queue = self.failover.confirmations.awaiting_ack.entry(namespace).or_default();
+            for (_, held) in queue.drain(..count).collect::<Vec<_>>() {
+                self.failover.confirmations.deadlines.remove(&(held.deadline, held.request));
+                self.storage.emit(Output::Reply(held.request, held.reply));
             }
         }
-        self.failover.confirmations.sent.retain(|_, queue| !queue.is_empty());
+        self.failover.confirmations.awaiting_ack.retain(|_, queue| !queue.is_empty());
     }
 
     /// Returns the namespace's synchronous replication status, or `None` if it is not known yet.
-    pub fn confirmation(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<Confirmation> {
-        if !self.queues_read {
+    pub fn poll_confirmation(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<ConfirmationStatus> {
+        if !self.queues_loaded {
             return None;
         }
-        let end = self.storage.drawn_end();
-        if let Some(partner) = self.failover.confirmations.partners.get(&namespace)
-            && partner.before.is_none()
+        let end = self.storage.next_task_id();
+        if let Some(replica) = self.failover.confirmations.sync_replicas.get(&namespace)
+            && replica.initial_backlog.is_none()
         {
-            let keys: BTreeSet<_> = self.queues.with_a_worker(namespace).map(|run| run.workflow.clone()).collect();
-            let buffered = keys.into_iter().filter(|key| self.has_buffered(key)).collect();
-            if let Some(partner) = self.failover.confirmations.partners.get_mut(&namespace) {
-                partner.before = Some((end, buffered));
+            let keys: BTreeSet<_> =
+                self.queues.runs_with_started_task(namespace).map(|run| run.workflow.clone()).collect();
+            let buffered = keys.into_iter().filter(|key| self.has_buffered_events(key)).collect();
+            if let Some(replica) = self.failover.confirmations.sync_replicas.get_mut(&namespace) {
+                replica.initial_backlog = Some((end, buffered));
             }
         }
-        let looked = self.failover.confirmations.looked.insert(namespace, end);
-        let has = |name: &ClusterName, mark: TaskId| self.has_applied(name, namespace, mark);
+        let previous_watermark = self.failover.confirmations.last_poll_watermarks.insert(namespace, end);
+        let has_applied = |name: &ClusterName, watermark: TaskId| self.has_applied(name, namespace, watermark);
         let peers = self.namespaces.get(&namespace).into_iter().flat_map(|record| &record.clusters);
-        let near = peers.filter(|name| looked.is_some_and(|mark| has(name, mark))).cloned().collect();
-        let partner = self.failover.confirmations.partners.get(&namespace);
-        let before = partner.and_then(|partner| Some((&partner.name, partner.before.as_ref()?)));
-        let first = self.failover.confirmations.sent.get(&namespace).and_then(|queue| queue.front());
-        Some(Confirmation {
-            partner: partner.map(|partner| partner.name.clone()),
-            is_complete: before.is_some_and(|(name, (mark, old))| old.is_empty() && has(name, *mark)),
-            waits: first.map_or(Duration::ZERO, |(_, waiting)| PATIENCE.saturating_sub(waiting.until.since(now))),
-            near,
+        let caught_up = peers
+            .filter(|name| previous_watermark.is_some_and(|watermark| has_applied(name, watermark)))
+            .cloned()
+            .collect();
+        let replica = self.failover.confirmations.sync_replicas.get(&namespace);
+        let backlog = replica.and_then(|replica| Some((&replica.name, replica.initial_backlog.as_ref()?)));
+        let first = self.failover.confirmations.awaiting_ack.get(&namespace).and_then(|queue| queue.front());
+        Some(ConfirmationStatus {
+            sync_replica: replica.map(|replica| replica.name.clone()),
+            is_in_sync: backlog
+                .is_some_and(|(name, (watermark, unflushed))| unflushed.is_empty() && has_applied(name, *watermark)),
+            oldest_wait: first
+                .map_or(Duration::ZERO, |(_, held)| CONFIRMATION_TIMEOUT.saturating_sub(held.deadline.since(now))),
+            caught_up,
         })
     }
 
     /// Fails the replies that were not confirmed in time with a retryable error. A retried request takes effect only
     /// once.
-    pub(in crate::shard) fn end_overdue_confirmations(&mut self, now: Timestamp) {
-        for request in self.failover.confirmations.take_due(now) {
-            self.refuse_unconfirmed(request, "the synchronous replica did not confirm it in time");
+    pub(in crate::shard) fn expire_held_replies(&mut self, now: Timestamp) {
+        for request in self.failover.confirmations.take_expired(now) {
+            self.fail_unconfirmed(request, "the synchronous replica did not confirm it in time");
         }
     }
 
-    fn refuse_unconfirmed(&mut self, request: RequestId, why: &str) {
-        self.storage.refuse(
+    fn fail_unconfirmed(&mut self, request: RequestId, reason: &str) {
+        self.storage.fail_request(
             request,
-            Failure::Unavailable(format!("the write is durable in this cluster, but {why}; try again")),
+            Failure::Unavailable(format!("the write is durable in this cluster, but {reason}; try again")),
         );
     }
 }
 
 const TAKEN_OVER: &str = "another cluster has taken over the namespace";
 /// How long a reply is held for a synchronous replica. Callers' deadlines are usually at least as long.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);

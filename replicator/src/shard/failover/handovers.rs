@@ -15,61 +15,61 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     /// The target cluster of each handover, until this shard has reported it as nearly caught up.
-    pub(super) approaching: BTreeMap<NamespaceId, ClusterName>,
+    pub(super) catching_up: BTreeMap<NamespaceId, ClusterName>,
     /// Namespaces whose writes are paused.
-    pub(super) held: BTreeMap<NamespaceId, Held>,
+    pub(super) paused: BTreeMap<NamespaceId, PauseState>,
     /// The counter that numbers pauses.
-    pub(super) pauses: u64,
+    pub(super) pause_count: u64,
 }
 
 impl Handovers {
     /// Whether the namespace's writes are paused.
-    pub(super) fn holds(&self, namespace: NamespaceId) -> bool {
-        self.held.contains_key(&namespace)
+    pub(super) fn is_paused(&self, namespace: NamespaceId) -> bool {
+        self.paused.contains_key(&namespace)
     }
 
     /// Whether a handover is waiting for peers' acknowledgements.
     pub(super) fn is_urgent(&self) -> bool {
-        self.held.values().any(|held| !held.is_drained)
+        self.paused.values().any(|state| !state.is_drained)
     }
 
     /// The earliest time at which a pause or its parked requests time out.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
-        self.held.values().map(|held| held.pause.until.min(held.patience)).min()
+        self.paused.values().map(|state| state.pause.until.min(state.request_deadline)).min()
     }
 
     /// Resets the watermarks after the shard was lost, because the writes in flight have unknown outcomes.
-    pub(super) fn forget_marks(&mut self) {
-        self.held.values_mut().for_each(|held| held.mark = None);
+    pub(super) fn reset_watermarks(&mut self) {
+        self.paused.values_mut().for_each(|state| state.watermark = None);
     }
 }
 
 /// A pause of a namespace's writes.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct PauseState {
     /// Identifies this pause within the shard.
     pub(super) number: u64,
     /// The target cluster and the expiry time.
     pub(super) pause: Pause,
     /// When parked requests are failed with a retryable error, so that none outlasts its caller's deadline.
-    pub(super) patience: Timestamp,
+    pub(super) request_deadline: Timestamp,
     /// Every task written for the namespace has a lower id. `None` while a write is in flight.
-    pub(super) mark: Option<TaskId>,
+    pub(super) watermark: Option<TaskId>,
     /// Whether the target cluster has been reported as fully caught up.
     pub(super) is_drained: bool,
 }
 
 /// Whether the work proceeds while its namespace's writes are paused: replication in both directions, flushing of
 /// buffered events, and reads.
-pub(crate) fn goes_on(work: &Work) -> bool {
+pub(crate) fn is_allowed_while_paused(work: &Work) -> bool {
     match work {
-        Work::Incoming(_) | Work::Moved(..) | Work::Seed(..) | Work::Look => true,
+        Work::Incoming(_) | Work::FlushBuffer(..) | Work::Resync(..) | Work::CheckBuffer => true,
         Work::Request(_, request) => {
             matches!(
                 request.call,
                 Call::View | Call::Describe | Call::DescribeActivityExecution | Call::DescribeOperation
             )
         }
-        Work::Task(_) | Work::Called(..) | Work::Delivered(..) | Work::Call(_) => false,
+        Work::Task(_) | Work::CallCompleted(..) | Work::DeliveryCompleted(..) | Work::CheckOutbound(_) => false,
     }
 }

@@ -21,7 +21,7 @@ use proto::meridian::persistence::v1::ShardRecord;
 use self::{
     confirmations::Confirmations,
     gates::Gates,
-    handovers::{Handovers, goes_on},
+    handovers::{Handovers, is_allowed_while_paused},
     reapplications::Reapplications,
     recoveries::Recoveries,
 };
@@ -49,14 +49,14 @@ pub(crate) struct Failover {
 
 impl Failover {
     /// Returns a predicate for the work of the namespace that may currently proceed.
-    pub(crate) fn passage(&self, namespace: NamespaceId) -> fn(&Work) -> bool {
-        if self.recoveries.hold(namespace) {
+    pub(crate) fn work_filter(&self, namespace: NamespaceId) -> fn(&Work) -> bool {
+        if self.recoveries.is_recovering(namespace) {
             // Two clusters that were both restored resync each other.
-            |work| matches!(work, Work::Incoming(_) | Work::Seed(..))
-        } else if self.gates.hold(namespace) {
+            |work| matches!(work, Work::Incoming(_) | Work::Resync(..))
+        } else if self.gates.is_closed(namespace) {
             |work| matches!(work, Work::Incoming(_))
-        } else if self.handovers.holds(namespace) {
-            goes_on
+        } else if self.handovers.is_paused(namespace) {
+            is_allowed_while_paused
         } else {
             |_| true
         }
@@ -64,17 +64,17 @@ impl Failover {
 
     /// Whether the namespace's decisions are suspended because the store was restored.
     pub(crate) fn is_recovering(&self, namespace: NamespaceId) -> bool {
-        self.recoveries.hold(namespace)
+        self.recoveries.is_recovering(namespace)
     }
 
     /// Whether the namespace's writes are paused for a handover.
     pub(crate) fn is_paused(&self, namespace: NamespaceId) -> bool {
-        self.handovers.holds(namespace)
+        self.handovers.is_paused(namespace)
     }
 
     /// Whether the namespace is active elsewhere and has yet to be announced to peers as quiesced.
-    pub(crate) fn is_settling(&self, namespace: NamespaceId) -> bool {
-        self.gates.is_settling(namespace)
+    pub(crate) fn is_quiescing(&self, namespace: NamespaceId) -> bool {
+        self.gates.is_quiescing(namespace)
     }
 
     /// Whether a handover or a reply waits for a peer's acknowledgement.
@@ -88,61 +88,61 @@ impl Failover {
     }
 
     /// Records the time of the shard's latest input, from which the timeout of a held reply is measured.
-    pub(crate) fn note_time(&mut self, now: Timestamp) {
-        self.confirmations.note_time(now);
+    pub(crate) fn set_time(&mut self, now: Timestamp) {
+        self.confirmations.set_time(now);
     }
 
     /// Tracks a request whose reply may have to wait for a peer.
-    pub(crate) fn expect_reply(&mut self, request: RequestId, workflow: &WorkflowKey) {
-        self.confirmations.expect(request, workflow);
+    pub(crate) fn track_request(&mut self, request: RequestId, workflow: &WorkflowKey) {
+        self.confirmations.track(request, workflow);
     }
 
     /// Stops tracking a request whose caller has gone.
-    pub(crate) fn forget_caller(&mut self, request: RequestId) {
-        self.confirmations.forget(request);
+    pub(crate) fn untrack_request(&mut self, request: RequestId) {
+        self.confirmations.untrack(request);
     }
 
     /// Whether replies are waiting until the workflow's event buffer is known to be empty.
-    pub(crate) fn has_replies_at(&self, workflow: &WorkflowKey) -> bool {
-        self.confirmations.waits_at(workflow)
+    pub(crate) fn has_replies_awaiting_flush(&self, workflow: &WorkflowKey) -> bool {
+        self.confirmations.is_awaiting_flush(workflow)
     }
 
     /// Whether a workflow must not be evicted.
-    pub(crate) fn needs_in_memory(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
-        self.confirmations.needs(workflow, slot)
+    pub(crate) fn pins_workflow(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
+        self.confirmations.pins_workflow(workflow, slot)
     }
 
     /// Resets the handover watermarks after the shard was lost, because the writes in flight have unknown outcomes.
-    pub(crate) fn forget_marks(&mut self) {
-        self.handovers.forget_marks();
+    pub(crate) fn reset_watermarks(&mut self) {
+        self.handovers.reset_watermarks();
     }
 
     /// If the namespace is recovering, makes it wait for these clusters as well.
-    pub(crate) fn recover_from(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
-        self.recoveries.ask_too(namespace, clusters);
+    pub(crate) fn add_recovery_sources(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
+        self.recoveries.add_sources(namespace, clusters);
     }
 
     /// Records that the namespace's resync has ended. Returns whether reapplications may have been waiting for it.
-    pub(crate) fn on_resent(&mut self, namespace: NamespaceId) -> bool {
-        self.reapplications.on_resent(namespace)
+    pub(crate) fn on_resync_complete(&mut self, namespace: NamespaceId) -> bool {
+        self.reapplications.on_resync_complete(namespace)
     }
 
     /// Restores the state from the shard record.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
-        self.recoveries = Recoveries::of(record);
+        self.recoveries = Recoveries::from_record(record);
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn store(&self, record: &mut ShardRecord) {
-        self.recoveries.store(record);
+    pub(crate) fn save(&self, record: &mut ShardRecord) {
+        self.recoveries.save(record);
     }
 
     /// Sets the maximum time for which reapplications are deferred.
     #[cfg(test)]
-    pub(crate) fn limit_reapplications(&mut self, patience: core::time::Duration) {
-        self.reapplications.patience = patience;
+    pub(crate) fn set_max_reapply_delay(&mut self, max_delay: core::time::Duration) {
+        self.reapplications.max_delay = max_delay;
     }
 }
 
 #[cfg(test)]
-pub(crate) use self::reapplications::PATIENCE;
+pub(crate) use self::reapplications::MAX_REAPPLY_DELAY;

@@ -12,14 +12,14 @@
 use alloc::{format, vec::Vec};
 use core::time::Duration;
 
-use super::handovers::Held;
+use super::handovers::PauseState;
 use crate::{
     ids::NamespaceId,
     io::{Failure, HandoverProgress, Output},
     namespace::Namespace,
     shard::{
         Shard,
-        in_flight::{Drain, InFlight},
+        in_flight::{InFlightWrite, PauseId},
     },
     time::Timestamp,
     version::ClusterName,
@@ -28,88 +28,106 @@ use crate::{
 impl Shard {
     /// Starts watching a handover to the cluster `to`. The shard reports when that cluster has nearly caught up.
     pub fn watch_handover(&mut self, namespace: NamespaceId, to: ClusterName) {
-        self.failover.handovers.approaching.insert(namespace, to);
-        self.look_at_handovers();
+        self.failover.handovers.catching_up.insert(namespace, to);
+        self.check_handovers();
     }
 
     /// Pauses or resumes writes according to the namespace record. Returns whether a pause has just ended.
-    pub(in crate::shard) fn note_pause(&mut self, now: Timestamp, namespace: &Namespace) -> bool {
+    pub(in crate::shard) fn update_pause(&mut self, now: Timestamp, namespace: &Namespace) -> bool {
         let id = namespace.id;
         let is_active = namespace.is_active_in(self.topology.current());
         let pause = namespace.replication_state.pause().filter(|pause| is_active && now < pause.until);
         let Some(pause) = pause else {
-            self.failover.handovers.approaching.retain(|approaching, _| is_active || *approaching != id);
-            return self.failover.handovers.held.remove(&id).is_some();
+            self.failover.handovers.catching_up.retain(|catching_up, _| is_active || *catching_up != id);
+            return self.failover.handovers.paused.remove(&id).is_some();
         };
-        self.failover.handovers.pauses += 1;
-        if let Some(held) = self.failover.handovers.held.get_mut(&id) {
-            if held.pause.to != pause.to {
-                (held.number, held.is_drained) = (self.failover.handovers.pauses, false);
+        self.failover.handovers.pause_count += 1;
+        if let Some(state) = self.failover.handovers.paused.get_mut(&id) {
+            if state.pause.to != pause.to {
+                (state.number, state.is_drained) = (self.failover.handovers.pause_count, false);
             }
-            held.pause = pause.clone();
+            state.pause = pause.clone();
             return false;
         }
-        let (number, pause) = (self.failover.handovers.pauses, pause.clone());
-        let held = Held { number, pause, patience: now + PATIENCE, mark: None, is_drained: false };
-        self.failover.handovers.held.insert(id, held);
-        self.write_buffered(now, id);
+        let (number, pause) = (self.failover.handovers.pause_count, pause.clone());
+        let state = PauseState {
+            number,
+            pause,
+            request_deadline: now + PARKED_REQUEST_TIMEOUT,
+            watermark: None,
+            is_drained: false,
+        };
+        self.failover.handovers.paused.insert(id, state);
+        self.flush_buffers(now, id);
         false
     }
 
     /// Ends the pauses that have expired, and fails the requests that have been parked for too long.
-    pub(in crate::shard) fn end_overdue_pauses(&mut self, now: Timestamp) {
-        let over = self.failover.handovers.held.iter().filter(|(_, held)| held.pause.until <= now).map(|(id, _)| *id);
-        for id in over.collect::<Vec<_>>() {
-            self.failover.handovers.held.remove(&id);
-            self.advance_all(now, id);
+    pub(in crate::shard) fn expire_pauses(&mut self, now: Timestamp) {
+        let expired =
+            self.failover.handovers.paused.iter().filter(|(_, state)| state.pause.until <= now).map(|(id, _)| *id);
+        for id in expired.collect::<Vec<_>>() {
+            self.failover.handovers.paused.remove(&id);
+            self.advance_namespace(now, id);
         }
-        let mut tired = Vec::new();
-        for (id, held) in self.failover.handovers.held.iter_mut().filter(|(_, held)| held.patience <= now) {
-            held.patience = now + PATIENCE;
-            tired.push(*id);
+        let mut timed_out = Vec::new();
+        for (id, state) in self.failover.handovers.paused.iter_mut().filter(|(_, state)| state.request_deadline <= now)
+        {
+            state.request_deadline = now + PARKED_REQUEST_TIMEOUT;
+            timed_out.push(*id);
         }
-        for id in tired {
-            self.send_away(id);
+        for id in timed_out {
+            self.fail_parked_requests(id);
         }
     }
 
     /// Reports the progress of the handovers.
-    pub(in crate::shard) fn look_at_handovers(&mut self) {
-        self.look_at_confirmations();
-        if self.failover.handovers.approaching.is_empty() && self.failover.handovers.held.is_empty() {
+    pub(in crate::shard) fn check_handovers(&mut self) {
+        self.release_confirmed_replies();
+        if self.failover.handovers.catching_up.is_empty() && self.failover.handovers.paused.is_empty() {
             return;
         }
-        let near =
-            self.failover.handovers.approaching.iter().filter(|(id, to)| self.is_near(to, **id)).map(|(id, _)| *id);
-        for id in near.collect::<Vec<_>>() {
-            self.failover.handovers.approaching.remove(&id);
-            self.storage.say(Output::Handover(id, HandoverProgress::Near));
+        let caught_up = self
+            .failover
+            .handovers
+            .catching_up
+            .iter()
+            .filter(|(id, to)| self.is_nearly_caught_up(to, **id))
+            .map(|(id, _)| *id);
+        for id in caught_up.collect::<Vec<_>>() {
+            self.failover.handovers.catching_up.remove(&id);
+            self.storage.emit(Output::Handover(id, HandoverProgress::NearlyCaughtUp));
         }
         if !self.is_ready() {
             return;
         }
         // A resync writes tasks above any watermark that was recorded earlier.
-        let resent: Vec<NamespaceId> = (self.failover.handovers.held.iter())
-            .filter(|(id, held)| held.pause.to.as_ref().is_some_and(|to| self.is_seeding(to, **id)))
+        let resyncing: Vec<NamespaceId> = (self.failover.handovers.paused.iter())
+            .filter(|(id, state)| state.pause.to.as_ref().is_some_and(|to| self.is_resyncing_to(to, **id)))
             .map(|(id, _)| *id)
             .collect();
-        for id in &resent {
-            self.failover.handovers.held.entry(*id).and_modify(|held| held.mark = None);
+        for id in &resyncing {
+            self.failover.handovers.paused.entry(*id).and_modify(|state| state.watermark = None);
         }
-        let is_quiet_in = |id: &NamespaceId| !resent.contains(id) && self.workflows.is_quiet_in(*id);
-        let quiet = self.failover.handovers.held.iter().filter(|(id, held)| held.mark.is_none() && is_quiet_in(id));
-        let quiet: Vec<_> = quiet.map(|(id, _)| *id).collect();
-        let end = self.storage.drawn_end();
-        for id in quiet {
-            self.failover.handovers.held.entry(id).and_modify(|held| held.mark = Some(end));
+        let is_quiescent = |id: &NamespaceId| !resyncing.contains(id) && self.workflows.is_quiescent(*id);
+        let quiescent =
+            self.failover.handovers.paused.iter().filter(|(id, state)| state.watermark.is_none() && is_quiescent(id));
+        let quiescent: Vec<_> = quiescent.map(|(id, _)| *id).collect();
+        let end = self.storage.next_task_id();
+        for id in quiescent {
+            self.failover.handovers.paused.entry(id).and_modify(|state| state.watermark = Some(end));
         }
-        let drained =
-            self.failover.handovers.held.iter().filter(|(id, held)| !held.is_drained && self.has_all(**id, held));
-        let drained: Vec<_> = drained.map(|(id, held)| Drain { namespace: *id, pause: held.number }).collect();
+        let drained = self
+            .failover
+            .handovers
+            .paused
+            .iter()
+            .filter(|(id, state)| !state.is_drained && self.is_target_caught_up(**id, state));
+        let drained: Vec<_> = drained.map(|(id, state)| PauseId { namespace: *id, number: state.number }).collect();
         for drain in &drained {
-            self.failover.handovers.held.entry(drain.namespace).and_modify(|held| held.is_drained = true);
+            self.failover.handovers.paused.entry(drain.namespace).and_modify(|state| state.is_drained = true);
         }
-        match self.has_rivals {
+        match self.is_multi_host {
             true => self.prove_drained(drained),
             false => self.on_drain_proved(&drained),
         }
@@ -117,47 +135,48 @@ impl Shard {
 
     /// Another host may have taken the shard and be writing for these namespaces. Only a fenced write proves that none
     /// has.
-    fn prove_drained(&mut self, drained: Vec<Drain>) {
+    fn prove_drained(&mut self, drained: Vec<PauseId>) {
         if drained.is_empty() {
             return;
         }
-        let Some(transaction) = self.storage.transaction() else { return };
-        self.storage.write(transaction, InFlight { drained, ..InFlight::without_ids() });
+        let Some(transaction) = self.storage.new_transaction() else { return };
+        self.storage.begin_write(transaction, InFlightWrite { drained, ..InFlightWrite::without_task_ids() });
     }
 
     /// Reports these namespaces as drained, unless their pause has ended meanwhile. Another pause may have begun since.
-    pub(in crate::shard) fn on_drain_proved(&mut self, drained: &[Drain]) {
+    pub(in crate::shard) fn on_drain_proved(&mut self, drained: &[PauseId]) {
         for drain in drained {
-            if self.failover.handovers.held.get(&drain.namespace).is_some_and(|held| held.number == drain.pause) {
-                self.storage.say(Output::Handover(drain.namespace, HandoverProgress::Drained));
+            if self.failover.handovers.paused.get(&drain.namespace).is_some_and(|state| state.number == drain.number) {
+                self.storage.emit(Output::Handover(drain.namespace, HandoverProgress::Drained));
             }
         }
     }
 
     /// Handles the failure of the write that was to prove ownership.
-    pub(in crate::shard) fn on_drain_not_proved(&mut self, drained: &[Drain]) {
+    pub(in crate::shard) fn on_drain_proof_failed(&mut self, drained: &[PauseId]) {
         for drain in drained {
-            let held = self.failover.handovers.held.get_mut(&drain.namespace).filter(|held| held.number == drain.pause);
-            if let Some(held) = held {
-                held.is_drained = false;
+            let state =
+                self.failover.handovers.paused.get_mut(&drain.namespace).filter(|state| state.number == drain.number);
+            if let Some(state) = state {
+                state.is_drained = false;
             }
         }
     }
 
-    fn has_all(&self, id: NamespaceId, held: &Held) -> bool {
-        let (Some(mark), Some(to)) = (held.mark, &held.pause.to) else { return false };
-        self.has_acknowledged(to, id, mark)
+    fn is_target_caught_up(&self, id: NamespaceId, state: &PauseState) -> bool {
+        let (Some(watermark), Some(to)) = (state.watermark, &state.pause.to) else { return false };
+        self.has_acknowledged(to, id, watermark)
     }
 
     /// Fails the namespace's parked requests with a retryable error. All other work stays parked.
-    fn send_away(&mut self, id: NamespaceId) {
+    fn fail_parked_requests(&mut self, id: NamespaceId) {
         let name = self.namespaces.get(&id).map(|namespace| namespace.name.clone()).unwrap_or_default();
         for request in self.workflows.take_requests_in(id) {
             let text = format!("namespace {name} is being handed over to another cluster; try again");
-            self.storage.refuse(request, Failure::Unavailable(text));
+            self.storage.fail_request(request, Failure::Unavailable(text));
         }
     }
 }
 
 /// How long a request stays parked during a handover. Callers' deadlines are usually at least as long.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PARKED_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -23,42 +23,49 @@ use crate::{
 
 impl Shard {
     /// Handles a possible change of the namespace's active cluster or failover version.
-    pub(in crate::shard) fn note_active(&mut self, now: Timestamp, before: Option<&Namespace>, namespace: &Namespace) {
+    pub(in crate::shard) fn update_active_cluster(
+        &mut self,
+        now: Timestamp,
+        previous: Option<&Namespace>,
+        namespace: &Namespace,
+    ) {
         let id = namespace.id;
         let me = self.topology.current().clone();
-        let was_active = before.is_some_and(|before| before.is_active_in(&me));
-        match (before, was_active, namespace.is_active_in(&me)) {
+        let was_active = previous.is_some_and(|previous| previous.is_active_in(&me));
+        match (previous, was_active, namespace.is_active_in(&me)) {
             (None, _, is_active) => {
                 self.recover_if_unknown(now, id);
                 if !is_active && self.is_ready() {
-                    self.leave(now, namespace);
+                    self.begin_quiescing(now, namespace);
                 }
-                self.offer_all(now, id);
-                self.go_on_with_known(now, id);
+                self.reprocess_tasks(now, id);
+                self.on_namespace_known(now, id);
             }
-            (Some(before), false, true) => self.promote(now, namespace, &before.active),
+            (Some(previous), false, true) => self.promote(now, namespace, &previous.active),
             (Some(_), true, false) => self.demote(now, namespace),
             // Runs whose last event had a higher version than the namespace were not writable. They may be now.
-            (Some(before), true, true) if before.failover_version < namespace.failover_version => {
-                self.offer_all(now, id);
+            (Some(previous), true, true) if previous.failover_version < namespace.failover_version => {
+                self.reprocess_tasks(now, id);
             }
             // The new active cluster is waiting for this one to announce the namespace as quiesced.
-            (Some(before), false, false) if before.failover_version < namespace.failover_version && self.is_ready() => {
-                self.leave(now, namespace);
+            (Some(previous), false, false)
+                if previous.failover_version < namespace.failover_version && self.is_ready() =>
+            {
+                self.begin_quiescing(now, namespace);
             }
             (Some(_), false, false) | (Some(_), true, true) => {}
         }
     }
 
     /// Opens the gates that have timed out.
-    pub(in crate::shard) fn open_overdue_gates(&mut self, now: Timestamp) {
-        for id in self.failover.gates.overdue(now) {
+    pub(in crate::shard) fn open_expired_gates(&mut self, now: Timestamp) {
+        for id in self.failover.gates.expired(now) {
             self.open_gate(now, id);
         }
     }
 
     /// Handles a peer's announcement, on one stream, that it has stopped writing for a namespace.
-    pub(in crate::shard) fn on_settled(
+    pub(in crate::shard) fn on_peer_quiesced(
         &mut self,
         now: Timestamp,
         stream: StreamKey,
@@ -67,116 +74,117 @@ impl Shard {
     ) {
         // The peer knows of a newer failover. The cluster that initiated it may be unable to replicate it.
         if self.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
-            self.storage.say(Output::RefreshNamespace { namespace: id, from: stream.cluster });
+            self.storage.emit(Output::RefreshNamespace { namespace: id, from: stream.cluster });
         }
-        if !self.lacks_resend(stream, id) && self.failover.gates.on_settled(stream, id, version) {
+        if !self.is_resync_pending(stream, id) && self.failover.gates.on_quiesced(stream, id, version) {
             self.open_gate(now, id);
         }
     }
 
     /// Handles the completion of a namespace's resync on one stream.
-    pub(in crate::shard) fn on_resent(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
+    pub(in crate::shard) fn on_resync_complete(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
         let Some(version) = self.namespaces.get(&id).map(|namespace| namespace.failover_version) else { return };
-        if self.receiver.target(stream).is_some_and(|target| target.has_settled(id, version)) {
-            self.on_settled(now, stream, id, version);
+        if self.receiver.target(stream).is_some_and(|target| target.is_quiesced(id, version)) {
+            self.on_peer_quiesced(now, stream, id, version);
         }
     }
 
-    fn lacks_resend(&self, stream: StreamKey, id: NamespaceId) -> bool {
-        self.receiver.seeds().wanted_of(id).any(|wanted| wanted == stream)
+    fn is_resync_pending(&self, stream: StreamKey, id: NamespaceId) -> bool {
+        self.receiver.resyncs().pending_streams(id).any(|pending| pending == stream)
     }
 
     /// Stops waiting for a closed stream.
-    pub(in crate::shard) fn on_stream_gone(&mut self, now: Timestamp, stream: StreamKey) {
-        for id in self.failover.gates.on_stream_gone(stream) {
+    pub(in crate::shard) fn on_inbound_stream_closed(&mut self, now: Timestamp, stream: StreamKey) {
+        for id in self.failover.gates.on_stream_closed(stream) {
             self.open_gate(now, id);
         }
     }
 
     /// Announces to peers the namespaces that have quiesced: they are active elsewhere, and have no write in flight
     /// here.
-    pub(in crate::shard) fn settle(&mut self) {
+    pub(in crate::shard) fn announce_quiesced(&mut self) {
         // Until its queues are loaded, a shard does not know which runs have buffered events.
         if !self.is_ready() {
             return;
         }
-        let settled: Vec<_> =
-            self.failover.gates.settling().filter(|(id, _)| self.workflows.is_quiet_in(*id)).collect();
+        let quiesced: Vec<_> =
+            self.failover.gates.quiescing().filter(|(id, _)| self.workflows.is_quiescent(*id)).collect();
         // Not `readable_end`: their tasks may be held behind a lower id of another namespace.
-        let end = self.storage.drawn_end();
-        for (id, version) in settled {
-            self.failover.gates.settle(id);
-            self.sender.announce_settled(end, id, version);
+        let end = self.storage.next_task_id();
+        for (id, version) in quiesced {
+            self.failover.gates.finish_quiescing(id);
+            self.sender.announce_quiesced(end, id, version);
         }
     }
 
     /// Returns the namespace's other clusters, except the active one, that have not yet announced it as quiesced, or
     /// whose last events have not arrived. Each cluster replicates only its own writes.
     #[must_use]
-    pub fn unheard(&self, id: NamespaceId) -> BTreeSet<ClusterName> {
+    pub fn unquiesced_peers(&self, id: NamespaceId) -> BTreeSet<ClusterName> {
         let Some(namespace) = self.namespaces.get(&id) else { return BTreeSet::new() };
-        let is_heard = |peer: &ClusterName| {
+        let is_quiesced = |peer: &ClusterName| {
             let Some(cluster) = self.topology.id_of(peer) else { return false };
-            let mut shards = self.topology.joined(self.id, cluster).peekable();
+            let mut shards = self.topology.overlapping_shards(self.id, cluster).peekable();
             // A peer's shard count is known as soon as it connects.
             shards.peek().is_some()
                 && shards.all(|shard| {
                     let target = self.receiver.target(StreamKey { cluster, shard, role: StreamRole::Target });
-                    target.is_some_and(|target| target.has_settled(id, namespace.failover_version))
+                    target.is_some_and(|target| target.is_quiesced(id, namespace.failover_version))
                 })
         };
         let others = namespace.members().filter(|name| *name != self.topology.current() && **name != namespace.active);
-        others.filter(|peer| !is_heard(peer)).cloned().collect()
+        others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }
 
     fn promote(&mut self, now: Timestamp, namespace: &Namespace, from: &ClusterName) {
         let peer = self.topology.id_of(from);
         let streams = self.receiver.targets().filter(|target| target.is_open && Some(target.key.cluster) == peer);
-        let has_settled = |target: &&Target| target.has_settled(namespace.id, namespace.failover_version);
-        let waiting = streams.filter(|target| !has_settled(target) || self.lacks_resend(target.key, namespace.id));
-        let waiting: BTreeSet<StreamKey> = waiting.map(|target| target.key).collect();
-        let gate = Gate { version: namespace.failover_version, waiting, until: now + SETTLE_TIME };
-        let is_free = gate.waiting.is_empty() || planted(Defect::NobodyIsWaitedFor);
+        let has_quiesced = |target: &&Target| target.is_quiesced(namespace.id, namespace.failover_version);
+        let awaited_streams =
+            streams.filter(|target| !has_quiesced(target) || self.is_resync_pending(target.key, namespace.id));
+        let awaited_streams: BTreeSet<StreamKey> = awaited_streams.map(|target| target.key).collect();
+        let gate = Gate { version: namespace.failover_version, awaited_streams, deadline: now + GATE_TIMEOUT };
+        let can_open = gate.awaited_streams.is_empty() || planted(Defect::NobodyIsWaitedFor);
         self.failover.gates.close(namespace.id, gate);
-        if is_free {
+        if can_open {
             self.open_gate(now, namespace.id);
         }
     }
 
     fn open_gate(&mut self, now: Timestamp, id: NamespaceId) {
         let Some(gate) = self.failover.gates.open(id) else { return };
-        self.report(Report::Promoted { namespace: id, version: gate.version, unheard: gate.waiting.len() });
+        self.report(Report::Promoted { namespace: id, version: gate.version, unheard: gate.awaited_streams.len() });
         if !planted(Defect::PromotionOffersNothing) {
-            self.offer_all(now, id);
+            self.reprocess_tasks(now, id);
         }
-        self.advance_all(now, id);
+        self.advance_namespace(now, id);
     }
 
     fn demote(&mut self, now: Timestamp, namespace: &Namespace) {
         let was_held = self.failover.gates.open(namespace.id).is_some();
         // A shard that is not ready does this when it becomes ready.
         if self.is_ready() {
-            self.leave(now, namespace);
+            self.begin_quiescing(now, namespace);
         }
         if was_held {
-            self.advance_all(now, namespace.id);
+            self.advance_namespace(now, namespace.id);
         }
     }
 
     /// Quiesces a namespace that is active elsewhere: flushes the events that are buffered behind its started workflow
     /// tasks, and then announces it to peers as quiesced. The failover may have happened while the shard had no owner,
     /// or while a run was not in memory. Such a run is found by the timeout timer of its workflow task.
-    pub(in crate::shard) fn leave(&mut self, now: Timestamp, namespace: &Namespace) {
-        self.failover.gates.begin_to_settle(namespace.id, namespace.failover_version);
-        self.send_callers_on(namespace);
-        self.sender.withdraw_settled(namespace.id);
-        self.write_buffered(now, namespace.id);
-        self.settle();
+    pub(in crate::shard) fn begin_quiescing(&mut self, now: Timestamp, namespace: &Namespace) {
+        self.failover.gates.begin_quiescing(namespace.id, namespace.failover_version);
+        self.redirect_callers(namespace);
+        self.sender.withdraw_quiesced(namespace.id);
+        self.flush_buffers(now, namespace.id);
+        self.announce_quiesced();
     }
 
     /// Updates and queries are served by the active cluster, so the callers that wait for one here are redirected to
     /// it.
-    fn send_callers_on(&mut self, namespace: &Namespace) {
+    fn redirect_callers(&mut self, namespace: &Namespace) {
         let here = self.topology.current().as_str();
         for request in self.workflows.take_callers_in(namespace.id) {
             let failure = Failure::NotActive {
@@ -184,11 +192,11 @@ impl Shard {
                 current: here.into(),
                 active: namespace.active.as_str().into(),
             };
-            self.storage.refuse(request, failure);
+            self.storage.fail_request(request, failure);
         }
     }
 }
 
 /// The maximum time for which a promoted namespace waits for the old active cluster. It covers a round trip between
 /// distant regions plus a group commit, and is too short for users to notice.
-const SETTLE_TIME: Duration = Duration::from_millis(250);
+const GATE_TIMEOUT: Duration = Duration::from_millis(250);

@@ -13,60 +13,60 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Reapplications {
     /// Until when reapplications wait for the resync of each namespace.
-    pub(super) until: BTreeMap<NamespaceId, Timestamp>,
+    pub(super) resync_deadlines: BTreeMap<NamespaceId, Timestamp>,
     /// The reapplications that wait for each workflow's quarantined tasks.
-    pub(super) behind: BTreeMap<WorkflowKey, Behind>,
+    pub(super) blocked_by_quarantine: BTreeMap<WorkflowKey, BlockedTasks>,
     /// The maximum delay in either case.
-    pub(super) patience: Duration,
+    pub(super) max_delay: Duration,
 }
 
 impl Default for Reapplications {
     fn default() -> Self {
-        Self { until: BTreeMap::new(), behind: BTreeMap::new(), patience: PATIENCE }
+        Self { resync_deadlines: BTreeMap::new(), blocked_by_quarantine: BTreeMap::new(), max_delay: MAX_REAPPLY_DELAY }
     }
 }
 
 impl Reapplications {
     /// Returns whether to keep waiting for a resync of the namespace that is in progress.
-    pub(super) fn wait(&mut self, now: Timestamp, namespace: NamespaceId) -> bool {
-        now < *self.until.entry(namespace).or_insert(now + self.patience)
+    pub(super) fn defer_for_resync(&mut self, now: Timestamp, namespace: NamespaceId) -> bool {
+        now < *self.resync_deadlines.entry(namespace).or_insert(now + self.max_delay)
     }
 
     /// Returns whether the task must wait because its workflow has quarantined tasks. Ends the wait if it has none.
-    pub(super) fn wait_behind(&mut self, now: Timestamp, task: &HistoryTask, holds: bool) -> bool {
+    pub(super) fn defer_for_quarantine(&mut self, now: Timestamp, task: &HistoryTask, is_quarantined: bool) -> bool {
         let workflow = &task.run.workflow;
-        if holds {
-            let first = Behind { until: now + self.patience, tasks: BTreeMap::new() };
-            let behind = self.behind.entry(workflow.clone()).or_insert(first);
-            behind.tasks.insert(task.key, task.clone());
-            return now < behind.until;
+        if is_quarantined {
+            let first = BlockedTasks { deadline: now + self.max_delay, tasks: BTreeMap::new() };
+            let blocked = self.blocked_by_quarantine.entry(workflow.clone()).or_insert(first);
+            blocked.tasks.insert(task.key, task.clone());
+            return now < blocked.deadline;
         }
-        self.behind.remove(workflow);
+        self.blocked_by_quarantine.remove(workflow);
         false
     }
 
     /// Ends the wait of each workflow that has none of these tasks: its run was removed with its pending
     /// reapplications.
-    pub(super) fn keep_only(&mut self, owed: &[HistoryTask]) {
-        let owing: BTreeSet<&WorkflowKey> = owed.iter().map(|task| &task.run.workflow).collect();
-        self.behind.retain(|workflow, _| owing.contains(workflow));
+    pub(super) fn retain_pending(&mut self, pending: &[HistoryTask]) {
+        let workflows: BTreeSet<&WorkflowKey> = pending.iter().map(|task| &task.run.workflow).collect();
+        self.blocked_by_quarantine.retain(|workflow, _| workflows.contains(workflow));
     }
 
     /// Records that the resync has ended. Returns whether a reapplication may have been waiting for it.
-    pub(super) fn on_resent(&mut self, namespace: NamespaceId) -> bool {
-        self.until.remove(&namespace).is_some()
+    pub(super) fn on_resync_complete(&mut self, namespace: NamespaceId) -> bool {
+        self.resync_deadlines.remove(&namespace).is_some()
     }
 }
 
 /// The reapplication tasks of one workflow that wait for its quarantined tasks.
 #[derive(Debug)]
-pub(super) struct Behind {
-    pub(super) until: Timestamp,
+pub(super) struct BlockedTasks {
+    pub(super) deadline: Timestamp,
     pub(super) tasks: BTreeMap<TaskKey, HistoryTask>,
 }
 
 /// The maximum time for which a reapplication is deferred.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const MAX_REAPPLY_DELAY: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
@@ -79,7 +79,7 @@ mod tests {
     };
 
     #[test]
-    fn a_workflow_that_owed_nothing_in_between_waits_anew() {
+    fn the_delay_restarts_once_no_reapplication_was_pending() {
         let workflow = WorkflowKey { namespace: NamespaceId(Entropy::new(1).uuid()), workflow: "order".into() };
         let task = HistoryTask {
             key: TaskKey { fire_time: Timestamp::ZERO, id: TaskId(1) },
@@ -87,10 +87,10 @@ mod tests {
             version: FailoverVersion(1),
             kind: TaskKind::Transfer(TransferTask::Reapply),
         };
-        let (mut waits, later) = (Reapplications::default(), Timestamp::ZERO + PATIENCE);
-        assert!(waits.wait_behind(Timestamp::ZERO, &task, true));
-        assert!(!waits.wait_behind(later, &task, true));
-        waits.keep_only(&[]);
-        assert!(waits.wait_behind(later, &task, true));
+        let (mut waits, later) = (Reapplications::default(), Timestamp::ZERO + MAX_REAPPLY_DELAY);
+        assert!(waits.defer_for_quarantine(Timestamp::ZERO, &task, true));
+        assert!(!waits.defer_for_quarantine(later, &task, true));
+        waits.retain_pending(&[]);
+        assert!(waits.defer_for_quarantine(later, &task, true));
     }
 }

@@ -16,33 +16,39 @@ pub(super) struct Recoveries(pub(super) BTreeMap<NamespaceId, Recovery>);
 
 impl Recoveries {
     /// Reads the recoveries from the shard record.
-    pub(super) fn of(record: &ShardRecord) -> Self {
+    pub(super) fn from_record(record: &ShardRecord) -> Self {
         let read = |row: &stored::Recovery| {
             let id = NamespaceId::from_bytes(row.namespace.as_ref().try_into().ok()?);
-            Some((id, Recovery { unasked: row.unasked.iter().copied().map(ClusterId).collect(), waits: None }))
+            Some((
+                id,
+                Recovery {
+                    unrequested: row.unasked.iter().copied().map(ClusterId).collect(),
+                    quarantine_deadline: None,
+                },
+            ))
         };
         Self(record.recovering.iter().filter_map(read).collect())
     }
 
     /// Saves the recoveries to the shard record.
-    pub(super) fn store(&self, record: &mut ShardRecord) {
+    pub(super) fn save(&self, record: &mut ShardRecord) {
         let write = |(id, recovery): (&NamespaceId, &Recovery)| stored::Recovery {
             namespace: Bytes::copy_from_slice(id.as_bytes()),
-            unasked: recovery.unasked.iter().map(|cluster| cluster.0).collect(),
+            unasked: recovery.unrequested.iter().map(|cluster| cluster.0).collect(),
         };
         record.recovering = self.0.iter().map(write).collect();
     }
 
     /// Adds clusters that joined the namespace after the backup was taken. They may have data that no other cluster
     /// has.
-    pub(super) fn ask_too(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
+    pub(super) fn add_sources(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
         if let Some(recovery) = self.0.get_mut(&namespace) {
-            recovery.unasked.extend(clusters);
+            recovery.unrequested.extend(clusters);
         }
     }
 
     /// Whether the namespace's decisions are suspended.
-    pub(super) fn hold(&self, namespace: NamespaceId) -> bool {
+    pub(super) fn is_recovering(&self, namespace: NamespaceId) -> bool {
         self.0.contains_key(&namespace)
     }
 }
@@ -50,7 +56,7 @@ impl Recoveries {
 #[derive(Debug)]
 pub(super) struct Recovery {
     /// Clusters from which no resync has been requested yet, because their shard count is not known.
-    pub(super) unasked: BTreeSet<ClusterId>,
+    pub(super) unrequested: BTreeSet<ClusterId>,
     /// Until when the recovery waits for quarantined tasks.
-    pub(super) waits: Option<Timestamp>,
+    pub(super) quarantine_deadline: Option<Timestamp>,
 }

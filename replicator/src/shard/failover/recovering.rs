@@ -33,7 +33,7 @@ use crate::{
 impl Shard {
     /// Requests a resync of every namespace that other clusters have, because the shard record was written in another
     /// store incarnation.
-    pub(in crate::shard) fn recover(&mut self, now: Timestamp) {
+    pub(in crate::shard) fn begin_recovery(&mut self, now: Timestamp) {
         let known: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
         known.into_iter().for_each(|id| self.recover_namespace(now, id));
         self.report(Report::Restored { namespaces: self.failover.recoveries.0.len() });
@@ -41,8 +41,11 @@ impl Shard {
 
     /// Starts the recovery of a newly known namespace if it is not in the backup.
     pub(super) fn recover_if_unknown(&mut self, now: Timestamp, id: NamespaceId) {
-        let is_resting = |known: &Namespace| self.life.is_some_and(|life| recovery::is_wanted(known, life));
-        if self.namespaces.get(&id).is_some_and(is_resting) && !self.receiver.seeds().is_known(id) {
+        let needs_recovery = |known: &Namespace| {
+            self.store_incarnation
+                .is_some_and(|store_incarnation| recovery::needs_shard_recovery(known, store_incarnation))
+        };
+        if self.namespaces.get(&id).is_some_and(needs_recovery) && !self.receiver.resyncs().is_started(id) {
             self.recover_namespace(now, id);
         }
     }
@@ -52,50 +55,56 @@ impl Shard {
         let Some(known) = self.namespaces.get(&id).filter(|known| known.is_global && known.is_on(me)) else {
             return;
         };
-        let unasked: BTreeSet<ClusterId> = known.peers(&self.topology).collect();
+        let unrequested: BTreeSet<ClusterId> = known.peers(&self.topology).collect();
         // An operator may have removed the last peer before the recovery was recorded.
-        if !unasked.is_empty() || self.life.is_some_and(|life| recovery::is_wanted(known, life)) {
-            self.failover.recoveries.0.insert(id, Recovery { unasked, waits: None });
-            self.receiver.forget_resync(id);
+        if !unrequested.is_empty()
+            || self
+                .store_incarnation
+                .is_some_and(|store_incarnation| recovery::needs_shard_recovery(known, store_incarnation))
+        {
+            self.failover.recoveries.0.insert(id, Recovery { unrequested, quarantine_deadline: None });
+            self.receiver.reset_resync(id);
             self.timers.set(Timer::Record, now);
         }
     }
 
     /// Requests resyncs from the clusters whose shard count was not known earlier.
-    pub(in crate::shard) fn ask_to_recover(&mut self, now: Timestamp) {
+    pub(in crate::shard) fn request_recovery_resyncs(&mut self, now: Timestamp) {
         for (id, recovery) in &mut self.failover.recoveries.0 {
             let Some(namespace) = self.namespaces.get(id) else { continue };
-            recovery.unasked.retain(|cluster| {
+            recovery.unrequested.retain(|cluster| {
                 if !self.topology.name_of(*cluster).is_some_and(|name| namespace.is_on(name)) {
                     return false;
                 }
-                let streams: Vec<StreamKey> = (self.topology.joined(self.id, *cluster))
+                let streams: Vec<StreamKey> = (self.topology.overlapping_shards(self.id, *cluster))
                     .map(|shard| StreamKey { cluster: *cluster, shard, role: StreamRole::Target })
                     .collect();
-                streams.iter().for_each(|stream| self.receiver.want_resync(*stream, *id));
+                streams.iter().for_each(|stream| self.receiver.request_resync(*stream, *id));
                 if !streams.is_empty() {
                     self.timers.set(Timer::Record, now);
                 }
                 streams.is_empty()
             });
         }
-        self.end_recoveries(now);
+        self.finish_recoveries(now);
     }
 
     /// The clusters whose resync the namespace is still waiting for.
-    fn awaited(&self, id: NamespaceId, recovery: &Recovery) -> BTreeSet<ClusterId> {
-        let wanted = self.receiver.seeds().wanted_of(id).map(|stream| stream.cluster);
-        let is_there = |cluster: &ClusterId| {
+    fn awaited_clusters(&self, id: NamespaceId, recovery: &Recovery) -> BTreeSet<ClusterId> {
+        let pending = self.receiver.resyncs().pending_streams(id).map(|stream| stream.cluster);
+        let is_connected_member = |cluster: &ClusterId| {
             let name = self.topology.name_of(*cluster).filter(|name| self.topology.is_connected(name));
             name.is_some_and(|name| self.namespaces.get(&id).is_none_or(|known| known.is_on(name)))
         };
-        recovery.unasked.iter().copied().chain(wanted).filter(is_there).collect()
+        recovery.unrequested.iter().copied().chain(pending).filter(is_connected_member).collect()
     }
 
     /// The namespaces that are waiting for a resync from the peer.
-    pub(in crate::shard) fn awaiting(&self, peer: ClusterId) -> impl Iterator<Item = NamespaceId> + '_ {
-        let resting = self.failover.recoveries.0.iter();
-        resting.filter(move |(id, recovery)| self.awaited(**id, recovery).contains(&peer)).map(|(id, _)| *id)
+    pub(in crate::shard) fn namespaces_awaiting(&self, peer: ClusterId) -> impl Iterator<Item = NamespaceId> + '_ {
+        let recovering = self.failover.recoveries.0.iter();
+        recovering
+            .filter(move |(id, recovery)| self.awaited_clusters(**id, recovery).contains(&peer))
+            .map(|(id, _)| *id)
     }
 
     /// Whether any namespace is still recovering from a restore of the store.
@@ -105,38 +114,40 @@ impl Shard {
     }
 
     /// Resumes the namespaces whose resyncs are complete.
-    pub(in crate::shard) fn end_recoveries(&mut self, now: Timestamp) {
+    pub(in crate::shard) fn finish_recoveries(&mut self, now: Timestamp) {
         if self.failover.recoveries.0.is_empty() || !self.is_ready() {
             return;
         }
         let me = self.topology.current();
-        let is_complete = |(id, recovery): &(&NamespaceId, &Recovery)| self.awaited(**id, recovery).is_empty();
+        let is_complete = |(id, recovery): &(&NamespaceId, &Recovery)| self.awaited_clusters(**id, recovery).is_empty();
         let complete: BTreeSet<NamespaceId> =
             self.failover.recoveries.0.iter().filter(is_complete).map(|(id, _)| *id).collect();
         // A quarantined task that is applied later would not be replicated to any other cluster. So wait for such
         // tasks, but not for long: most transient causes clear quickly.
         for (id, recovery) in &mut self.failover.recoveries.0 {
             if complete.contains(id) {
-                let due = *recovery.waits.get_or_insert(now + QUARANTINE_WAIT);
-                recovery.waits = Some(if self.quarantine.holds_in(*id) { due } else { due.min(now) });
+                let due = *recovery.quarantine_deadline.get_or_insert(now + QUARANTINE_TIMEOUT);
+                recovery.quarantine_deadline =
+                    Some(if self.quarantine.contains_namespace(*id) { due } else { due.min(now) });
             }
         }
-        let waits = self.failover.recoveries.0.values().filter_map(|recovery| recovery.waits);
-        self.timers.replace(Timer::Recovery, waits.filter(|due| *due > now).min());
-        let is_over = |id: &NamespaceId, recovery: &Recovery, namespace: &Namespace| {
-            let has_waited = recovery.waits.is_some_and(|due| due <= now);
-            complete.contains(id) && has_waited && (!namespace.is_active_in(me) || namespace.resumed_in == self.life)
+        let deadlines = self.failover.recoveries.0.values().filter_map(|recovery| recovery.quarantine_deadline);
+        self.timers.replace(Timer::Recovery, deadlines.filter(|due| *due > now).min());
+        let is_finished = |id: &NamespaceId, recovery: &Recovery, namespace: &Namespace| {
+            let has_waited = recovery.quarantine_deadline.is_some_and(|due| due <= now);
+            complete.contains(id)
+                && has_waited
+                && (!namespace.is_active_in(me) || namespace.resumed_in == self.store_incarnation)
         };
-        let over =
-            self.failover.recoveries.0.iter().filter(|(id, recovery)| {
-                self.namespaces.get(id).is_some_and(|namespace| is_over(id, recovery, namespace))
-            });
-        for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let finished = self.failover.recoveries.0.iter().filter(|(id, recovery)| {
+            self.namespaces.get(id).is_some_and(|namespace| is_finished(id, recovery, namespace))
+        });
+        for id in finished.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.failover.recoveries.0.remove(&id);
             self.timers.set(Timer::Record, now);
             self.report(Report::Recovered { namespace: id });
-            self.offer_all(now, id);
-            self.advance_all(now, id);
+            self.reprocess_tasks(now, id);
+            self.advance_namespace(now, id);
         }
         if self.failover.recoveries.0.is_empty() {
             self.force_gaps();
@@ -146,11 +157,11 @@ impl Shard {
     /// Only this cluster can replicate what it wrote before the restore. Treats all older tasks as deleted, so that
     /// every peer detects a gap and requests a resync.
     fn force_gaps(&mut self) {
-        let Some(ids) = self.storage.ids() else { return };
+        let Some(ids) = self.storage.task_ids() else { return };
         self.sender.abandon_queue(ids.next());
-        self.pump_all();
+        self.send_to_all_peers();
     }
 }
 
 /// How long a recovering namespace waits for quarantined tasks.
-const QUARANTINE_WAIT: Duration = Duration::from_secs(10);
+const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -61,7 +61,7 @@ impl Archiving {
         due.into_iter().filter_map(|(namespace, key)| self.begin(now, namespace, key, queues)).collect()
     }
 
-    /// See [`crate::shard::Shard::unarchived`].
+    /// See [`crate::shard::Shard::archival_backlog`].
     pub(super) fn backlog(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
         self.due.iter().filter_map(|(namespace, due)| Some((*namespace, due.len(), due.keys().next()?.fire_time)))
     }

@@ -17,7 +17,7 @@ use crate::{
     io::{CallId, Output},
     namespace::Namespace,
     time::Timestamp,
-    workflow::{MutableState, external::errand},
+    workflow::{MutableState, external::external_request},
 };
 
 /// The calls of a shard. They share one lane.
@@ -38,9 +38,9 @@ impl Calls {
         if state.execution.is_zombie() || state.newest_version() > namespace.failover_version {
             return calls;
         }
-        for (event, tie) in state.ties.wanting() {
+        for (event, external) in state.pending_externals.needing_call() {
             let known = self.runs.get(&state.run);
-            let id = CallId { run: state.run.clone(), event: *event, is_left: tie.is_left };
+            let id = CallId { run: state.run.clone(), event: *event, is_after_close: external.is_after_close };
             let failures = match known.and_then(|known| known.get(&id)) {
                 Some(State::InFlight(_) | State::Backoff(..)) => continue,
                 Some(State::Ready(failures)) => *failures,
@@ -51,7 +51,7 @@ impl Calls {
                 break;
             }
             self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::InFlight(failures));
-            calls.push(Output::Call(id, Box::new(errand::call(state, namespace, *event, tie))));
+            calls.push(Output::Call(id, Box::new(external_request::build_request(state, namespace, *event, external))));
         }
         calls
     }

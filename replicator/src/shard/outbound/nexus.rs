@@ -30,25 +30,25 @@ impl NexusRequests {
     /// The requests of a run that are to be sent now.
     pub(super) fn begin(&mut self, now: Timestamp, state: &MutableState, namespace: &Namespace) -> Vec<Output> {
         let mut requests = Vec::new();
-        for wanted in nexus::wanted(state) {
-            let is_ours = !state.execution.is_zombie() && state.newest_version() <= namespace.failover_version;
-            if !is_ours || planted(Defect::OutboundIsForgotten) && wanted.version < namespace.failover_version {
+        for pending in nexus::pending_outbound(state) {
+            let may_send = !state.execution.is_zombie() && state.newest_version() <= namespace.failover_version;
+            if !may_send || planted(Defect::OutboundIsForgotten) && pending.version < namespace.failover_version {
                 break;
             }
-            let id = OutboundId { run: state.run.clone(), purpose: wanted.purpose, version: wanted.version };
+            let id = OutboundId { run: state.run.clone(), purpose: pending.purpose, version: pending.version };
             if self.sent.contains_key(&id) {
                 continue;
             }
-            if now < wanted.due {
-                self.dispatcher.retry_at(wanted.due, id.run);
+            if now < pending.due {
+                self.dispatcher.retry_at(pending.due, id.run);
                 continue;
             }
-            let destination = (namespace.id, String::from(wanted.destination));
+            let destination = (namespace.id, String::from(pending.destination));
             if !self.dispatcher.try_acquire(now, destination.clone(), &id.run) {
                 continue;
             }
             self.sent.insert(id.clone(), Some(destination));
-            requests.push(Output::Outbound(id, Box::new(nexus::request(state, namespace, wanted.purpose, now))));
+            requests.push(Output::Outbound(id, Box::new(nexus::request(state, namespace, pending.purpose, now))));
         }
         requests
     }
@@ -61,7 +61,7 @@ impl NexusRequests {
     }
 
     /// A request got its response. Returns the run that gets the freed capacity.
-    pub(super) fn on_answered(&mut self, id: &OutboundId) -> Option<RunKey> {
+    pub(super) fn on_response(&mut self, id: &OutboundId) -> Option<RunKey> {
         let destination = self.sent.get_mut(id)?.take()?;
         self.dispatcher.release(&destination);
         self.dispatcher.next_waiter(&destination)

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use crate::{
     ids::NamespaceId,
-    io::{Answer, CallId, Delivery, OutboundId},
+    io::{CallId, CallOutcome, Delivery, OutboundId},
     shard::{Shard, work::Work},
     task::TaskKey,
     time::Timestamp,
@@ -13,22 +13,22 @@ use crate::{
 impl Shard {
     /// Handles the outcome of a call to another workflow. `None` means that the outcome is unknown, or that the call
     /// must be retried later.
-    pub fn handle_called(&mut self, now: Timestamp, id: CallId, answer: Option<Answer>) {
-        match answer {
-            Some(answer) => self.park(now, id.run.workflow.clone(), Work::Called(id, answer)),
+    pub fn handle_call_outcome(&mut self, now: Timestamp, id: CallId, outcome: Option<CallOutcome>) {
+        match outcome {
+            Some(outcome) => self.park_and_advance(now, id.run.workflow.clone(), Work::CallCompleted(id, outcome)),
             None => self.outbound.calls.retry(now, id),
         }
         if let Some(run) = self.outbound.calls.next_waiter() {
-            self.park(now, run.workflow.clone(), Work::Call(run));
+            self.park_and_advance(now, run.workflow.clone(), Work::CheckOutbound(run));
         }
     }
 
     /// Handles the result of a request to a Nexus handler or callback receiver.
     pub fn handle_delivery(&mut self, now: Timestamp, id: OutboundId, delivery: Delivery) {
-        if let Some(run) = self.outbound.nexus.on_answered(&id) {
-            self.park(now, run.workflow.clone(), Work::Call(run));
+        if let Some(run) = self.outbound.nexus.on_response(&id) {
+            self.park_and_advance(now, run.workflow.clone(), Work::CheckOutbound(run));
         }
-        self.park(now, id.run.workflow.clone(), Work::Delivered(id, Box::new(delivery)));
+        self.park_and_advance(now, id.run.workflow.clone(), Work::DeliveryCompleted(id, Box::new(delivery)));
     }
 
     /// Handles the result of [`crate::io::Output::Archive`]. A failed attempt is retried.
@@ -37,36 +37,36 @@ impl Shard {
             return;
         }
         if let Some(task) = self.queues.timer(key).filter(|_| is_archived).cloned() {
-            self.park(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+            self.park_and_advance(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
         }
         for attempt in self.outbound.archiving.resume(now, namespace, &self.queues) {
-            self.storage.say(attempt);
+            self.storage.emit(attempt);
         }
     }
 
     /// For each namespace, the number of runs that are due for archival but not archived yet, and when the oldest
     /// became due.
-    pub fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
+    pub fn archival_backlog(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
         self.outbound.archiving.backlog()
     }
 
     /// Handles an archival timer that is due.
-    pub(in crate::shard) fn archive(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey) {
+    pub(in crate::shard) fn on_archival_due(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey) {
         if let Some(attempt) = self.outbound.archiving.add(now, namespace, key, &self.queues) {
-            self.storage.say(attempt);
+            self.storage.emit(attempt);
         }
     }
 
     /// Retries the outbound work whose backoff is over.
     pub(in crate::shard) fn retry_outbound(&mut self, now: Timestamp) {
         for run in self.outbound.calls.take_due(now) {
-            self.park(now, run.workflow.clone(), Work::Call(run));
+            self.park_and_advance(now, run.workflow.clone(), Work::CheckOutbound(run));
         }
         for run in self.outbound.nexus.take_due(now) {
-            self.park(now, run.workflow.clone(), Work::Call(run));
+            self.park_and_advance(now, run.workflow.clone(), Work::CheckOutbound(run));
         }
         for attempt in self.outbound.archiving.take_due(now, &self.queues) {
-            self.storage.say(attempt);
+            self.storage.emit(attempt);
         }
     }
 }

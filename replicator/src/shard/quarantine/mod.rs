@@ -17,7 +17,7 @@ use core::time::Duration;
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
     io::StreamKey,
-    shard::work::{How, Refused},
+    shard::work::{InboundOrigin, RejectedTask},
     task::{HistoryTask, Quarantined, TaskKey, TaskKind},
     time::Timestamp,
 };
@@ -25,19 +25,19 @@ use crate::{
 /// The quarantined tasks, by run.
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
-    runs: BTreeMap<RunKey, Held>,
+    runs: BTreeMap<RunKey, QuarantinedRun>,
     /// The run of each task.
-    places: BTreeMap<TaskKey, RunKey>,
+    run_by_key: BTreeMap<TaskKey, RunKey>,
     /// The tasks of each stream, ordered by their source task ids.
-    sources: BTreeSet<Place>,
+    stream_positions: BTreeSet<StreamPosition>,
     /// The number of tasks per stream and namespace.
     counts: BTreeMap<(ClusterId, ShardId), BTreeMap<NamespaceId, usize>>,
     /// Tasks that are being written or removed.
-    writing: BTreeSet<TaskKey>,
+    in_flight: BTreeSet<TaskKey>,
     /// Tasks whose write to quarantine failed, by run, oldest first.
-    unwritten: BTreeMap<RunKey, Vec<Refused>>,
+    unwritten: BTreeMap<RunKey, Vec<RejectedTask>>,
     /// When those writes are retried.
-    again: Timestamp,
+    retry_unwritten_at: Timestamp,
     /// Whether some of the tasks may date from before this host acquired the shard.
     has_inherited: bool,
 }
@@ -46,53 +46,53 @@ impl Quarantine {
     /// Adds a task that is in the store or is being written.
     fn add(&mut self, now: Timestamp, task: HistoryTask) {
         let TaskKind::Quarantined(quarantined) = task.kind else { return };
-        let fresh = || Held {
+        let fresh = || QuarantinedRun {
             tasks: BTreeMap::new(),
-            places: BTreeSet::new(),
-            due: now + SHORTEST,
-            backoff: SHORTEST,
-            tries: 0,
+            stream_positions: BTreeSet::new(),
+            retry_at: now + INITIAL_BACKOFF,
+            backoff: INITIAL_BACKOFF,
+            attempts: 0,
         };
-        let held = self.runs.entry(task.run.clone()).or_insert_with(fresh);
+        let entry = self.runs.entry(task.run.clone()).or_insert_with(fresh);
         let stream = (quarantined.cluster, quarantined.shard);
-        if self.sources.insert(place(&quarantined, task.key)) {
+        if self.stream_positions.insert(stream_position(&quarantined, task.key)) {
             *self.counts.entry(stream).or_default().entry(task.run.workflow.namespace).or_default() += 1;
         }
-        held.places.insert(place(&quarantined, task.key));
-        held.tasks.insert(task.key, *quarantined);
-        self.places.insert(task.key, task.run);
+        entry.stream_positions.insert(stream_position(&quarantined, task.key));
+        entry.tasks.insert(task.key, *quarantined);
+        self.run_by_key.insert(task.key, task.run);
     }
 
     /// Removes a task that is not in the store. The tasks behind it become due immediately.
     fn remove(&mut self, now: Timestamp, key: TaskKey) -> Option<(RunKey, Quarantined)> {
-        let run = self.places.remove(&key)?;
-        self.writing.remove(&key);
-        let held = self.runs.get_mut(&run).expect("`places` indexes `runs`");
-        let task = held.tasks.remove(&key).expect("`places` indexes `runs`");
-        held.places.remove(&place(&task, key));
-        (held.due, held.backoff, held.tries) = (now, SHORTEST, 0);
-        if held.tasks.is_empty() {
+        let run = self.run_by_key.remove(&key)?;
+        self.in_flight.remove(&key);
+        let entry = self.runs.get_mut(&run).expect("`places` indexes `runs`");
+        let task = entry.tasks.remove(&key).expect("`places` indexes `runs`");
+        entry.stream_positions.remove(&stream_position(&task, key));
+        (entry.retry_at, entry.backoff, entry.attempts) = (now, INITIAL_BACKOFF, 0);
+        if entry.tasks.is_empty() {
             self.runs.remove(&run);
-            self.hurry_next_run(now, &run.workflow, key);
+            self.expedite_next_run(now, &run.workflow, key);
         }
-        if self.sources.remove(&place(&task, key)) {
-            self.discount((task.cluster, task.shard), run.workflow.namespace);
+        if self.stream_positions.remove(&stream_position(&task, key)) {
+            self.decrement_count((task.cluster, task.shard), run.workflow.namespace);
         }
         Some((run, task))
     }
 
     /// The last task of a run may have started the next run. Makes that run due immediately; otherwise the backoff
     /// would double with each run of a chain.
-    fn hurry_next_run(&mut self, now: Timestamp, workflow: &WorkflowKey, after: TaskKey) {
-        let first = first_of_workflow(workflow);
+    fn expedite_next_run(&mut self, now: Timestamp, workflow: &WorkflowKey, after: TaskKey) {
+        let first = min_key_of_workflow(workflow);
         let runs = self.runs.range_mut(first..).take_while(|(run, _)| run.workflow == *workflow);
-        let later = runs.filter_map(|(_, held)| Some((*held.tasks.range(after..).next()?.0, held)));
+        let later = runs.filter_map(|(_, entry)| Some((*entry.tasks.range(after..).next()?.0, entry)));
         if let Some((_, next)) = later.min_by_key(|(key, _)| *key) {
-            next.due = now;
+            next.retry_at = now;
         }
     }
 
-    fn discount(&mut self, stream: (ClusterId, ShardId), namespace: NamespaceId) {
+    fn decrement_count(&mut self, stream: (ClusterId, ShardId), namespace: NamespaceId) {
         let Some(counts) = self.counts.get_mut(&stream) else { return };
         if let Some(count) = counts.get_mut(&namespace) {
             *count -= 1;
@@ -110,112 +110,113 @@ impl Quarantine {
     }
 
     /// Records why a retried task still cannot be applied.
-    pub(crate) fn note(&mut self, key: TaskKey, reason: String) {
-        let held = self.places.get(&key).and_then(|run| self.runs.get_mut(run));
-        if let Some(task) = held.and_then(|held| held.tasks.get_mut(&key)) {
+    pub(crate) fn set_reason(&mut self, key: TaskKey, reason: String) {
+        let entry = self.run_by_key.get(&key).and_then(|run| self.runs.get_mut(run));
+        if let Some(task) = entry.and_then(|entry| entry.tasks.get_mut(&key)) {
             task.reason = reason;
         }
     }
 
     /// The lowest source id among the stream's quarantined tasks; zero if there are none.
-    pub(crate) fn first_of(&self, stream: StreamKey) -> TaskId {
+    pub(crate) fn first_task_id(&self, stream: StreamKey) -> TaskId {
         let first = (stream.cluster, stream.shard, TaskId(0), TaskKey { fire_time: Timestamp::ZERO, id: TaskId(0) });
-        let next = self.sources.range(first..).next();
+        let next = self.stream_positions.range(first..).next();
         let next = next.filter(|next| (next.0, next.1) == (stream.cluster, stream.shard));
         next.map_or(TaskId(0), |next| next.2)
     }
 
     /// Whether the run has quarantined tasks, so that its later tasks must wait.
-    pub(crate) fn holds(&self, run: &RunKey) -> bool {
+    pub(crate) fn contains_run(&self, run: &RunKey) -> bool {
         self.runs.contains_key(run) || self.unwritten.contains_key(run)
     }
 
     /// The workflow's runs with tasks whose write failed.
-    fn unwritten_of(&self, workflow: &WorkflowKey) -> impl Iterator<Item = RunId> {
-        let first = first_of_workflow(workflow);
+    fn unwritten_runs(&self, workflow: &WorkflowKey) -> impl Iterator<Item = RunId> {
+        let first = min_key_of_workflow(workflow);
         self.unwritten.range(first..).take_while(|(run, _)| run.workflow == *workflow).map(|(run, _)| run.run)
     }
 
-    fn keep_unwritten(&mut self, refused: Refused) {
-        self.unwritten.entry(refused.run.clone()).or_default().push(refused);
+    fn push_unwritten(&mut self, rejected: RejectedTask) {
+        self.unwritten.entry(rejected.run.clone()).or_default().push(rejected);
     }
 
     /// The workflow's runs whose quarantined tasks have been retried only a few times, for at most two minutes. Older
     /// tasks need an operator, and the rest of the workflow does not wait for them.
-    pub(crate) fn recent(&self, workflow: &WorkflowKey) -> BTreeSet<RunId> {
-        let first = first_of_workflow(workflow);
-        let held = self.runs.range(first..).take_while(|(run, _)| run.workflow == *workflow);
-        let held = held.filter(|(_, held)| held.tries <= RECENT_TRIES).map(|(run, _)| run.run);
-        held.chain(self.unwritten_of(workflow)).collect()
+    pub(crate) fn recent_runs(&self, workflow: &WorkflowKey) -> BTreeSet<RunId> {
+        let first = min_key_of_workflow(workflow);
+        let entry = self.runs.range(first..).take_while(|(run, _)| run.workflow == *workflow);
+        let entry = entry.filter(|(_, entry)| entry.attempts <= MAX_RECENT_ATTEMPTS).map(|(run, _)| run.run);
+        entry.chain(self.unwritten_runs(workflow)).collect()
     }
 
     /// Whether any run of the workflow has quarantined tasks. Each task may also carry the run's successor.
-    pub(crate) fn holds_of(&self, workflow: &WorkflowKey) -> bool {
-        let first = first_of_workflow(workflow);
+    pub(crate) fn contains_workflow(&self, workflow: &WorkflowKey) -> bool {
+        let first = min_key_of_workflow(workflow);
         self.runs.range(first..).next().is_some_and(|(run, _)| run.workflow == *workflow)
-            || self.unwritten_of(workflow).next().is_some()
+            || self.unwritten_runs(workflow).next().is_some()
     }
 
     /// Whether any run of the namespace has quarantined tasks.
-    pub(crate) fn holds_in(&self, namespace: NamespaceId) -> bool {
+    pub(crate) fn contains_namespace(&self, namespace: NamespaceId) -> bool {
         self.runs
-            .range(first_of_namespace(namespace)..)
+            .range(min_key_of_namespace(namespace)..)
             .next()
             .is_some_and(|(run, _)| run.workflow.namespace == namespace)
     }
 
     /// Makes a cluster's tasks of a namespace due immediately, and resets their backoff.
-    pub(crate) fn hurry(&mut self, now: Timestamp, from: ClusterId, namespace: NamespaceId) {
-        let runs = self.runs.range_mut(first_of_namespace(namespace)..);
-        for (_, held) in runs.take_while(|(run, _)| run.workflow.namespace == namespace) {
-            if held.has_from(from) {
-                (held.due, held.backoff) = (now, SHORTEST);
+    pub(crate) fn reset_backoff(&mut self, now: Timestamp, from: ClusterId, namespace: NamespaceId) {
+        let runs = self.runs.range_mut(min_key_of_namespace(namespace)..);
+        for (_, entry) in runs.take_while(|(run, _)| run.workflow.namespace == namespace) {
+            if entry.has_tasks_from(from) {
+                (entry.retry_at, entry.backoff) = (now, INITIAL_BACKOFF);
             }
         }
     }
 
     /// Whether any of a cluster's tasks of a namespace still has a short backoff.
     pub(crate) fn may_release_soon(&self, from: ClusterId, namespace: NamespaceId) -> bool {
-        let runs = self.runs.range(first_of_namespace(namespace)..);
+        let runs = self.runs.range(min_key_of_namespace(namespace)..);
         let mut runs = runs.take_while(|(run, _)| run.workflow.namespace == namespace);
-        runs.any(|(_, held)| held.backoff <= SOON && held.has_from(from))
+        runs.any(|(_, entry)| entry.backoff <= SHORT_BACKOFF && entry.has_tasks_from(from))
     }
 
     /// Whether the task is quarantined and is neither being written nor removed.
-    fn is_at_rest(&self, key: TaskKey) -> bool {
-        self.places.contains_key(&key) && !self.writing.contains(&key)
+    fn is_stored(&self, key: TaskKey) -> bool {
+        self.run_by_key.contains_key(&key) && !self.in_flight.contains(&key)
     }
 
     /// Whether a retried task has been removed from quarantine meanwhile, or is being removed.
-    pub(crate) fn was_let_go(&self, how: &How) -> bool {
-        matches!(how, How::Quarantined(key) if !self.is_at_rest(*key))
+    pub(crate) fn was_removed(&self, origin: &InboundOrigin) -> bool {
+        matches!(origin, InboundOrigin::Quarantined(key) if !self.is_stored(*key))
     }
 
     /// Whether this exact task is already quarantined, which happens when its stream restarts.
-    fn has(&self, refused: &Refused) -> bool {
-        let named = (refused.stream.cluster, refused.stream.shard, refused.source);
-        let is_same = |quarantined: &Quarantined| (quarantined.cluster, quarantined.shard, quarantined.source) == named;
-        self.runs.get(&refused.run).is_some_and(|held| held.tasks.values().any(is_same))
+    fn contains_task(&self, rejected: &RejectedTask) -> bool {
+        let identity = (rejected.stream.cluster, rejected.stream.shard, rejected.source_task_id);
+        let is_same =
+            |quarantined: &Quarantined| (quarantined.cluster, quarantined.shard, quarantined.source) == identity;
+        self.runs.get(&rejected.run).is_some_and(|entry| entry.tasks.values().any(is_same))
     }
 
     /// When the next retry is due.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
-        let unwritten = (!self.unwritten.is_empty()).then_some(self.again);
-        self.runs.values().map(|held| held.due).chain(unwritten).min()
+        let unwritten = (!self.unwritten.is_empty()).then_some(self.retry_unwritten_at);
+        self.runs.values().map(|entry| entry.retry_at).chain(unwritten).min()
     }
 
     /// Returns the first task of each run whose retry is due, and schedules its next retry with exponential backoff.
     fn take_due(&mut self, now: Timestamp) -> Vec<(RunKey, TaskKey, Quarantined)> {
         let mut due = Vec::new();
-        for (run, held) in self.runs.iter_mut().filter(|(_, held)| held.due <= now) {
-            if held.first().is_some_and(|(key, _)| self.writing.contains(&key)) {
-                held.due = now + SHORTEST;
+        for (run, entry) in self.runs.iter_mut().filter(|(_, entry)| entry.retry_at <= now) {
+            if entry.head().is_some_and(|(key, _)| self.in_flight.contains(&key)) {
+                entry.retry_at = now + INITIAL_BACKOFF;
                 continue;
             }
-            held.tries = held.tries.saturating_add(1);
-            held.due = now + held.backoff;
-            held.backoff = (held.backoff * 2).min(LONGEST);
-            due.extend(held.first().map(|(key, task)| (run.clone(), key, task.clone())));
+            entry.attempts = entry.attempts.saturating_add(1);
+            entry.retry_at = now + entry.backoff;
+            entry.backoff = (entry.backoff * 2).min(MAX_BACKOFF);
+            due.extend(entry.head().map(|(key, task)| (run.clone(), key, task.clone())));
         }
         due
     }
@@ -228,39 +229,39 @@ impl Quarantine {
 
 /// The quarantined tasks of one run.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct QuarantinedRun {
     /// In write order. Never empty.
     tasks: BTreeMap<TaskKey, Quarantined>,
     /// The same tasks, in stream order.
-    places: BTreeSet<Place>,
+    stream_positions: BTreeSet<StreamPosition>,
     /// When the first task is retried.
-    due: Timestamp,
+    retry_at: Timestamp,
     /// The backoff after that retry.
     backoff: Duration,
     /// How often the first task has been retried.
-    tries: u32,
+    attempts: u32,
 }
 
-impl Held {
+impl QuarantinedRun {
     /// The task that blocks the others. After a failed write, tasks may be stored in a different order than they
     /// arrived, so stream order decides.
-    fn first(&self) -> Option<(TaskKey, &Quarantined)> {
+    fn head(&self) -> Option<(TaskKey, &Quarantined)> {
         let (_, oldest) = self.tasks.first_key_value()?;
         let begin = (oldest.cluster, oldest.shard, TaskId(0), quarantine_key(TaskId(0)));
-        let (.., key) = self.places.range(begin..).next()?;
+        let (.., key) = self.stream_positions.range(begin..).next()?;
         Some((*key, self.tasks.get(key)?))
     }
 
-    fn has_from(&self, cluster: ClusterId) -> bool {
+    fn has_tasks_from(&self, cluster: ClusterId) -> bool {
         let begin = (cluster, ShardId(0), TaskId(0), quarantine_key(TaskId(0)));
-        self.places.range(begin..).next().is_some_and(|place| place.0 == cluster)
+        self.stream_positions.range(begin..).next().is_some_and(|position| position.0 == cluster)
     }
 }
 
 /// A task's position in its stream.
-type Place = (ClusterId, ShardId, TaskId, TaskKey);
+type StreamPosition = (ClusterId, ShardId, TaskId, TaskKey);
 
-fn place(task: &Quarantined, key: TaskKey) -> Place {
+fn stream_position(task: &Quarantined, key: TaskKey) -> StreamPosition {
     (task.cluster, task.shard, task.source, key)
 }
 
@@ -270,20 +271,20 @@ fn quarantine_key(task: TaskId) -> TaskKey {
 }
 
 /// A lower bound on the namespace's run keys.
-fn first_of_namespace(namespace: NamespaceId) -> RunKey {
-    first_of_workflow(&WorkflowKey { namespace, workflow: "".into() })
+fn min_key_of_namespace(namespace: NamespaceId) -> RunKey {
+    min_key_of_workflow(&WorkflowKey { namespace, workflow: "".into() })
 }
 
 /// A lower bound on the workflow's run keys.
-fn first_of_workflow(workflow: &WorkflowKey) -> RunKey {
+fn min_key_of_workflow(workflow: &WorkflowKey) -> RunKey {
     RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) }
 }
 
 /// Most transient causes have cleared after this long.
-const SHORTEST: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// A backoff up to this value counts as short, which covers the first seven seconds of retries.
-const SOON: Duration = Duration::from_secs(8);
+const SHORT_BACKOFF: Duration = Duration::from_secs(8);
 /// The retries in the first minute: after one second, two, four and so on. The next one would be after two minutes.
-const RECENT_TRIES: u32 = 6;
+const MAX_RECENT_ATTEMPTS: u32 = 6;
 /// Bounds the delay when an operator fixes the cause and does not request a retry.
-const LONGEST: Duration = Duration::from_secs(300);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);

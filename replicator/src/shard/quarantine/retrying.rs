@@ -5,7 +5,7 @@ use alloc::{boxed::Box, collections::BTreeSet, string::ToString, vec, vec::Vec};
 use prost::Message;
 use proto::temporal::server::api::replication::v1::ReplicationTask;
 
-use super::{SHORTEST, quarantine_key};
+use super::{INITIAL_BACKOFF, quarantine_key};
 use crate::{
     ids::TaskId,
     io::{
@@ -14,9 +14,9 @@ use crate::{
     },
     shard::{
         Shard,
-        in_flight::InFlight,
-        timers::{RETRY, Timer},
-        work::{Arrival, How, Refused, Work, unknown_run},
+        in_flight::InFlightWrite,
+        timers::{RETRY_DELAY, Timer},
+        work::{InboundOrigin, InboundTask, RejectedTask, Work, unknown_run},
     },
     stream::Incoming,
     task::{Category, HistoryTask, Quarantined, TaskKey, TaskKind},
@@ -27,9 +27,9 @@ use crate::{
 impl Shard {
     /// The quarantined tasks, grouped by run, in arrival order.
     pub fn quarantined(&self) -> impl Iterator<Item = QuarantinedTask> + '_ {
-        self.quarantine.runs.iter().flat_map(|(run, held)| {
-            let first = held.first().map(|(key, _)| key);
-            held.tasks.iter().map(move |(key, task)| QuarantinedTask {
+        self.quarantine.runs.iter().flat_map(|(run, entry)| {
+            let first = entry.head().map(|(key, _)| key);
+            entry.tasks.iter().map(move |(key, task)| QuarantinedTask {
                 run: run.clone(),
                 task: key.id,
                 from: StreamKey { cluster: task.cluster, shard: task.shard, role: StreamRole::Target },
@@ -37,7 +37,7 @@ impl Shard {
                 message: task.message.clone(),
                 reason: task.reason.clone(),
                 since: task.since,
-                tries: if first == Some(*key) { held.tries } else { 0 },
+                tries: if first == Some(*key) { entry.attempts } else { 0 },
             })
         })
     }
@@ -45,13 +45,13 @@ impl Shard {
     /// Retries a task immediately. Returns `false` unless it is the first of its run, which the others must wait for.
     pub fn retry_quarantined(&mut self, now: Timestamp, task: TaskId) -> bool {
         let key = quarantine_key(task);
-        let run = self.quarantine.places.get(&key);
-        let Some(held) = run.and_then(|run| self.quarantine.runs.get_mut(run)) else { return false };
-        if held.first().is_none_or(|(first, _)| first != key) {
+        let run = self.quarantine.run_by_key.get(&key);
+        let Some(entry) = run.and_then(|run| self.quarantine.runs.get_mut(run)) else { return false };
+        if entry.head().is_none_or(|(first, _)| first != key) {
             return false;
         }
-        (held.due, held.backoff) = (now, SHORTEST);
-        self.retry_due(now);
+        (entry.retry_at, entry.backoff) = (now, INITIAL_BACKOFF);
+        self.retry_due_quarantined(now);
         true
     }
 
@@ -60,79 +60,79 @@ impl Shard {
     pub fn skip_quarantined(&mut self, id: RequestId, tasks: &[TaskId]) {
         if !self.is_ready() {
             let failure = Failure::Unavailable("the shard is being acquired; try again".into());
-            return self.storage.refuse(id, failure);
+            return self.storage.fail_request(id, failure);
         }
-        let named: BTreeSet<TaskKey> = tasks.iter().map(|task| quarantine_key(*task)).collect();
-        let found: Vec<TaskKey> = named.into_iter().filter(|key| self.quarantine.is_at_rest(*key)).collect();
+        let requested: BTreeSet<TaskKey> = tasks.iter().map(|task| quarantine_key(*task)).collect();
+        let found: Vec<TaskKey> = requested.into_iter().filter(|key| self.quarantine.is_stored(*key)).collect();
         let reply = Response::Skipped(found.iter().map(|key| key.id).collect());
         let reply = Output::Reply(id, Box::new(Ok(reply)));
-        match self.drop_all_quarantined(found) {
-            Some(transaction) => self.storage.say_after(transaction, reply),
-            None => self.storage.say(reply),
+        match self.drop_quarantined_batch(found) {
+            Some(transaction) => self.storage.emit_after_commit(transaction, reply),
+            None => self.storage.emit(reply),
         }
     }
 
     /// Quarantines a task that cannot be applied. Later tasks of its run queue behind it.
-    pub(in crate::shard) fn quarantine(&mut self, now: Timestamp, refused: Refused) {
-        if self.quarantine.has(&refused) {
-            return self.on_applied(now, &[(refused.stream, refused.source)]);
+    pub(in crate::shard) fn quarantine_task(&mut self, now: Timestamp, rejected: RejectedTask) {
+        if self.quarantine.contains_task(&rejected) {
+            return self.on_applied(now, &[(rejected.stream, rejected.source_task_id)]);
         }
         if !self.is_ready() {
-            return self.quarantine.keep_unwritten(refused);
+            return self.quarantine.push_unwritten(rejected);
         }
-        let Some(ids) = self.storage.ids() else { return };
+        let Some(ids) = self.storage.task_ids() else { return };
         let quarantined = Quarantined {
-            cluster: refused.stream.cluster,
-            shard: refused.stream.shard,
-            source: refused.source,
-            message: refused.task.encode_to_vec().into(),
-            reason: refused.reason.clone(),
+            cluster: rejected.stream.cluster,
+            shard: rejected.stream.shard,
+            source: rejected.source_task_id,
+            message: rejected.task.encode_to_vec().into(),
+            reason: rejected.reason.clone(),
             since: now,
         };
         let task = HistoryTask {
             key: TaskKey { fire_time: Timestamp::ZERO, id: ids.next() },
-            run: refused.run.clone(),
+            run: rejected.run.clone(),
             version: FailoverVersion::EMPTY,
             kind: TaskKind::Quarantined(Box::new(quarantined)),
         };
         self.quarantine.add(now, task.clone());
-        self.quarantine.writing.insert(task.key);
-        let Some(transaction) = self.storage.transaction() else { return };
-        let flight = InFlight {
+        self.quarantine.in_flight.insert(task.key);
+        let Some(transaction) = self.storage.new_transaction() else { return };
+        let in_flight = InFlightWrite {
             tasks: vec![task.clone()],
-            applied: vec![(refused.stream, refused.source)],
-            refused: Some(refused),
-            ..InFlight::without_ids()
+            applied: vec![(rejected.stream, rejected.source_task_id)],
+            quarantined: Some(rejected),
+            ..InFlightWrite::without_task_ids()
         };
-        self.storage.write(Transaction { tasks: vec![task], ..transaction }, flight);
+        self.storage.begin_write(Transaction { tasks: vec![task], ..transaction }, in_flight);
     }
 
     /// Removes a quarantined task that is obsolete.
     pub(in crate::shard) fn drop_quarantined(&mut self, key: TaskKey) {
-        self.drop_all_quarantined(vec![key]);
+        self.drop_quarantined_batch(vec![key]);
     }
 
     /// Removes tasks in a single write. None of them is retried meanwhile.
-    fn drop_all_quarantined(&mut self, keys: Vec<TaskKey>) -> Option<TransactionId> {
+    fn drop_quarantined_batch(&mut self, keys: Vec<TaskKey>) -> Option<TransactionId> {
         if keys.is_empty() {
             return None;
         }
-        let transaction = self.storage.transaction()?;
+        let transaction = self.storage.new_transaction()?;
         let completed: Vec<_> = keys.iter().map(|key| (Category::Quarantine, *key)).collect();
-        self.quarantine.writing.extend(keys);
-        let flight = InFlight { completed: completed.clone(), ..InFlight::without_ids() };
-        Some(self.storage.write(Transaction { completed, ..transaction }, flight))
+        self.quarantine.in_flight.extend(keys);
+        let in_flight = InFlightWrite { completed: completed.clone(), ..InFlightWrite::without_task_ids() };
+        Some(self.storage.begin_write(Transaction { completed, ..transaction }, in_flight))
     }
 
     /// Retries the tasks that are due, and the writes to quarantine that failed.
-    pub(in crate::shard) fn retry_due(&mut self, now: Timestamp) {
-        if self.quarantine.again <= now {
-            for refused in core::mem::take(&mut self.quarantine.unwritten).into_values().flatten() {
-                self.quarantine(now, refused);
+    pub(in crate::shard) fn retry_due_quarantined(&mut self, now: Timestamp) {
+        if self.quarantine.retry_unwritten_at <= now {
+            for rejected in core::mem::take(&mut self.quarantine.unwritten).into_values().flatten() {
+                self.quarantine_task(now, rejected);
             }
         }
         let due = self.quarantine.take_due(now);
-        let has_tried = !due.is_empty();
+        let has_retried = !due.is_empty();
         for (run, key, quarantined) in due {
             // A later release may be able to decode the task.
             let Ok(task) = ReplicationTask::decode(quarantined.message) else { continue };
@@ -141,57 +141,62 @@ impl Shard {
                 continue;
             }
             let stream = StreamKey { cluster: quarantined.cluster, shard: quarantined.shard, role: StreamRole::Target };
-            self.park(
+            self.park_and_advance(
                 now,
                 run.workflow,
-                Work::Incoming(Box::new(Arrival { stream, incoming, how: How::Quarantined(key) })),
+                Work::Incoming(Box::new(InboundTask { stream, incoming, origin: InboundOrigin::Quarantined(key) })),
             );
         }
         // A resync waits for the first few retries only.
-        if has_tried {
-            self.walk_all();
+        if has_retried {
+            self.advance_resyncs();
         }
     }
 
     /// Handles a task whose write to quarantine is durable.
     pub(in crate::shard) fn on_quarantined(&mut self, task: HistoryTask) {
         let TaskKind::Quarantined(quarantined) = task.kind else { return };
-        self.quarantine.writing.remove(&task.key);
-        let waits = || "blocked behind an earlier task of its run".to_string();
-        let reason = if quarantined.reason.is_empty() { waits() } else { quarantined.reason };
+        self.quarantine.in_flight.remove(&task.key);
+        let blocked_reason = || "blocked behind an earlier task of its run".to_string();
+        let reason = if quarantined.reason.is_empty() { blocked_reason() } else { quarantined.reason };
         let run = (task.run != unknown_run()).then_some(task.run);
-        self.report(Report::Refused { from: quarantined.cluster, task: quarantined.source, run, reason });
+        self.report(Report::Quarantined { from: quarantined.cluster, task: quarantined.source, run, reason });
     }
 
     /// Handles a task whose write to quarantine failed.
-    pub(in crate::shard) fn on_not_quarantined(&mut self, now: Timestamp, tasks: &[HistoryTask], refused: Refused) {
+    pub(in crate::shard) fn on_quarantine_write_failed(
+        &mut self,
+        now: Timestamp,
+        tasks: &[HistoryTask],
+        rejected: RejectedTask,
+    ) {
         for task in tasks {
             self.quarantine.remove(now, task.key);
         }
-        self.quarantine.keep_unwritten(refused);
-        self.quarantine.again = now + RETRY;
+        self.quarantine.push_unwritten(rejected);
+        self.quarantine.retry_unwritten_at = now + RETRY_DELAY;
     }
 
     /// Handles a failed removal: the tasks remain quarantined.
-    pub(in crate::shard) fn on_not_dropped(&mut self, completed: &[(Category, TaskKey)]) {
+    pub(in crate::shard) fn on_quarantine_removal_failed(&mut self, completed: &[(Category, TaskKey)]) {
         for (_, key) in completed.iter().filter(|(category, _)| *category == Category::Quarantine) {
-            self.quarantine.writing.remove(key);
+            self.quarantine.in_flight.remove(key);
         }
     }
 
     /// Handles a task that was removed from the store, because a retry applied it or an operator skipped it.
-    pub(in crate::shard) fn on_released(&mut self, now: Timestamp, key: TaskKey) {
+    pub(in crate::shard) fn on_quarantine_released(&mut self, now: Timestamp, key: TaskKey) {
         if let Some((run, quarantined)) = self.quarantine.remove(now, key) {
-            if !self.quarantine.holds(&run) {
-                self.resend_released(now, &run, &quarantined, self.quarantine.has_inherited);
+            if !self.quarantine.contains_run(&run) {
+                self.resync_released_run(now, &run, &quarantined, self.quarantine.has_inherited);
             }
-            self.reapply_released(now, &run.workflow);
+            self.resume_reapplications(now, &run.workflow);
             self.quarantine.has_inherited &= !self.quarantine.runs.is_empty();
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.timers.set_if_unset(Timer::Ack, now);
-            self.retry_due(now);
-            self.end_recoveries(now);
-            self.walk_all();
+            self.retry_due_quarantined(now);
+            self.finish_recoveries(now);
+            self.advance_resyncs();
         }
     }
 

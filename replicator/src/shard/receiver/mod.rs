@@ -9,12 +9,12 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{acknowledged::Acknowledged, unknown_namespaces::UnknownNamespaces};
+use self::{acknowledged::AckedWatermarks, unknown_namespaces::UnknownNamespaces};
 use crate::{
     ids::{NamespaceId, TaskId},
     io::StreamKey,
-    shard::work::{Arrival, How},
-    stream::{Target, seeds::Seeds},
+    shard::work::{InboundOrigin, InboundTask},
+    stream::{Target, resync::Resyncs},
     version::Topology,
 };
 
@@ -24,10 +24,10 @@ pub(crate) struct Receiver {
     /// The inbound streams.
     targets: BTreeMap<StreamKey, Target>,
     /// The watermarks that were acknowledged to peers.
-    acknowledged: Acknowledged,
+    acknowledged: AckedWatermarks,
     /// The resyncs that this shard needs. Those that a previous owner recorded are missing until the shard record is
     /// loaded.
-    seeds: Seeds,
+    resyncs: Resyncs,
     /// Watermarks of peers that have deleted tasks which this shard lacks. They take effect once the resync request is
     /// persisted.
     gaps: Vec<(StreamKey, TaskId)>,
@@ -47,41 +47,42 @@ impl Receiver {
     }
 
     /// The resyncs that this shard needs or has completed.
-    pub(crate) fn seeds(&self) -> &Seeds {
-        &self.seeds
+    pub(crate) fn resyncs(&self) -> &Resyncs {
+        &self.resyncs
     }
 
     /// Requests a resync of a namespace on a stream.
-    pub(crate) fn want_resync(&mut self, stream: StreamKey, namespace: NamespaceId) {
-        self.seeds.want(stream, namespace);
+    pub(crate) fn request_resync(&mut self, stream: StreamKey, namespace: NamespaceId) {
+        self.resyncs.start(stream, namespace);
     }
 
     /// Discards the namespace's resync state. Returns whether there was any.
-    pub(crate) fn forget_resync(&mut self, namespace: NamespaceId) -> bool {
-        self.seeds.forget(namespace)
+    pub(crate) fn reset_resync(&mut self, namespace: NamespaceId) -> bool {
+        self.resyncs.forget(namespace)
     }
 
     /// Whether the peer has resent a task that was already acknowledged.
-    pub(crate) fn is_repeated(&self, arrival: &Arrival) -> bool {
-        let life = self.target(arrival.stream).and_then(|target| target.life);
-        matches!(arrival.how, How::Streamed(_)) && self.acknowledged.has(arrival.stream, life, arrival.incoming.task)
+    pub(crate) fn is_redelivered(&self, inbound: &InboundTask) -> bool {
+        let store_incarnation = self.target(inbound.stream).and_then(|target| target.store_incarnation);
+        matches!(inbound.origin, InboundOrigin::Streamed(_))
+            && self.acknowledged.contains_task(inbound.stream, store_incarnation, inbound.incoming.task)
     }
 
     /// Restores the state when the shard record is first loaded.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
-        self.seeds.restore(record);
+        self.resyncs.restore(record);
         self.acknowledged.restore(record);
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn store(&self, record: &mut ShardRecord) {
-        self.seeds.store(record);
-        self.acknowledged.store(record);
+    pub(crate) fn save(&self, record: &mut ShardRecord) {
+        self.resyncs.store(record);
+        self.acknowledged.save(record);
     }
 
     /// Resets the persisted state after a restore from a backup, because the store lacks some of what was received.
-    pub(crate) fn forget_stored(&mut self) {
-        (self.seeds, self.acknowledged) = Default::default();
+    pub(crate) fn clear_stored(&mut self) {
+        (self.resyncs, self.acknowledged) = Default::default();
     }
 
     /// Takes the gap watermarks, which take effect once the record that is about to be written is durable.
@@ -99,7 +100,7 @@ impl Receiver {
     }
 
     /// Puts the gap watermarks back for the next record after a failed write.
-    pub(crate) fn keep_gaps(&mut self, gaps: Vec<(StreamKey, TaskId)>) {
+    pub(crate) fn requeue_gaps(&mut self, gaps: Vec<(StreamKey, TaskId)>) {
         self.gaps.extend(gaps);
     }
 

@@ -12,19 +12,19 @@ use proto::{
     temporal::server::api::replication::v1 as wire,
 };
 
-use super::unknown_namespaces::{Dropped, LONGEST};
+use super::unknown_namespaces::{DroppedTasks, UNKNOWN_NAMESPACE_TIMEOUT};
 use crate::{
-    ids::{Life, NamespaceId, RunId, TaskId, WorkflowId, WorkflowKey},
+    ids::{NamespaceId, RunId, StoreIncarnation, TaskId, WorkflowId, WorkflowKey},
     io::{Frame, Output, Report, StreamEvent, StreamKey},
     shard::{
         Shard,
         failover::Failover,
-        timers::{RECORD_AFTER, Timer},
-        work::{Arrival, How, Refused, Work, unknown_run},
+        timers::{RECORD_WRITE_DELAY, Timer},
+        work::{InboundOrigin, InboundTask, RejectedTask, Work, unknown_run},
     },
     stream::{
         Incoming, incoming,
-        seeds::{Progress, Seeds},
+        resync::{ResyncProgress, Resyncs},
         target::Target,
     },
     time::Timestamp,
@@ -38,15 +38,15 @@ impl Shard {
             StreamEvent::Opened => {
                 self.receiver.targets.entry(key).or_insert_with(|| Target::new(key)).open();
                 // The source's view of the quarantine may be stale, and it may not send anything soon.
-                self.timers.set_if_unset(Timer::Ack, now + ACK_AFTER);
-                self.receiver.seeds.on_opened(key);
-                self.want_seeds(now);
+                self.timers.set_if_unset(Timer::Ack, now + ACK_DELAY);
+                self.receiver.resyncs.on_opened(key);
+                self.request_resyncs(now);
             }
             StreamEvent::Closed => {
                 if let Some(target) = self.receiver.targets.get_mut(&key) {
                     target.close();
                 }
-                self.on_stream_gone(now, key);
+                self.on_inbound_stream_closed(now, key);
             }
             StreamEvent::Frame(frame) => {
                 if let Frame::Tasks(messages) = *frame {
@@ -55,16 +55,20 @@ impl Shard {
             }
         }
         if let Some(target) = self.receiver.targets.get_mut(&key) {
-            target.heard = now;
+            target.last_contact = now;
         }
     }
 
     /// Handles a frame of tasks. All tasks of one workflow in a frame are decided together.
     fn on_tasks(&mut self, now: Timestamp, key: StreamKey, messages: wire::WorkflowReplicationMessages) {
-        let mut heard = Vec::new();
-        let life = messages.meridian.as_ref().and_then(|ours| ours.life.as_ref().try_into().ok()).map(Life::from_bytes);
+        let mut to_advance = Vec::new();
+        let store_incarnation = messages
+            .meridian
+            .as_ref()
+            .and_then(|ours| ours.life.as_ref().try_into().ok())
+            .map(StoreIncarnation::from_bytes);
         if let Some(target) = self.receiver.targets.get_mut(&key).filter(|_| !messages.replication_tasks.is_empty()) {
-            target.life = life;
+            target.store_incarnation = store_incarnation;
         }
         for task in messages.replication_tasks {
             let Some(target) = self.receiver.targets.get_mut(&key) else { return };
@@ -74,33 +78,41 @@ impl Shard {
             }
             match Incoming::parse(&task) {
                 Ok(mut incoming) => {
-                    target.newest = target.newest.max(Some(incoming.written));
+                    target.newest_task_time = target.newest_task_time.max(Some(incoming.written_at));
                     // This shard may lack activity attempts that were sent earlier, because it dropped them or did not
                     // know the namespace. The states then differ, and comparing digests is meaningless.
                     let namespace = incoming.run.workflow.namespace;
-                    if self.receiver.seeds.is_wanted(namespace) || !self.namespaces.contains_key(&namespace) {
-                        incoming.forget_digests();
+                    if self.receiver.resyncs.is_resyncing(namespace) || !self.namespaces.contains_key(&namespace) {
+                        incoming.clear_digests();
                     }
                     // The removal of an earlier run goes first. The task itself is parked behind it at the same
                     // workflow.
-                    if let Some(removed) = incoming.removed.take().filter(|_| self.namespaces.contains_key(&namespace))
+                    if let Some(removed) =
+                        incoming.earlier_removal.take().filter(|_| self.namespaces.contains_key(&namespace))
                     {
-                        self.park_arrival(now, Arrival { stream: key, incoming: *removed, how: How::Ahead });
+                        self.park_inbound(
+                            now,
+                            InboundTask { stream: key, incoming: *removed, origin: InboundOrigin::Piggybacked },
+                        );
                     }
-                    heard.extend(
-                        self.park_arrival(now, Arrival { stream: key, incoming, how: How::Streamed(Box::new(task)) }),
-                    );
+                    to_advance.extend(self.park_inbound(
+                        now,
+                        InboundTask { stream: key, incoming, origin: InboundOrigin::Streamed(Box::new(task)) },
+                    ));
                 }
                 Err(malformed) => {
                     // Tasks that precede it in the frame need not wait for it.
-                    heard.drain(..).for_each(|workflow| self.advance(now, &workflow));
-                    let run = incoming::run_of(&task).unwrap_or_else(unknown_run);
+                    to_advance.drain(..).for_each(|workflow| self.advance(now, &workflow));
+                    let run = incoming::run_key_of(&task).unwrap_or_else(unknown_run);
                     let reason = String::from(malformed.0);
-                    self.quarantine(now, Refused { stream: key, source: id, run, task: Box::new(task), reason });
+                    self.quarantine_task(
+                        now,
+                        RejectedTask { stream: key, source_task_id: id, run, task: Box::new(task), reason },
+                    );
                 }
             }
         }
-        heard.drain(..).for_each(|workflow| self.advance(now, &workflow));
+        to_advance.drain(..).for_each(|workflow| self.advance(now, &workflow));
         let high = TaskId(messages.exclusive_high_watermark);
         let Some(target) = self.receiver.targets.get_mut(&key) else { return };
         let extension = messages.meridian.unwrap_or_default();
@@ -110,12 +122,12 @@ impl Shard {
         target.on_watermark(high);
         let rejoined = extension.rejoined_namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok());
         let rejoined: Vec<NamespaceId> = rejoined.collect();
-        for page in extension.seeded.into_iter().filter_map(progress) {
-            target.on_seeded(high, page);
+        for page in extension.seeded.into_iter().filter_map(parse_resync_progress) {
+            target.on_resync_page(high, page);
         }
-        for settled in extension.settled {
-            if let Ok(namespace) = NamespaceId::parse(&settled.namespace_id) {
-                target.on_settled(high, namespace, FailoverVersion(settled.failover_version));
+        for quiesced in extension.settled {
+            if let Ok(namespace) = NamespaceId::parse(&quiesced.namespace_id) {
+                target.on_quiesced(high, namespace, FailoverVersion(quiesced.failover_version));
             }
         }
         rejoined.into_iter().for_each(|id| self.on_rejoined(now, key, id));
@@ -123,30 +135,30 @@ impl Shard {
     }
 
     /// Parks a peer's task at its workflow. Returns the workflow that has to be advanced, if any.
-    fn park_arrival(&mut self, now: Timestamp, arrival: Arrival) -> Option<WorkflowKey> {
-        let (namespace, from) = (arrival.incoming.run.workflow.namespace, arrival.stream.cluster);
-        let version = arrival.incoming.version();
-        let workflow = arrival.incoming.run.workflow.clone();
-        if !self.topology.is_way_of(&workflow, from, self.topology.current_id(), self.id) {
+    fn park_inbound(&mut self, now: Timestamp, inbound: InboundTask) -> Option<WorkflowKey> {
+        let (namespace, from) = (inbound.incoming.run.workflow.namespace, inbound.stream.cluster);
+        let version = inbound.incoming.version();
+        let workflow = inbound.incoming.run.workflow.clone();
+        if !self.topology.is_stream_for(&workflow, from, self.topology.current_id(), self.id) {
             // Another shard of this cluster has the workflow, and receives the task on its own stream.
-            self.on_applied(now, arrival.acknowledges().as_slice());
+            self.on_applied(now, inbound.task_to_ack().as_slice());
             return None;
         }
         match self.namespaces.get(&namespace) {
             None => {
-                self.park_until_known(now, namespace, arrival);
+                self.park_until_known(now, namespace, inbound);
                 None
             }
             Some(known) if !known.is_on(self.topology.current()) => {
                 // This cluster no longer has the namespace.
-                self.on_applied(now, arrival.acknowledges().as_slice());
+                self.on_applied(now, inbound.task_to_ack().as_slice());
                 None
             }
             Some(known) => {
                 if version > known.failover_version {
-                    self.storage.say(Output::RefreshNamespace { namespace, from });
+                    self.storage.emit(Output::RefreshNamespace { namespace, from });
                 }
-                self.park_quietly(&workflow, Work::Incoming(Box::new(arrival)));
+                self.park_work(&workflow, Work::Incoming(Box::new(inbound)));
                 Some(workflow)
             }
         }
@@ -159,112 +171,120 @@ impl Shard {
                 target.on_applied(*task);
             }
         }
-        let (mut settled, mut seeded) = (Vec::new(), Vec::new());
+        let (mut quiesced, mut resync_pages) = (Vec::new(), Vec::new());
         for target in self.receiver.targets.values_mut() {
-            seeded.push((target.key, target.take_seeded()));
-            settled
-                .extend(target.take_settled().into_iter().map(|(namespace, version)| (target.key, namespace, version)));
-            if target.owes_ack() {
-                self.timers.set_if_unset(Timer::Ack, now + ACK_AFTER);
+            resync_pages.push((target.key, target.take_durable_resync_pages()));
+            quiesced.extend(
+                target.take_quiesced().into_iter().map(|(namespace, version)| (target.key, namespace, version)),
+            );
+            if target.needs_ack() {
+                self.timers.set_if_unset(Timer::Ack, now + ACK_DELAY);
             }
         }
-        for (key, namespace, version) in settled {
-            self.on_settled(now, key, namespace, version);
+        for (key, namespace, version) in quiesced {
+            self.on_peer_quiesced(now, key, namespace, version);
         }
-        for (key, pages) in seeded {
+        for (key, pages) in resync_pages {
             self.on_pages_received(now, key, pages);
         }
         // A resync to a cluster starts once everything that the cluster has sent is durable.
-        self.walk_all();
+        self.advance_resyncs();
     }
 
     /// Sends each peer the watermark below which all of its tasks are durable.
-    pub(in crate::shard) fn acknowledge(&mut self, now: Timestamp) {
+    pub(in crate::shard) fn send_acks(&mut self, now: Timestamp) {
         for target in self.receiver.targets.values_mut().filter(|target| target.is_open) {
-            let (news, questions) =
-                (target.take_ack(), questions(&mut self.receiver.seeds, &self.failover, target.key));
-            let (held, held_of) = (self.quarantine.first_of(target.key), self.quarantine.namespaces_of(target.key));
-            if let (Some(below), Some(life)) = (news, target.life) {
-                self.receiver.acknowledged.note(target.key, life, below);
-                self.timers.set_if_unset(Timer::StoreAcks, now + RECORD_AFTER);
+            let (new_watermark, resync_requests) =
+                (target.take_ack(), take_resync_requests(&mut self.receiver.resyncs, &self.failover, target.key));
+            let (first_quarantined, quarantined_namespaces) =
+                (self.quarantine.first_task_id(target.key), self.quarantine.namespaces_of(target.key));
+            if let (Some(below), Some(store_incarnation)) = (new_watermark, target.store_incarnation) {
+                self.receiver.acknowledged.advance(target.key, store_incarnation, below);
+                self.timers.set_if_unset(Timer::StoreAcks, now + RECORD_WRITE_DELAY);
             }
-            if target.hold(held, &held_of) || news.is_some() || !questions.is_empty() {
+            if target.update_quarantine(first_quarantined, &quarantined_namespaces)
+                || new_watermark.is_some()
+                || !resync_requests.is_empty()
+            {
                 let state = wire::SyncReplicationState {
-                    inclusive_low_watermark: news.unwrap_or_else(|| target.low()).0,
+                    inclusive_low_watermark: new_watermark.unwrap_or_else(|| target.low_watermark()).0,
                     meridian: Some(AckExtension {
-                        wanted: questions,
-                        done_tasks: target.done(),
-                        held_task_id: held.0,
-                        held_namespace_ids: held_of.iter().map(ToString::to_string).collect(),
+                        wanted: resync_requests,
+                        done_tasks: target.done_tasks(),
+                        held_task_id: first_quarantined.0,
+                        held_namespace_ids: quarantined_namespaces.iter().map(ToString::to_string).collect(),
                         features: Feature::numbers(&Feature::ALL),
                     }),
                     ..wire::SyncReplicationState::default()
                 };
-                self.storage.say(Output::Frame(target.key, Box::new(Frame::Ack(state))));
+                self.storage.emit(Output::Frame(target.key, Box::new(Frame::Ack(state))));
             }
         }
     }
 
     /// Holds a peer's task until its namespace is known.
-    fn park_until_known(&mut self, now: Timestamp, namespace: NamespaceId, arrival: Arrival) {
-        let from = arrival.stream.cluster;
-        if self.receiver.unknown.add(now, namespace, arrival) {
-            self.storage.say(Output::RefreshNamespace { namespace, from });
+    fn park_until_known(&mut self, now: Timestamp, namespace: NamespaceId, inbound: InboundTask) {
+        let from = inbound.stream.cluster;
+        if self.receiver.unknown.add(now, namespace, inbound) {
+            self.storage.emit(Output::RefreshNamespace { namespace, from });
         }
-        self.drop_unknown(now, namespace);
-        self.timers.set_if_unset(Timer::UnknownNamespaces, now + LONGEST);
+        self.expire_unknown_namespace(now, namespace);
+        self.timers.set_if_unset(Timer::UnknownNamespaces, now + UNKNOWN_NAMESPACE_TIMEOUT);
     }
 
     /// Resumes the tasks that were waiting for a namespace to become known.
-    pub(in crate::shard) fn go_on_with_known(&mut self, now: Timestamp, namespace: NamespaceId) {
-        let arrivals = self.receiver.unknown.on_known(namespace);
-        let heard: Vec<_> = arrivals.into_iter().filter_map(|arrival| self.park_arrival(now, arrival)).collect();
-        heard.into_iter().for_each(|workflow| self.advance(now, &workflow));
+    pub(in crate::shard) fn on_namespace_known(&mut self, now: Timestamp, namespace: NamespaceId) {
+        let tasks = self.receiver.unknown.on_known(namespace);
+        let to_advance: Vec<_> = tasks.into_iter().filter_map(|inbound| self.park_inbound(now, inbound)).collect();
+        to_advance.into_iter().for_each(|workflow| self.advance(now, &workflow));
     }
 
     /// Drops the tasks of unknown namespaces that have waited for too long.
-    pub(in crate::shard) fn drop_all_unknown(&mut self, now: Timestamp) {
+    pub(in crate::shard) fn expire_unknown_namespaces(&mut self, now: Timestamp) {
         for namespace in self.receiver.unknown.namespaces() {
-            self.drop_unknown(now, namespace);
+            self.expire_unknown_namespace(now, namespace);
         }
         if self.receiver.unknown.has_waiting() {
-            self.timers.set(Timer::UnknownNamespaces, now + LONGEST);
+            self.timers.set(Timer::UnknownNamespaces, now + UNKNOWN_NAMESPACE_TIMEOUT);
         }
     }
 
     /// Drops an unknown namespace's tasks if there are too many or they have waited for too long.
-    fn drop_unknown(&mut self, now: Timestamp, namespace: NamespaceId) {
-        if self.receiver.seeds.is_known(namespace) || self.receiver.seeds.is_wanted(namespace) {
+    fn expire_unknown_namespace(&mut self, now: Timestamp, namespace: NamespaceId) {
+        if self.receiver.resyncs.is_started(namespace) || self.receiver.resyncs.is_resyncing(namespace) {
             return;
         }
-        let Some(Dropped { arrivals, are_first }) = self.receiver.unknown.drop_overdue(now, namespace) else { return };
-        if let Some(last) = arrivals.last().filter(|_| are_first) {
-            self.report(Report::Forsaken { namespace, from: last.stream.cluster });
+        let Some(DroppedTasks { tasks, is_first_drop }) = self.receiver.unknown.drop_if_over_limit(now, namespace)
+        else {
+            return;
+        };
+        if let Some(last) = tasks.last().filter(|_| is_first_drop) {
+            self.report(Report::UnknownNamespace { namespace, from: last.stream.cluster });
         }
-        let done: Vec<_> = arrivals.iter().filter_map(Arrival::acknowledges).collect();
+        let done: Vec<_> = tasks.iter().filter_map(InboundTask::task_to_ack).collect();
         // The namespace's quarantined tasks stay in quarantine, and are retried once the namespace is known.
         self.on_applied(now, &done);
     }
 }
 
 /// Takes the resync requests to send with the next acknowledgement.
-fn questions(seeds: &mut Seeds, failover: &Failover, key: StreamKey) -> Vec<WantedWire> {
-    let wanted = seeds.take_unasked(key).into_iter().map(|question| WantedWire {
-        namespace_id: question.namespace.to_string(),
-        workflow_id: question.after.as_ref().map(|(workflow, _)| workflow.as_str().into()).unwrap_or_default(),
-        run_id: question.after.map(|(_, run)| run.to_string()).unwrap_or_default(),
-        question: question.number,
-        is_restored: failover.is_recovering(question.namespace),
+fn take_resync_requests(resyncs: &mut Resyncs, failover: &Failover, key: StreamKey) -> Vec<WantedWire> {
+    let requests = resyncs.take_unsent_requests(key).into_iter().map(|request| WantedWire {
+        namespace_id: request.namespace.to_string(),
+        workflow_id: request.after.as_ref().map(|(workflow, _)| workflow.as_str().into()).unwrap_or_default(),
+        run_id: request.after.map(|(_, run)| run.to_string()).unwrap_or_default(),
+        question: request.number,
+        is_restored: failover.is_recovering(request.namespace),
     });
-    wanted.collect()
+    requests.collect()
 }
 
 /// Parses a peer's announcement of a completed resync page.
-fn progress(seeded: Seeded) -> Option<Progress> {
-    let after = RunId::parse(&seeded.run_id).ok().map(|run| (WorkflowId::from(seeded.workflow_id), run));
-    let namespace = NamespaceId::parse(&seeded.namespace_id).ok()?;
-    Some(Progress { namespace, question: seeded.question, after, is_complete: seeded.is_complete })
+fn parse_resync_progress(page: Seeded) -> Option<ResyncProgress> {
+    let after = RunId::parse(&page.run_id).ok().map(|run| (WorkflowId::from(page.workflow_id), run));
+    let namespace = NamespaceId::parse(&page.namespace_id).ok()?;
+    Some(ResyncProgress { namespace, request_number: page.question, after, is_complete: page.is_complete })
 }
 
 /// Acknowledgements only bound what a source retains, so they are delayed briefly and batched.
-const ACK_AFTER: Duration = Duration::from_millis(20);
+const ACK_DELAY: Duration = Duration::from_millis(20);

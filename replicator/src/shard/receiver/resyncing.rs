@@ -8,32 +8,36 @@ use crate::{
     io::{Report, StreamKey, StreamRole},
     namespace::Namespace,
     shard::{Shard, timers::Timer},
-    stream::{seeds::Progress, target::Target},
+    stream::{resync::ResyncProgress, target::Target},
     time::Timestamp,
 };
 
 impl Shard {
     /// Requests a resync of each namespace that this shard has never had in full, according to its record.
-    pub(in crate::shard) fn want_seeds(&mut self, now: Timestamp) {
-        if !self.is_record_read {
+    pub(in crate::shard) fn request_resyncs(&mut self, now: Timestamp) {
+        if !self.is_record_loaded {
             return;
         }
-        self.forget_who_left(now);
-        self.ask_to_recover(now);
+        self.cancel_resyncs_from_departed(now);
+        self.request_recovery_resyncs(now);
         let me = self.topology.current().clone();
         for namespace in self.namespaces.values() {
             if namespace.is_replicated() && namespace.is_on(&me) {
-                if self.receiver.seeds.is_known(namespace.id) || self.failover.is_recovering(namespace.id) {
+                if self.receiver.resyncs.is_started(namespace.id) || self.failover.is_recovering(namespace.id) {
                     continue;
                 }
-                for stream in self.senders(namespace) {
-                    self.receiver.seeds.want(stream, namespace.id);
+                for stream in self.resync_sources(namespace) {
+                    self.receiver.resyncs.start(stream, namespace.id);
                 }
-            } else if self.receiver.seeds.forget(namespace.id) {
+            } else if self.receiver.resyncs.forget(namespace.id) {
                 self.timers.set(Timer::Record, now);
             }
         }
-        if self.receiver.targets.values().any(|target| target.is_open && self.receiver.seeds.owes_question(target.key))
+        if self
+            .receiver
+            .targets
+            .values()
+            .any(|target| target.is_open && self.receiver.resyncs.has_unsent_request(target.key))
         {
             self.timers.set_if_unset(Timer::Ack, now);
         }
@@ -42,7 +46,7 @@ impl Shard {
     /// Returns the streams that must resync a namespace: those from every other cluster that has it. The active cluster
     /// alone is not enough: it may lack earlier writes of another cluster, which are never sent again. Empty while no
     /// such stream is open.
-    fn senders(&self, namespace: &Namespace) -> BTreeSet<StreamKey> {
+    fn resync_sources(&self, namespace: &Namespace) -> BTreeSet<StreamKey> {
         let senders: BTreeSet<_> = namespace.peers(&self.topology).collect();
         let open =
             self.receiver.targets.values().filter(|target| target.is_open && senders.contains(&target.key.cluster));
@@ -53,7 +57,7 @@ impl Shard {
         // Clusters that are not connected yet must send a resync, too.
         for sender in &senders {
             let key = |shard| StreamKey { cluster: *sender, shard, role: StreamRole::Target };
-            streams.extend(self.topology.joined(self.id, *sender).map(key));
+            streams.extend(self.topology.overlapping_shards(self.id, *sender).map(key));
         }
         streams
     }
@@ -68,12 +72,12 @@ impl Shard {
             .values()
             .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
-            self.receiver.seeds.want_too(key, namespace);
+            self.receiver.resyncs.start_for_gap(key, namespace);
         }
         self.receiver.gaps.push((key, high));
         self.timers.set(Timer::Record, now);
-        self.report(Report::Gap { from: key.cluster, is_new: !self.receiver.acknowledged.has_any(key) });
-        self.want_seeds(now);
+        self.report(Report::Gap { from: key.cluster, is_new: !self.receiver.acknowledged.contains_stream(key) });
+        self.request_resyncs(now);
     }
 
     /// Handles a peer's reminder that this cluster left a namespace and has rejoined it. Unless this is already known,
@@ -81,61 +85,61 @@ impl Shard {
     pub(in crate::shard) fn on_rejoined(&mut self, now: Timestamp, key: StreamKey, id: NamespaceId) {
         let me = self.topology.current();
         // This cluster knows that it left, and requests the resync when it learns that it has rejoined.
-        let knows = self.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
-        if knows || self.receiver.seeds.wanted_of(id).any(|stream| stream == key) {
+        let knows_it_left = self.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
+        if knows_it_left || self.receiver.resyncs.pending_streams(id).any(|stream| stream == key) {
             return;
         }
-        self.receiver.seeds.want_too(key, id);
+        self.receiver.resyncs.start_for_gap(key, id);
         self.timers.set(Timer::Record, now);
         self.timers.set_if_unset(Timer::Ack, now);
     }
 
     /// Handles resync pages that are durable here.
-    pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<Progress>) {
+    pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<ResyncProgress>) {
         for progress in pages {
             let namespace = progress.namespace;
             let is_complete = progress.is_complete;
-            if self.receiver.seeds.on_told(key, progress) {
+            if self.receiver.resyncs.on_progress(key, progress) {
                 self.timers.set(Timer::Record, now);
                 if is_complete {
-                    self.on_resent(now, key, namespace);
+                    self.on_resync_complete(now, key, namespace);
                     // An acknowledgement shows the peer that no request remains. A page without tasks does not trigger
                     // one.
-                    self.receiver.targets.entry(key).and_modify(Target::repeat_ack);
+                    self.receiver.targets.entry(key).and_modify(Target::force_ack);
                     self.timers.set_if_unset(Timer::Ack, now);
                 }
             }
-            if !self.receiver.seeds.is_wanted(namespace) && self.failover.on_resent(namespace) {
+            if !self.receiver.resyncs.is_resyncing(namespace) && self.failover.on_resync_complete(namespace) {
                 self.timers.set(Timer::Reapply, now);
             }
         }
-        self.end_recoveries(now);
+        self.finish_recoveries(now);
     }
 
     /// Whether this shard has had a complete copy of the namespace.
     #[must_use]
-    pub fn is_seeded(&self, namespace: NamespaceId) -> bool {
-        self.receiver.seeds.is_seeded(namespace) && !self.failover.is_recovering(namespace)
+    pub fn is_synced(&self, namespace: NamespaceId) -> bool {
+        self.receiver.resyncs.is_complete(namespace) && !self.failover.is_recovering(namespace)
     }
 
     /// Whether a connected cluster is resyncing the namespace to this shard.
-    pub(in crate::shard) fn is_being_seeded(&self, namespace: NamespaceId) -> bool {
-        let is_there = |stream| self.receiver.targets.get(&stream).is_some_and(|target| target.is_open);
-        self.receiver.seeds.wanted_of(namespace).any(is_there)
+    pub(in crate::shard) fn is_receiving_resync(&self, namespace: NamespaceId) -> bool {
+        let is_open = |stream| self.receiver.targets.get(&stream).is_some_and(|target| target.is_open);
+        self.receiver.resyncs.pending_streams(namespace).any(is_open)
     }
 
     /// The resyncs that this shard is waiting for, by namespace and stream.
-    pub fn seeding(&self) -> impl Iterator<Item = (NamespaceId, StreamKey)> + '_ {
-        self.receiver.seeds.wanted()
+    pub fn pending_resyncs(&self) -> impl Iterator<Item = (NamespaceId, StreamKey)> + '_ {
+        self.receiver.resyncs.pending()
     }
 
     /// Stops waiting for clusters that have left a namespace or were removed.
-    fn forget_who_left(&mut self, now: Timestamp) {
-        let is_there = |namespace: NamespaceId, cluster| {
+    fn cancel_resyncs_from_departed(&mut self, now: Timestamp) {
+        let is_member = |namespace: NamespaceId, cluster| {
             let known = self.namespaces.get(&namespace);
             self.topology.name_of(cluster).is_some_and(|name| known.is_none_or(|known| known.is_on(name)))
         };
-        if self.receiver.seeds.retain(is_there) {
+        if self.receiver.resyncs.retain(is_member) {
             self.timers.set(Timer::Record, now);
         }
     }

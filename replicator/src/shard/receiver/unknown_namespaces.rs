@@ -9,28 +9,28 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
-use crate::{ids::NamespaceId, shard::work::Arrival, time::Timestamp};
+use crate::{ids::NamespaceId, shard::work::InboundTask, time::Timestamp};
 
 /// Tasks that wait for the record of their namespace.
 #[derive(Debug, Default)]
-pub(crate) struct UnknownNamespaces(BTreeMap<NamespaceId, Waiting>);
+pub(crate) struct UnknownNamespaces(BTreeMap<NamespaceId, WaitingTasks>);
 
 impl UnknownNamespaces {
     /// Adds a peer's task. Returns whether to request the namespace record from the peer.
-    pub(super) fn add(&mut self, now: Timestamp, namespace: NamespaceId, arrival: Arrival) -> bool {
-        let fresh = || Waiting { arrivals: Vec::new(), since: now, again: now, lacks_some: false };
+    pub(super) fn add(&mut self, now: Timestamp, namespace: NamespaceId, inbound: InboundTask) -> bool {
+        let fresh = || WaitingTasks { tasks: Vec::new(), since: now, refresh_at: now, has_dropped: false };
         let waiting = self.0.entry(namespace).or_insert_with(fresh);
-        waiting.arrivals.push(arrival);
-        let asks = waiting.again <= now;
-        if asks {
-            waiting.again = now + ASK_AGAIN;
+        waiting.tasks.push(inbound);
+        let should_refresh = waiting.refresh_at <= now;
+        if should_refresh {
+            waiting.refresh_at = now + REFRESH_INTERVAL;
         }
-        asks
+        should_refresh
     }
 
     /// Returns the tasks that were waiting for a namespace that has become known.
-    pub(super) fn on_known(&mut self, namespace: NamespaceId) -> Vec<Arrival> {
-        self.0.remove(&namespace).map(|waiting| waiting.arrivals).unwrap_or_default()
+    pub(super) fn on_known(&mut self, namespace: NamespaceId) -> Vec<InboundTask> {
+        self.0.remove(&namespace).map(|waiting| waiting.tasks).unwrap_or_default()
     }
 
     /// The namespaces for which tasks have arrived.
@@ -40,43 +40,43 @@ impl UnknownNamespaces {
 
     /// Whether any task waits.
     pub(super) fn has_waiting(&self) -> bool {
-        self.0.values().any(|waiting| !waiting.arrivals.is_empty())
+        self.0.values().any(|waiting| !waiting.tasks.is_empty())
     }
 
     /// Drops the namespace's tasks if there are too many or they have waited for too long.
-    pub(super) fn drop_overdue(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<Dropped> {
+    pub(super) fn drop_if_over_limit(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<DroppedTasks> {
         let waiting = self.0.get_mut(&namespace)?;
-        let is_enough = waiting.arrivals.len() > MOST || now >= waiting.since + LONGEST;
-        (is_enough && !waiting.arrivals.is_empty()).then(|| Dropped {
-            arrivals: core::mem::take(&mut waiting.arrivals),
-            are_first: !core::mem::replace(&mut waiting.lacks_some, true),
+        let is_over_limit = waiting.tasks.len() > MAX_WAITING_TASKS || now >= waiting.since + UNKNOWN_NAMESPACE_TIMEOUT;
+        (is_over_limit && !waiting.tasks.is_empty()).then(|| DroppedTasks {
+            tasks: core::mem::take(&mut waiting.tasks),
+            is_first_drop: !core::mem::replace(&mut waiting.has_dropped, true),
         })
     }
 }
 
 /// The tasks of one namespace.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitingTasks {
     /// Tasks that wait, oldest first.
-    arrivals: Vec<Arrival>,
+    tasks: Vec<InboundTask>,
     /// When the first task arrived.
     since: Timestamp,
     /// When to request the record again.
-    again: Timestamp,
+    refresh_at: Timestamp,
     /// Whether any tasks have been dropped.
-    lacks_some: bool,
+    has_dropped: bool,
 }
 
 /// Tasks that are dropped.
-pub(super) struct Dropped {
-    pub(super) arrivals: Vec<Arrival>,
+pub(super) struct DroppedTasks {
+    pub(super) tasks: Vec<InboundTask>,
     /// Whether this is the first time that tasks of the namespace are dropped.
-    pub(super) are_first: bool,
+    pub(super) is_first_drop: bool,
 }
 
 /// The maximum number of one namespace's tasks that wait in memory.
-const MOST: usize = 256;
+const MAX_WAITING_TASKS: usize = 256;
 /// How long tasks wait. Fetching a record takes one or two round trips.
-pub(crate) const LONGEST: Duration = Duration::from_secs(5);
+pub(crate) const UNKNOWN_NAMESPACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the record is requested while tasks keep arriving.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(200);

@@ -33,74 +33,74 @@ pub(super) struct Memberships {
     pub(super) all: BTreeMap<(NamespaceId, ClusterId), Membership>,
     /// Whether the record was written by an earlier release, which did not track departures. Any cluster that is not a
     /// member may then have left.
-    pub(super) is_unsure: bool,
+    pub(super) has_untracked_departures: bool,
     /// The streams on which a rejoined cluster has requested a resync of the namespace. Not persisted: after a restart
     /// the cluster may request it once more.
-    pub(super) asked: BTreeSet<(NamespaceId, StreamKey)>,
+    pub(super) resync_requested: BTreeSet<(NamespaceId, StreamKey)>,
     /// Clusters that left a namespace and have rejoined. They receive its new runs before they have requested a resync.
-    pub(super) back: BTreeSet<(NamespaceId, ClusterId)>,
+    pub(super) rejoined: BTreeSet<(NamespaceId, ClusterId)>,
 }
 
 impl Memberships {
     /// Reads the memberships from the shard record.
-    pub(super) fn of(record: &ShardRecord) -> Self {
+    pub(super) fn from_record(record: &ShardRecord) -> Self {
         let read = |row: &stored::Membership| {
             let namespace = NamespaceId::from_bytes(row.namespace.as_ref().try_into().ok()?);
-            let absence = Absence { acked: TaskId(row.heard), left: TaskId(row.left) };
+            let absence = Absence { acked: TaskId(row.heard), left_at: TaskId(row.left) };
             let membership = match (row.left, row.has_asked) {
-                (0, _) => Membership::Stays,
+                (0, _) => Membership::Member,
                 (_, false) => Membership::Left(absence),
-                (_, true) => Membership::Asks(absence),
+                (_, true) => Membership::Resyncing(absence),
             };
             Some(((namespace, ClusterId(row.cluster_id)), membership))
         };
-        let is_unsure = !record.has_memberships && *record != ShardRecord::default();
-        Self { all: record.memberships.iter().filter_map(read).collect(), is_unsure, ..Self::default() }
+        let has_untracked_departures = !record.has_memberships && *record != ShardRecord::default();
+        Self { all: record.memberships.iter().filter_map(read).collect(), has_untracked_departures, ..Self::default() }
     }
 
     /// Saves the memberships to the shard record.
-    pub(super) fn store(&self, record: &mut ShardRecord) {
+    pub(super) fn save(&self, record: &mut ShardRecord) {
         let write = |((namespace, cluster), membership): (&(NamespaceId, ClusterId), &Membership)| stored::Membership {
             namespace: Bytes::copy_from_slice(namespace.as_bytes()),
             cluster_id: cluster.0,
-            left: membership.absence().map_or(0, |absence| absence.left.0),
+            left: membership.absence().map_or(0, |absence| absence.left_at.0),
             heard: membership.absence().map_or(0, |absence| absence.acked.0),
-            has_asked: matches!(membership, Membership::Asks(_)),
+            has_asked: matches!(membership, Membership::Resyncing(_)),
         };
         record.memberships = self.all.iter().map(write).collect();
         record.has_memberships = true;
     }
 
     /// Records that a peer shard has requested a resync of a namespace.
-    pub(super) fn ask(&mut self, key: StreamKey, id: NamespaceId) {
+    pub(super) fn on_resync_requested(&mut self, key: StreamKey, id: NamespaceId) {
         let Some(membership) = self.all.get_mut(&(id, key.cluster)) else { return };
         let Some(absence) = membership.absence() else { return };
-        *membership = Membership::Asks(absence);
-        self.asked.insert((id, key));
+        *membership = Membership::Resyncing(absence);
+        self.resync_requested.insert((id, key));
     }
 
     /// Whether the cluster has left the namespace and has not completed a resync since.
-    pub(super) fn was_out(&self, cluster: ClusterId, id: NamespaceId) -> bool {
+    pub(super) fn needs_resync(&self, cluster: ClusterId, id: NamespaceId) -> bool {
         self.all.get(&(id, cluster)).is_some_and(|membership| membership.absence().is_some())
     }
 
     /// The namespaces that the stream's cluster has left, and of which this peer shard has not requested a resync
     /// since.
-    pub(super) fn unasked(&self, key: StreamKey) -> impl Iterator<Item = NamespaceId> + '_ {
+    pub(super) fn unrequested_resyncs(&self, key: StreamKey) -> impl Iterator<Item = NamespaceId> + '_ {
         let of_cluster = self.all.iter().filter(move |((_, cluster), _)| *cluster == key.cluster);
         let left = of_cluster.filter(|(_, membership)| membership.absence().is_some()).map(|((id, _), _)| *id);
-        left.filter(move |id| !self.asked.contains(&(*id, key)))
+        left.filter(move |id| !self.resync_requested.contains(&(*id, key)))
     }
 
     /// Records that a cluster has received every resync that these streams requested. Returns whether a membership
     /// changed.
-    pub(super) fn on_resent(&mut self, cluster: ClusterId, streams: &BTreeSet<StreamKey>) -> bool {
+    pub(super) fn on_resync_complete(&mut self, cluster: ClusterId, streams: &BTreeSet<StreamKey>) -> bool {
         let mut changed = false;
-        for ((id, of), membership) in &mut self.all {
-            let is_back = *of == cluster && matches!(membership, Membership::Asks(_));
-            if is_back && streams.iter().all(|stream| self.asked.contains(&(*id, *stream))) {
-                *membership = Membership::Stays;
-                self.asked.retain(|(namespace, key)| namespace != id || key.cluster != cluster);
+        for ((id, member), membership) in &mut self.all {
+            let is_resyncing = *member == cluster && matches!(membership, Membership::Resyncing(_));
+            if is_resyncing && streams.iter().all(|stream| self.resync_requested.contains(&(*id, *stream))) {
+                *membership = Membership::Member;
+                self.resync_requested.retain(|(namespace, key)| namespace != id || key.cluster != cluster);
                 changed = true;
             }
         }
@@ -117,18 +117,18 @@ impl Memberships {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Membership {
     /// The cluster is a member.
-    Stays,
+    Member,
     /// The cluster left, and has not completed a resync since.
     Left(Absence),
     /// The cluster left, has rejoined, and has requested a resync.
-    Asks(Absence),
+    Resyncing(Absence),
 }
 
 impl Membership {
     pub(super) fn absence(self) -> Option<Absence> {
         match self {
-            Self::Stays => None,
-            Self::Left(absence) | Self::Asks(absence) => Some(absence),
+            Self::Member => None,
+            Self::Left(absence) | Self::Resyncing(absence) => Some(absence),
         }
     }
 }
@@ -139,45 +139,49 @@ pub(super) struct Absence {
     /// The cluster has everything up to this task.
     pub(super) acked: TaskId,
     /// The cluster has nothing that was written from this task id on.
-    pub(super) left: TaskId,
+    pub(super) left_at: TaskId,
 }
 
 impl Absence {
     /// The absence of a cluster that has never received anything from this one.
-    pub(super) const ALWAYS: Self = Self { acked: TaskId(0), left: TaskId(1) };
+    pub(super) const ALWAYS: Self = Self { acked: TaskId(0), left_at: TaskId(1) };
 }
 
 /// The facts about a removed run that determine which clusters may have a copy.
-pub(crate) struct Spread {
+pub(crate) struct RunFootprint {
     /// The shard's next task id when the run was first written here.
-    born: TaskId,
+    start_task_id: TaskId,
     /// The replication task that carries the run's close, if this cluster wrote it.
-    told: TaskId,
+    close_task_id: TaskId,
     /// The clusters that wrote to the run.
     writers: Vec<ClusterId>,
 }
 
-impl Spread {
-    pub(crate) fn of(state: &MutableState, topology: &Topology) -> Self {
+impl RunFootprint {
+    pub(crate) fn from_state(state: &MutableState, topology: &Topology) -> Self {
         let items = state.histories.all().iter().flat_map(|history| history.versions.items());
         let writers = items.filter_map(|item| topology.owner(item.version));
-        Self { born: state.local.born, told: state.local.told, writers: writers.collect() }
+        Self {
+            start_task_id: state.local.first_write_task_id,
+            close_task_id: state.local.close_replication_task_id,
+            writers: writers.collect(),
+        }
     }
 
     /// The last task that a cluster must receive to know that the run has closed, given that it closed before the task
     /// `ended`.
-    pub(crate) fn end(&self, ended: TaskId) -> TaskId {
-        ended.max(self.told)
+    pub(crate) fn end_task_id(&self, ended: TaskId) -> TaskId {
+        ended.max(self.close_task_id)
     }
 
     /// The task id from which the cluster may have the run.
-    pub(super) fn begin_for(&self, cluster: ClusterId) -> TaskId {
-        if self.writers.contains(&cluster) { TaskId(0) } else { self.born }
+    pub(super) fn start_task_id_for(&self, cluster: ClusterId) -> TaskId {
+        if self.writers.contains(&cluster) { TaskId(0) } else { self.start_task_id }
     }
 
     /// Whether several clusters wrote to the run. One that misses an acknowledgement resends its part, without the
     /// close.
-    pub(crate) fn has_moved(&self) -> bool {
+    pub(crate) fn has_several_writers(&self) -> bool {
         self.writers.windows(2).any(|pair| pair[0] != pair[1])
     }
 }

@@ -11,16 +11,16 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{memberships::Memberships, resyncs::Seeders};
+use self::{memberships::Memberships, resyncs::ResyncSessions};
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, StreamKey, StreamRole},
     stream::{BacklogLimit, ReplicationQueue, Source},
     time::Timestamp,
-    version::{Announced, FailoverVersion, Feature, Topology},
+    version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
 };
 
-pub(crate) use self::memberships::Spread;
+pub(crate) use self::memberships::RunFootprint;
 
 /// The sending side of a shard.
 #[derive(Debug, Default)]
@@ -30,35 +30,35 @@ pub(crate) struct Sender {
     /// The outbound streams.
     sources: BTreeMap<StreamKey, Source>,
     /// When replication tasks were last sent.
-    pumped: Timestamp,
+    last_send_tick: Timestamp,
     /// The features that peers support.
-    announced: Announced,
+    peer_features: AnnouncedFeatures,
     /// The resyncs that peer shards have requested.
-    seeders: Seeders,
+    resyncs: ResyncSessions,
     /// Which clusters are members of each namespace, and what those that left may still have.
     memberships: Memberships,
 }
 
 impl Sender {
     /// Limits how much of the queue is retained for a disconnected peer.
-    pub(crate) fn limit_backlog(&mut self, limit: BacklogLimit) {
-        self.queue.limit(limit);
+    pub(crate) fn set_backlog_limit(&mut self, limit: BacklogLimit) {
+        self.queue.set_backlog_limit(limit);
     }
 
     /// Limits the memory that the newest tasks use, in bytes.
-    pub(crate) fn limit_memory(&mut self, bytes: usize) {
-        self.queue.limit_memory(bytes);
+    pub(crate) fn set_memory_limit(&mut self, bytes: usize) {
+        self.queue.set_cache_limit(bytes);
     }
 
     /// The features that peers support.
-    pub(crate) fn announced(&self) -> &Announced {
-        &self.announced
+    pub(crate) fn peer_features(&self) -> &AnnouncedFeatures {
+        &self.peer_features
     }
 
     /// For tests, which do not wait for the first acknowledgement.
     #[cfg(test)]
-    pub(crate) fn announced_mut(&mut self) -> &mut Announced {
-        &mut self.announced
+    pub(crate) fn peer_features_mut(&mut self) -> &mut AnnouncedFeatures {
+        &mut self.peer_features
     }
 
     /// Adds a durable replication task. Returns whether that changed the shard record.
@@ -71,7 +71,7 @@ impl Sender {
     pub(crate) fn restore(&mut self, record: &ShardRecord, end: TaskId, is_first: bool) {
         self.queue.restore(record);
         if is_first {
-            self.memberships = Memberships::of(record);
+            self.memberships = Memberships::from_record(record);
         }
         for reader in &record.readers {
             let (cluster, shard) = (ClusterId(reader.cluster_id), ShardId(reader.shard_id));
@@ -82,40 +82,41 @@ impl Sender {
             if source.acked < acked {
                 // Another host has received acknowledgements from the peer since, so this host's view of its quarantine
                 // is stale.
-                (source.acked, source.held_of) = (acked, None);
+                (source.acked, source.quarantined_namespaces) = (acked, None);
             }
-            source.lacks_some |= reader.lacks_some;
-            source.held = source.held.max(TaskId(reader.held_task_id));
-            source.features.get_or_insert_with(|| Feature::of_numbers(&reader.features));
+            source.needs_resync |= reader.lacks_some;
+            source.first_quarantined = source.first_quarantined.max(TaskId(reader.held_task_id));
+            source.features.get_or_insert_with(|| Feature::from_numbers(&reader.features));
             // A stream that was open when the record was written may have stayed open until the previous owner stopped.
-            source.left = source.left.max(if reader.left == 0 { end } else { TaskId(reader.left) });
+            source.next_task_at_close =
+                source.next_task_at_close.max(if reader.left == 0 { end } else { TaskId(reader.left) });
         }
         // Tasks that were written under an earlier range exist only in the store.
-        self.queue.forget_memory(TaskId(end.0 - 1));
+        self.queue.clear_cache(TaskId(end.0 - 1));
         self.rewind();
-        self.note_features();
+        self.update_peer_features();
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn store(&self, record: &mut ShardRecord) {
+    pub(crate) fn save(&self, record: &mut ShardRecord) {
         record.readers = self.sources.values().map(shard_record_reader).collect();
         self.queue.store(record);
-        self.memberships.store(record);
+        self.memberships.save(record);
     }
 
     /// Drops the in-memory queue, which does not match a store that was restored from a backup.
-    pub(crate) fn forget_queue(&mut self) {
-        self.queue.forget_all();
+    pub(crate) fn clear_queue(&mut self) {
+        self.queue.reset();
     }
 
     /// Treats all tasks before `next` as deleted.
     pub(crate) fn abandon_queue(&mut self, next: TaskId) {
-        self.queue.abandon(next);
+        self.queue.discard_through(next);
     }
 
     /// Handles a write that was to truncate the queue and failed or has an unknown outcome.
-    pub(crate) fn doubt_deletion(&mut self) {
-        self.queue.doubt_deletion();
+    pub(crate) fn on_truncation_failed(&mut self) {
+        self.queue.on_deletion_failed();
     }
 
     /// Rewinds all streams, so that unacknowledged tasks are sent again.
@@ -124,42 +125,44 @@ impl Sender {
     }
 
     /// Abandons the reads in flight, whose results will not be delivered.
-    pub(crate) fn forget_reads(&mut self) {
-        self.seeders.forget_reads();
+    pub(crate) fn abandon_reads(&mut self) {
+        self.resyncs.abandon_reads();
     }
 
     /// Drops the streams and resyncs of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
         self.sources.retain(|key, _| topology.name_of(key.cluster).is_some());
-        self.seeders.retain(|cluster| topology.name_of(cluster).is_some());
+        self.resyncs.retain(|cluster| topology.name_of(cluster).is_some());
     }
 
     /// Queues an announcement to every peer, behind all tasks below `end`, that this shard has stopped writing for a
     /// namespace.
-    pub(crate) fn announce_settled(&mut self, end: TaskId, id: NamespaceId, version: FailoverVersion) {
-        self.sources.values_mut().for_each(|source| source.owes_settled.push((end, id, version)));
+    pub(crate) fn announce_quiesced(&mut self, end: TaskId, id: NamespaceId, version: FailoverVersion) {
+        self.sources.values_mut().for_each(|source| source.unannounced_quiesced.push((end, id, version)));
     }
 
     /// Withdraws that announcement from the streams that have not sent it yet.
-    pub(crate) fn withdraw_settled(&mut self, id: NamespaceId) {
-        self.sources.values_mut().for_each(|source| source.owes_settled.retain(|(_, settled, _)| *settled != id));
+    pub(crate) fn withdraw_quiesced(&mut self, id: NamespaceId) {
+        self.sources
+            .values_mut()
+            .for_each(|source| source.unannounced_quiesced.retain(|(_, quiesced, _)| *quiesced != id));
     }
 
     /// Whether a restored cluster is waiting for a resync of the namespace that has not started.
-    pub(crate) fn is_awaited_by_restored(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
-        self.seeders.is_awaited_by_restored(cluster, namespace)
+    pub(crate) fn is_restored_peer_waiting(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
+        self.resyncs.is_restored_peer_waiting(cluster, namespace)
     }
 
     /// Recomputes the features of each peer: those that all of its hosts support.
-    fn note_features(&mut self) {
+    fn update_peer_features(&mut self) {
         let mut known: BTreeMap<ClusterId, BTreeSet<Feature>> = BTreeMap::new();
         for source in self.sources.values() {
             let features = source.features.clone().unwrap_or_default();
             let common = known.entry(source.key.cluster).or_insert_with(|| features.clone());
             common.retain(|feature| features.contains(feature));
         }
-        self.announced = Announced::default();
-        known.into_iter().for_each(|(peer, features)| self.announced.note(peer, features));
+        self.peer_features = AnnouncedFeatures::default();
+        known.into_iter().for_each(|(peer, features)| self.peer_features.set(peer, features));
     }
 }
 
@@ -168,9 +171,9 @@ fn shard_record_reader(source: &Source) -> proto::meridian::persistence::v1::Rea
         cluster_id: source.key.cluster.0,
         shard_id: source.key.shard.0,
         acked_task_id: source.acked.0,
-        left: if source.is_open { 0 } else { source.left.0 },
-        lacks_some: source.lacks_some,
-        held_task_id: source.held.0,
+        left: if source.is_open { 0 } else { source.next_task_at_close.0 },
+        lacks_some: source.needs_resync,
+        held_task_id: source.first_quarantined.0,
         features: Feature::numbers(source.features.iter().flatten()),
     }
 }

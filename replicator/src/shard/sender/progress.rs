@@ -2,16 +2,16 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use super::memberships::{Absence, Membership, Spread};
+use super::memberships::{Absence, Membership, RunFootprint};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, ShardId, TaskId, WorkflowKey},
     io::{BacklogTask, Lag, StreamKey, StreamRole},
     shard::{
         Shard,
-        status::{Exposure, Standing},
+        status::{PeerReplicationStatus, Unreplicated},
     },
-    stream::{Heard, Source, Target},
+    stream::{PeerContact, Source, Target},
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::ClusterName,
@@ -25,13 +25,13 @@ impl Shard {
 
     /// The lag of one peer shard.
     fn lag(&self, source: &Source) -> Lag {
-        let rows = self.sender.queue.after(source.acked, self.storage.readable_end());
+        let rows = self.sender.queue.cached_range(source.acked, self.storage.readable_end());
         let mut oldest = None;
         let tasks = match rows {
             Some(rows) => {
                 let mut count = 0;
-                for row in rows.filter(|row| self.concerns(source.key, row)) {
-                    oldest = oldest.or_else(|| written(row));
+                for row in rows.filter(|row| self.is_for_stream(source.key, row)) {
+                    oldest = oldest.or_else(|| write_time(row));
                     count += 1;
                 }
                 Some(count)
@@ -45,151 +45,160 @@ impl Shard {
     }
 
     /// The replication status of each peer, as far as it is known from memory.
-    pub fn standings(&self) -> impl Iterator<Item = Standing> + '_ {
+    pub fn peer_statuses(&self) -> impl Iterator<Item = PeerReplicationStatus> + '_ {
         let peers = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != self.topology.current_id());
-        peers.map(|peer| self.standing(peer))
+        peers.map(|peer| self.peer_status(peer))
     }
 
-    fn standing(&self, peer: ClusterId) -> Standing {
+    fn peer_status(&self, peer: ClusterId) -> PeerReplicationStatus {
         let streams = || self.sender.sources.values().filter(|source| source.key.cluster == peer);
         let acked = streams().map(|source: &Source| source.acked).min().unwrap_or_default();
-        let mut exposures: BTreeMap<NamespaceId, Exposure> = BTreeMap::new();
-        for row in self.sender.queue.newer(acked).filter(|row| row.task.is_for(peer)) {
-            exposures.entry(row.task.run.workflow.namespace).or_default().add(row);
+        let mut unreplicated: BTreeMap<NamespaceId, Unreplicated> = BTreeMap::new();
+        for row in self.sender.queue.cached_after(acked).filter(|row| row.task.is_for(peer)) {
+            unreplicated.entry(row.task.run.workflow.namespace).or_default().add(row);
         }
         // Events that are buffered behind a started workflow task were also acknowledged to callers, and are replicated
         // only when that task ends.
         for (key, slot) in self.workflows.iter().filter(|(key, _)| self.is_active(key.namespace)) {
             for event in slot.runs().flat_map(|run| &run.state.local.buffered) {
-                let exposure = exposures.entry(key.namespace).or_default();
-                exposure.events += 1;
-                exposure.bytes += prost::Message::encoded_len(event) as u64;
-                exposure.workflows.insert(key.clone());
+                let entry = unreplicated.entry(key.namespace).or_default();
+                entry.events += 1;
+                entry.bytes += prost::Message::encoded_len(event) as u64;
+                entry.workflows.insert(key.clone());
             }
         }
-        Standing {
+        PeerReplicationStatus {
             peer,
             is_open: streams().next().is_some() && streams().all(|source| source.is_open),
             acked,
-            stored: Some(self.sender.queue.memory_floor()).filter(|floor| acked < *floor),
-            next: self.storage.drawn_end(),
-            exposures,
+            uncounted_through: Some(self.sender.queue.cache_floor()).filter(|floor| acked < *floor),
+            next_task_id: self.storage.next_task_id(),
+            unreplicated,
             has_gap: streams().next().is_some() && acked < self.sender.queue.floor(),
-            seeding: self.sender.seeders.namespaces_to(peer).collect(),
-            held_back: streams().filter_map(Source::held_back).min_by_key(|(_, since)| *since),
-            heard: self
+            resyncing: self.sender.resyncs.namespaces_to(peer).collect(),
+            throttled: streams().filter_map(Source::blocked_by).min_by_key(|(_, since)| *since),
+            received: self
                 .receiver
                 .targets()
                 .filter(|target| target.key.cluster == peer)
-                .map(Target::heard)
-                .reduce(Heard::merge),
-            awaited: self.awaiting(peer).collect(),
+                .map(Target::contact)
+                .reduce(PeerContact::merge),
+            recovering: self.namespaces_awaiting(peer).collect(),
         }
     }
 
     /// Returns the last task that the next write of the shard record deletes from the queue, if any.
     pub(in crate::shard) fn truncate_queue(&mut self, now: Timestamp) -> Option<TaskId> {
-        let replicated = self.replicated(now);
-        self.sender.queue.delete(replicated)
+        let last_deletable = self.truncation_point(now);
+        self.sender.queue.delete_through(last_deletable)
     }
 
     /// The last replication task that can be deleted. Either every peer has it and all earlier ones, or every connected
     /// peer has them and the backlog limit for disconnected peers is reached.
-    pub(super) fn replicated(&self, now: Timestamp) -> Option<TaskId> {
+    pub(super) fn truncation_point(&self, now: Timestamp) -> Option<TaskId> {
         let known = self.topology.clusters().filter(|(name, _)| *name != self.topology.current());
         let mut acked: BTreeMap<ClusterId, (TaskId, bool)> = BTreeMap::new();
         for source in self.sender.sources.values() {
-            let (least, is_there) = acked.entry(source.key.cluster).or_insert((source.acked, source.is_open));
-            (*least, *is_there) = (source.acked.min(*least), *is_there || source.is_open);
+            let (min_acked, is_connected) = acked.entry(source.key.cluster).or_insert((source.acked, source.is_open));
+            (*min_acked, *is_connected) = (source.acked.min(*min_acked), *is_connected || source.is_open);
         }
         // A peer that has never connected has acknowledged nothing, and the same holds for each of its shards.
-        let is_heard = |peer: ClusterId, shard: ShardId| {
+        let has_stream = |peer: ClusterId, shard: ShardId| {
             self.sender.sources.contains_key(&StreamKey { cluster: peer, shard, role: StreamRole::Source })
         };
-        let all_heard = |peer: ClusterId| self.topology.joined(self.id, peer).all(|shard| is_heard(peer, shard));
+        let has_all_streams =
+            |peer: ClusterId| self.topology.overlapping_shards(self.id, peer).all(|shard| has_stream(peer, shard));
         let of_peer = |peer: ClusterId| {
-            let (least, is_there) = acked.get(&peer).copied().unwrap_or_default();
-            (if all_heard(peer) { least } else { TaskId(0) }, is_there)
+            let (min_acked, is_connected) = acked.get(&peer).copied().unwrap_or_default();
+            (if has_all_streams(peer) { min_acked } else { TaskId(0) }, is_connected)
         };
         let peers: Vec<(TaskId, bool)> = known.map(|(_, id)| of_peer(id)).collect();
-        let acked = peers.iter().map(|(least, _)| *least);
-        let all = if planted(Defect::LetGoTooEarly) { acked.max() } else { acked.min() }.unwrap_or_default();
-        let there = peers.iter().filter(|(_, is_there)| *is_there).map(|(least, _)| *least).min();
+        let acked = peers.iter().map(|(min_acked, _)| *min_acked);
+        let acked_by_all = if planted(Defect::LetGoTooEarly) { acked.max() } else { acked.min() }.unwrap_or_default();
+        let acked_by_connected =
+            peers.iter().filter(|(_, is_connected)| *is_connected).map(|(min_acked, _)| *min_acked).min();
         let end = TaskId(self.storage.readable_end().0 - 1);
-        let excess = self.sender.queue.excess(now).unwrap_or_default();
-        let least = all.max(excess.min(there.unwrap_or(end)));
-        (least > TaskId(0)).then_some(least)
+        let excess = self.sender.queue.last_over_limit(now).unwrap_or_default();
+        let min_acked = acked_by_all.max(excess.min(acked_by_connected.unwrap_or(end)));
+        (min_acked > TaskId(0)).then_some(min_acked)
     }
 
     /// Whether the cluster has nearly caught up on the namespace.
-    pub(in crate::shard) fn is_near(&self, to: &ClusterName, id: NamespaceId) -> bool {
+    pub(in crate::shard) fn is_nearly_caught_up(&self, to: &ClusterName, id: NamespaceId) -> bool {
         let mut streams = self.sources_to(to).peekable();
-        let is_near = |source: &Source| {
-            self.sender.queue.floor() <= source.acked && source.is_within(NEAR, self.sender.queue.memory_floor())
+        let is_nearly_caught_up = |source: &Source| {
+            self.sender.queue.floor() <= source.acked
+                && source.is_lag_within(NEARLY_CAUGHT_UP_TASKS, self.sender.queue.cache_floor())
         };
-        self.is_ready() && streams.peek().is_some() && streams.all(is_near) && !self.is_seeding(to, id)
+        self.is_ready() && streams.peek().is_some() && streams.all(is_nearly_caught_up) && !self.is_resyncing_to(to, id)
     }
 
     /// Whether the cluster is receiving a resync of the namespace, or left it and has yet to request one. Its
     /// acknowledgements then do not prove that it has everything.
-    pub(in crate::shard) fn is_seeding(&self, to: &ClusterName, id: NamespaceId) -> bool {
+    pub(in crate::shard) fn is_resyncing_to(&self, to: &ClusterName, id: NamespaceId) -> bool {
         self.topology.id_of(to).is_some_and(|cluster| {
-            self.sender.memberships.was_out(cluster, id)
-                || self.sender.seeders.namespaces_to(cluster).any(|namespace| namespace == id)
+            self.sender.memberships.needs_resync(cluster, id)
+                || self.sender.resyncs.namespaces_to(cluster).any(|namespace| namespace == id)
         })
     }
 
     /// Whether the cluster has acknowledged all tasks of the namespace below a watermark, on every stream.
-    pub(in crate::shard) fn has_acknowledged(&self, to: &ClusterName, id: NamespaceId, mark: TaskId) -> bool {
+    pub(in crate::shard) fn has_acknowledged(&self, to: &ClusterName, id: NamespaceId, watermark: TaskId) -> bool {
         let mut streams = self.sources_to(to).peekable();
-        streams.peek().is_some() && streams.all(|source| source.has_all(id, mark))
+        streams.peek().is_some() && streams.all(|source| source.has_all(id, watermark))
     }
 
     /// Whether the cluster has applied everything that this shard wrote for the namespace below a watermark, including
     /// resyncs.
-    pub(in crate::shard) fn has_applied(&self, to: &ClusterName, id: NamespaceId, mark: TaskId) -> bool {
+    pub(in crate::shard) fn has_applied(&self, to: &ClusterName, id: NamespaceId, watermark: TaskId) -> bool {
         let Some(cluster) = self.topology.id_of(to) else { return false };
-        let is_through = |source: &Source| {
-            let is_resent = !source.lacks_some && self.sender.seeders.are_heard(source.key, source.acked);
-            is_resent && source.has_all(id, mark)
+        let is_caught_up = |source: &Source| {
+            let is_resynced =
+                !source.needs_resync && self.sender.resyncs.are_completed_scans_acked(source.key, source.acked);
+            is_resynced && source.has_all(id, watermark)
         };
         let mut streams = self.sender.sources.values().filter(|source| source.key.cluster == cluster).peekable();
         // Until a stream exists, the state of the peer shard at its other end is unknown.
-        let mut joined = self.topology.joined(self.id, cluster);
-        let is_there = |shard| self.sender.sources.keys().any(|key| (key.cluster, key.shard) == (cluster, shard));
-        self.sender.memberships.all.get(&(id, cluster)) == Some(&Membership::Stays)
-            && !self.is_seeding(to, id)
+        let mut peer_shards = self.topology.overlapping_shards(self.id, cluster);
+        let has_stream = |shard| self.sender.sources.keys().any(|key| (key.cluster, key.shard) == (cluster, shard));
+        self.sender.memberships.all.get(&(id, cluster)) == Some(&Membership::Member)
+            && !self.is_resyncing_to(to, id)
             && streams.peek().is_some()
-            && joined.all(is_there)
-            && streams.all(is_through)
+            && peer_shards.all(has_stream)
+            && streams.all(is_caught_up)
     }
 
     /// Whether the cluster has received everything that this shard wrote for the workflow up to a task.
-    pub(in crate::shard) fn has_heard(&self, cluster: ClusterId, workflow: &WorkflowKey, task: TaskId) -> bool {
+    pub(in crate::shard) fn has_received(&self, cluster: ClusterId, workflow: &WorkflowKey, task: TaskId) -> bool {
         let membership = self.sender.memberships.all.get(&(workflow.namespace, cluster));
-        let mut streams = self.streams_of(cluster, workflow).peekable();
-        membership == Some(&Membership::Stays)
+        let mut streams = self.sources_for_workflow(cluster, workflow).peekable();
+        membership == Some(&Membership::Member)
             && streams.peek().is_some()
-            && streams.all(|source| task <= source.acked && !source.lacks_some)
+            && streams.all(|source| task <= source.acked && !source.needs_resync)
     }
 
     /// The clusters that have not received a run's close, which is the task `ended`, and so may have the run open.
-    pub(in crate::shard) fn holders(&self, workflow: &WorkflowKey, spread: &Spread, ended: TaskId) -> Vec<ClusterId> {
-        let ended = spread.end(ended);
+    pub(in crate::shard) fn clusters_with_open_copy(
+        &self,
+        workflow: &WorkflowKey,
+        footprint: &RunFootprint,
+        ended: TaskId,
+    ) -> Vec<ClusterId> {
+        let ended = footprint.end_task_id(ended);
         let others = self.sender.memberships.of_namespace(workflow.namespace);
         let may_have = |(cluster, membership): &(ClusterId, Membership)| {
-            let born = spread.begin_for(*cluster);
-            let is_away = |absence: Absence| born <= absence.left && absence.acked < ended;
+            let started = footprint.start_task_id_for(*cluster);
+            let missed_close = |absence: Absence| started <= absence.left_at && absence.acked < ended;
             let absence = membership.absence().filter(|_| !planted(Defect::LeaverIsForgotten));
-            absence.is_some_and(is_away)
-                || self.streams_of(*cluster, workflow).any(|source| source.may_have_open(born, ended))
+            absence.is_some_and(missed_close)
+                || self.sources_for_workflow(*cluster, workflow).any(|source| source.may_have_open(started, ended))
         };
         others.filter(may_have).map(|(cluster, _)| cluster).collect()
     }
 
-    fn streams_of(&self, cluster: ClusterId, workflow: &WorkflowKey) -> impl Iterator<Item = &Source> {
+    fn sources_for_workflow(&self, cluster: ClusterId, workflow: &WorkflowKey) -> impl Iterator<Item = &Source> {
         let of_cluster = self.sender.sources.values().filter(move |source| source.key.cluster == cluster);
-        of_cluster.filter(move |source| self.topology.is_way_of(workflow, cluster, cluster, source.key.shard))
+        of_cluster.filter(move |source| self.topology.is_stream_for(workflow, cluster, cluster, source.key.shard))
     }
 
     fn sources_to(&self, to: &ClusterName) -> impl Iterator<Item = &Source> {
@@ -198,9 +207,9 @@ impl Shard {
     }
 }
 
-fn written(row: &BacklogTask) -> Option<Timestamp> {
+fn write_time(row: &BacklogTask) -> Option<Timestamp> {
     match &row.task.kind {
-        TaskKind::Replication(ReplicationTask::History(stretch)) => Some(stretch.written),
+        TaskKind::Replication(ReplicationTask::History(history)) => Some(history.written),
         TaskKind::Replication(
             ReplicationTask::SyncActivity { written, .. } | ReplicationTask::Deletion { written, .. },
         ) => Some(*written),
@@ -210,4 +219,4 @@ fn written(row: &BacklogTask) -> Option<Timestamp> {
 
 /// A peer has nearly caught up when no stream has more unacknowledged tasks than this. It applies that many in a
 /// fraction of a second.
-const NEAR: usize = 1024;
+const NEARLY_CAUGHT_UP_TASKS: usize = 1024;

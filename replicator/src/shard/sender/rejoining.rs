@@ -14,8 +14,8 @@ use crate::{
 
 impl Shard {
     /// Records which other clusters are members of the namespace, and which have left it.
-    pub(in crate::shard) fn note_members(&mut self, now: Timestamp, id: NamespaceId) {
-        let Some(namespace) = self.namespaces.get(&id).filter(|_| self.is_record_read && self.storage.is_owned())
+    pub(in crate::shard) fn update_memberships(&mut self, now: Timestamp, id: NamespaceId) {
+        let Some(namespace) = self.namespaces.get(&id).filter(|_| self.is_record_loaded && self.storage.is_owned())
         else {
             return;
         };
@@ -23,73 +23,79 @@ impl Shard {
         let members: Vec<ClusterId> = namespace.peers(&self.topology).collect();
         for (cluster, membership) in Vec::from_iter(self.sender.memberships.of_namespace(id)) {
             if !members.contains(&cluster) {
-                self.note_left(now, id, cluster);
-            } else if membership != Membership::Stays {
-                self.sender.memberships.back.insert((id, cluster));
+                self.record_departure(now, id, cluster);
+            } else if membership != Membership::Member {
+                self.sender.memberships.rejoined.insert((id, cluster));
             }
         }
-        let stays = |cluster: &ClusterId| self.sender.memberships.all.get(&(id, *cluster)) == Some(&Membership::Stays);
-        self.failover.recover_from(id, members.iter().copied().filter(|cluster| !stays(cluster)));
+        let is_member =
+            |cluster: &ClusterId| self.sender.memberships.all.get(&(id, *cluster)) == Some(&Membership::Member);
+        self.failover.add_recovery_sources(id, members.iter().copied().filter(|cluster| !is_member(cluster)));
         let known = |cluster: &ClusterId| self.sender.memberships.all.contains_key(&(id, *cluster));
         // A cluster that joins while this one is not a member does not request a resync from it, and must be reminded
         // later.
-        let is_out = !self.is_member(here, id) && self.sender.memberships.of_namespace(id).next().is_some();
-        let joined = if is_out { Membership::Left(Absence::ALWAYS) } else { Membership::Stays };
-        let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, joined));
+        let has_left = !self.is_member(here, id) && self.sender.memberships.of_namespace(id).next().is_some();
+        let initial = if has_left { Membership::Left(Absence::ALWAYS) } else { Membership::Member };
+        let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, initial));
         let new: Vec<_> = new.collect();
         let others = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != here);
-        let unsure = others.filter(|id| self.sender.memberships.is_unsure && is_global && !members.contains(id));
-        let unsure = unsure.filter(|id| !known(id)).map(|id| (id, Membership::Left(self.absence_of(id))));
-        let unsure: Vec<_> = unsure.collect();
-        for (cluster, membership) in new.into_iter().chain(unsure) {
+        let possibly_left =
+            others.filter(|id| self.sender.memberships.has_untracked_departures && is_global && !members.contains(id));
+        let possibly_left = possibly_left.filter(|id| !known(id)).map(|id| (id, Membership::Left(self.absence_of(id))));
+        let possibly_left: Vec<_> = possibly_left.collect();
+        for (cluster, membership) in new.into_iter().chain(possibly_left) {
             self.sender.memberships.all.insert((id, cluster), membership);
-            self.sender.memberships.asked.retain(|(namespace, key)| *namespace != id || key.cluster != cluster);
+            self.sender
+                .memberships
+                .resync_requested
+                .retain(|(namespace, key)| *namespace != id || key.cluster != cluster);
             self.timers.set(Timer::Record, now);
         }
     }
 
     /// Reminds clusters of the namespaces that they left and have rejoined, unless they have requested a resync since.
     /// A cluster that was disconnected throughout does not know that it had left.
-    pub(in crate::shard) fn remind_of_rejoined(&mut self) {
+    pub(in crate::shard) fn remind_rejoined_peers(&mut self) {
         if planted(Defect::ReturnIsNotTold) {
             return;
         }
         let open: Vec<StreamKey> =
             self.sender.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
         for key in open {
-            let left = self.sender.memberships.unasked(key);
+            let left = self.sender.memberships.unrequested_resyncs(key);
             let is_shared =
                 |id: &_| self.is_member(key.cluster, *id) && self.is_member(self.topology.current_id(), *id);
             let rejoined: BTreeSet<NamespaceId> = left.filter(is_shared).collect();
             let Some(source) = self.sender.sources.get_mut(&key) else { continue };
-            let news: Vec<_> = rejoined.difference(&source.reminded).map(NamespaceId::to_string).collect();
-            source.reminded = rejoined;
-            if !news.is_empty() {
-                self.send_rejoined(key, news);
+            let newly_rejoined: Vec<_> =
+                rejoined.difference(&source.announced_rejoins).map(NamespaceId::to_string).collect();
+            source.announced_rejoins = rejoined;
+            if !newly_rejoined.is_empty() {
+                self.send_rejoined(key, newly_rejoined);
             }
         }
     }
 
     /// Records the clusters that were removed from the topology. They keep their copies of the namespaces.
-    pub(in crate::shard) fn note_gone(&mut self, now: Timestamp, topology: &Topology) {
-        let gone =
+    pub(in crate::shard) fn record_removed_clusters(&mut self, now: Timestamp, topology: &Topology) {
+        let removed =
             self.sender.memberships.all.keys().copied().filter(|(_, cluster)| topology.name_of(*cluster).is_none());
-        for (id, cluster) in Vec::from_iter(gone) {
-            self.note_left(now, id, cluster);
+        for (id, cluster) in Vec::from_iter(removed) {
+            self.record_departure(now, id, cluster);
         }
     }
 
     /// Records that a cluster is not a member of the namespace.
-    fn note_left(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+    fn record_departure(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         let (key, mut absence) = ((id, cluster), self.absence_of(cluster));
-        match (self.sender.memberships.all[&key], self.sender.memberships.back.remove(&key)) {
-            (Membership::Stays, _) => {}
+        match (self.sender.memberships.all[&key], self.sender.memberships.rejoined.remove(&key)) {
+            (Membership::Member, _) => {}
             (Membership::Left(_), false) => return,
             // The cluster left again before it had caught up. It still lacks what it lacked, and may have newer runs.
-            (Membership::Left(before) | Membership::Asks(before), _) => absence.acked = before.acked,
+            (Membership::Left(before) | Membership::Resyncing(before), _) => absence.acked = before.acked,
         }
         self.sender.memberships.all.insert(key, Membership::Left(absence));
-        self.sender.memberships.asked.retain(|(namespace, stream)| (*namespace, stream.cluster) != key);
+        self.sender.memberships.resync_requested.retain(|(namespace, stream)| (*namespace, stream.cluster) != key);
         self.timers.set(Timer::Record, now);
     }
 
@@ -98,26 +104,27 @@ impl Shard {
         let streams = self.sender.sources.values().filter(|source| source.key.cluster == cluster);
         let acked = streams.map(|source| source.acked).min().unwrap_or_default();
         // This holds even if the cluster is disconnected: the queue retains everything written so far for it.
-        Absence { acked, left: self.storage.drawn_end().max(TaskId(1)) }
+        Absence { acked, left_at: self.storage.next_task_id().max(TaskId(1)) }
     }
 
     /// Checks, after an acknowledgement, whether the peer's resync is complete.
-    pub(super) fn note_resent(&mut self, now: Timestamp, key: StreamKey) {
+    pub(super) fn check_resync_acked(&mut self, now: Timestamp, key: StreamKey) {
         let floor = self.sender.queue.floor();
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
-        if source.acked < floor || !self.sender.seeders.are_through(key, source.acked) {
+        if source.acked < floor || !self.sender.resyncs.is_complete(key, source.acked) {
             return;
         }
-        let mut changed = core::mem::take(&mut source.lacks_some);
-        let joined = self.topology.joined(self.id, key.cluster).map(|shard| StreamKey { shard, ..key });
+        let mut changed = core::mem::take(&mut source.needs_resync);
+        let peer_streams =
+            self.topology.overlapping_shards(self.id, key.cluster).map(|shard| StreamKey { shard, ..key });
         let streams = self.sender.sources.keys().copied().filter(|stream| stream.cluster == key.cluster);
-        let streams: BTreeSet<StreamKey> = joined.chain(streams).collect();
-        let is_through = |stream: &StreamKey| {
+        let streams: BTreeSet<StreamKey> = peer_streams.chain(streams).collect();
+        let is_complete = |stream: &StreamKey| {
             let source = self.sender.sources.get(stream).filter(|source| source.is_open);
-            source.is_some_and(|source| self.sender.seeders.are_through(*stream, source.acked))
+            source.is_some_and(|source| self.sender.resyncs.is_complete(*stream, source.acked))
         };
-        if streams.iter().all(is_through) {
-            changed |= self.sender.memberships.on_resent(key.cluster, &streams);
+        if streams.iter().all(is_complete) {
+            changed |= self.sender.memberships.on_resync_complete(key.cluster, &streams);
         }
         if changed {
             self.timers.set(Timer::Record, now);

@@ -11,17 +11,17 @@ use proto::meridian::replication::v1::Seeded;
 use crate::{
     ids::{ClusterId, NamespaceId, RunKey, TaskId},
     io::{LoadId, StreamKey},
-    stream::seeds::{Place, Progress, Question},
+    stream::resync::{ResyncCursor, ResyncProgress, ResyncRequest},
     time::Timestamp,
 };
 
 /// The resync session of each peer shard.
 #[derive(Debug, Default)]
-pub(super) struct Seeders(pub(super) BTreeMap<StreamKey, Seeder>);
+pub(super) struct ResyncSessions(pub(super) BTreeMap<StreamKey, ResyncSession>);
 
-impl Seeders {
+impl ResyncSessions {
     /// Drops a stream's session. On a new stream the peer repeats its requests.
-    pub(super) fn forget(&mut self, key: StreamKey) {
+    pub(super) fn remove(&mut self, key: StreamKey) {
         self.0.remove(&key);
     }
 
@@ -32,150 +32,154 @@ impl Seeders {
 
     /// The namespaces that are being resynced to a cluster.
     pub(super) fn namespaces_to(&self, cluster: ClusterId) -> impl Iterator<Item = NamespaceId> + '_ {
-        self.0.iter().filter(move |(key, _)| key.cluster == cluster).flat_map(|(_, seeder)| seeder.namespaces())
+        self.0.iter().filter(move |(key, _)| key.cluster == cluster).flat_map(|(_, session)| session.namespaces())
     }
 
     /// Whether a restored cluster is waiting for a resync of the namespace that has not started.
-    pub(super) fn is_awaited_by_restored(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
-        self.0.iter().any(|(key, seeder)| key.cluster == cluster && seeder.restored.contains(&namespace))
+    pub(super) fn is_restored_peer_waiting(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
+        self.0.iter().any(|(key, session)| key.cluster == cluster && session.restored.contains(&namespace))
     }
 
     /// Whether the peer has everything that it requested, given that it has acknowledged up to `acked`.
-    pub(super) fn are_through(&self, key: StreamKey, acked: TaskId) -> bool {
-        self.0.get(&key).is_none_or(|seeder| seeder.is_through(acked))
+    pub(super) fn is_complete(&self, key: StreamKey, acked: TaskId) -> bool {
+        self.0.get(&key).is_none_or(|session| session.is_complete(acked))
     }
 
     /// Whether the peer has the pages of all completed scans, given that it has acknowledged up to `acked`.
-    pub(super) fn are_heard(&self, key: StreamKey, acked: TaskId) -> bool {
-        self.0.get(&key).is_none_or(|seeder| seeder.completed <= acked.next())
+    pub(super) fn are_completed_scans_acked(&self, key: StreamKey, acked: TaskId) -> bool {
+        self.0.get(&key).is_none_or(|session| session.completed_watermark <= acked.next())
     }
 
     /// Takes the pages that can be announced as complete, given that every task up to `sent` has been sent.
-    pub(super) fn take_told(&mut self, key: StreamKey, sent: TaskId) -> Vec<Seeded> {
-        let Some(seeder) = self.0.get_mut(&key) else { return Vec::new() };
-        seeder.owes.extract_if(.., |(mark, _)| mark.0 <= sent.0 + 1).map(|(_, progress)| seeded(progress)).collect()
+    pub(super) fn take_sent_pages(&mut self, key: StreamKey, sent: TaskId) -> Vec<Seeded> {
+        let Some(session) = self.0.get_mut(&key) else { return Vec::new() };
+        session
+            .unannounced_pages
+            .extract_if(.., |(watermark, _)| watermark.0 <= sent.0 + 1)
+            .map(|(_, progress)| progress_to_wire(progress))
+            .collect()
     }
 
     /// Abandons the reads in flight, whose results will not be delivered.
-    pub(super) fn forget_reads(&mut self) {
-        self.0.values_mut().for_each(Seeder::forget_read);
+    pub(super) fn abandon_reads(&mut self) {
+        self.0.values_mut().for_each(ResyncSession::abandon_read);
     }
 }
 
 /// The resyncs that one peer shard has requested on its current stream.
 #[derive(Debug, Default)]
-pub(super) struct Seeder {
+pub(super) struct ResyncSession {
     /// The latest request for each namespace.
-    pub(super) asked: BTreeMap<NamespaceId, Question>,
+    pub(super) requests: BTreeMap<NamespaceId, ResyncRequest>,
     /// The requested namespaces that are suspended at the peer because it was restored from a backup.
     pub(super) restored: BTreeSet<NamespaceId>,
     /// The scan in progress.
-    pub(super) walk: Option<Walk>,
+    pub(super) scan: Option<ResyncScan>,
     /// Pages to announce as complete, each as soon as every task below its watermark has been sent.
-    pub(super) owes: Vec<(TaskId, Progress)>,
+    pub(super) unannounced_pages: Vec<(TaskId, ResyncProgress)>,
     /// Runs that could not be read. They are retried independently of what else is sent.
-    pub(super) unread: BTreeMap<RunKey, Unread>,
+    pub(super) unreadable: BTreeMap<RunKey, UnreadableRun>,
     /// All tasks of completed scans have lower ids.
-    pub(super) completed: TaskId,
+    pub(super) completed_watermark: TaskId,
     /// Whether a scan has skipped quarantined tasks.
-    pub(super) has_passed_over: bool,
+    pub(super) has_skipped_quarantined: bool,
 }
 
-impl Seeder {
+impl ResyncSession {
     /// The namespaces whose resync is not complete.
     fn namespaces(&self) -> impl Iterator<Item = NamespaceId> + '_ {
-        let owed = self.owes.iter().map(|(_, progress)| progress.namespace);
-        self.asked.keys().copied().chain(self.walk.as_ref().map(|walk| walk.namespace)).chain(owed)
+        let unannounced = self.unannounced_pages.iter().map(|(_, progress)| progress.namespace);
+        self.requests.keys().copied().chain(self.scan.as_ref().map(|scan| scan.namespace)).chain(unannounced)
     }
 
     /// Whether the peer has everything that it requested, given that it has acknowledged up to `acked`.
-    fn is_through(&self, acked: TaskId) -> bool {
-        self.namespaces().next().is_none() && self.completed <= acked.next()
+    fn is_complete(&self, acked: TaskId) -> bool {
+        self.namespaces().next().is_none() && self.completed_watermark <= acked.next()
     }
 
     /// Abandons the read in flight after the shard was lost.
-    fn forget_read(&mut self) {
-        if let Some(walk) = &mut self.walk {
-            walk.loading = None;
+    fn abandon_read(&mut self) {
+        if let Some(scan) = &mut self.scan {
+            scan.loading = None;
         }
     }
 }
 
 /// A run that cannot be read.
 #[derive(Debug, Default)]
-pub(super) struct Unread {
+pub(super) struct UnreadableRun {
     /// The number of failed reads.
-    pub(super) tries: u32,
+    pub(super) attempts: u32,
     /// When the run is retried; `None` if the retry is already parked at its workflow.
-    pub(super) again: Option<Timestamp>,
+    pub(super) retry_at: Option<Timestamp>,
 }
 
 /// A paged scan over the runs of a namespace.
 #[derive(Debug)]
-pub(super) struct Walk {
+pub(super) struct ResyncScan {
     pub(super) namespace: NamespaceId,
     /// The number of the request that the scan serves.
-    pub(super) question: u64,
+    pub(super) request_number: u64,
     /// The last run of the current page.
-    pub(super) after: Option<Place>,
+    pub(super) cursor: Option<ResyncCursor>,
     /// Progress through the removed runs, which are sent first. `None` once all have been sent.
-    pub(super) removed: Option<Removed>,
+    pub(super) removals: Option<RemovalProgress>,
     /// Whether the current page is the last.
-    pub(super) is_last: bool,
+    pub(super) is_last_page: bool,
     /// The read of the next page, while it is in flight.
     pub(super) loading: Option<LoadId>,
     /// Runs of the page whose tasks are not written yet.
-    pub(super) writing: BTreeSet<RunKey>,
+    pub(super) pending_runs: BTreeSet<RunKey>,
     /// Runs that were being written when the scan started. They may appear on no page, and their writes may have no
     /// tasks for the peer.
-    pub(super) unlisted: Vec<RunKey>,
+    pub(super) in_flight_runs: Vec<RunKey>,
     /// The page has been sent once all tasks with lower ids have.
-    pub(super) mark: Option<TaskId>,
+    pub(super) watermark: Option<TaskId>,
 }
 
-impl Walk {
-    pub(super) fn new(question: Question, unlisted: Vec<RunKey>) -> Self {
+impl ResyncScan {
+    pub(super) fn new(request: ResyncRequest, in_flight_runs: Vec<RunKey>) -> Self {
         Self {
-            namespace: question.namespace,
-            question: question.number,
+            namespace: request.namespace,
+            request_number: request.number,
             // A peer that resumes from an earlier position already has the removals.
-            removed: question.after.is_none().then(Removed::default),
-            after: question.after,
-            is_last: false,
+            removals: request.after.is_none().then(RemovalProgress::default),
+            cursor: request.after,
+            is_last_page: false,
             loading: None,
-            writing: BTreeSet::new(),
-            unlisted,
-            mark: None,
+            pending_runs: BTreeSet::new(),
+            in_flight_runs,
+            watermark: None,
         }
     }
 
     /// Whether a page is being read or written.
     pub(super) fn is_busy(&self) -> bool {
-        let is_writing_removed = self.removed.as_ref().is_some_and(|removed| removed.is_writing);
-        self.loading.is_some() || !self.writing.is_empty() || is_writing_removed
+        let is_writing_removed = self.removals.as_ref().is_some_and(|removed| removed.is_writing);
+        self.loading.is_some() || !self.pending_runs.is_empty() || is_writing_removed
     }
 
     /// Whether the current page has been sent in full.
-    pub(super) fn is_told(&self, sent: TaskId) -> bool {
-        self.mark.is_none_or(|mark| mark.0 <= sent.0.saturating_add(1))
+    pub(super) fn is_page_sent(&self, sent: TaskId) -> bool {
+        self.watermark.is_none_or(|watermark| watermark.0 <= sent.0.saturating_add(1))
     }
 }
 
 /// A scan's progress through the removed runs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Removed {
-    pub(super) after: Option<Place>,
+pub(crate) struct RemovalProgress {
+    pub(super) cursor: Option<ResyncCursor>,
     /// Whether the next page of removals is being written.
     pub(super) is_writing: bool,
 }
 
 /// Converts a completed page to its wire form.
-fn seeded(progress: Progress) -> Seeded {
+fn progress_to_wire(progress: ResyncProgress) -> Seeded {
     Seeded {
         namespace_id: progress.namespace.to_string(),
         workflow_id: progress.after.as_ref().map(|(workflow, _)| workflow.as_str().into()).unwrap_or_default(),
         run_id: progress.after.map(|(_, run)| run.to_string()).unwrap_or_default(),
         is_complete: progress.is_complete,
-        question: progress.question,
+        question: progress.request_number,
     }
 }

@@ -17,10 +17,10 @@ use crate::{
     io::{BacklogTask, Frame, Load, LoadId, Loaded, Output, Report, StreamEvent, StreamKey},
     shard::{
         Shard,
-        storage::Wanted,
-        timers::{RECORD_AFTER, RETRY, Timer},
+        storage::ReadPurpose,
+        timers::{RECORD_WRITE_DELAY, RETRY_DELAY, Timer},
     },
-    stream::{Source, lanes, outgoing, source::WINDOW},
+    stream::{Source, lanes, outgoing, source::WINDOW_TASKS},
     time::Timestamp,
     version::{FailoverVersion, Feature},
 };
@@ -32,8 +32,8 @@ impl Shard {
             StreamEvent::Opened => self.open_source(now, key),
             StreamEvent::Closed => {
                 if let Some(source) = self.sender.sources.get_mut(&key) {
-                    source.close(self.storage.drawn_end());
-                    self.timers.set_if_unset(Timer::Record, now + RECORD_AFTER);
+                    source.close(self.storage.next_task_id());
+                    self.timers.set_if_unset(Timer::Record, now + RECORD_WRITE_DELAY);
                 }
             }
             StreamEvent::Frame(frame) => {
@@ -45,87 +45,88 @@ impl Shard {
     }
 
     fn open_source(&mut self, now: Timestamp, key: StreamKey) {
-        let end = self.storage.drawn_end();
-        let elsewhere: Vec<(NamespaceId, FailoverVersion)> = self
+        let end = self.storage.next_task_id();
+        let active_elsewhere: Vec<(NamespaceId, FailoverVersion)> = self
             .namespaces
             .values()
             // Includes namespaces that this cluster has left: it may rejoin before the next failover.
             .filter(|namespace| !namespace.is_active_in(self.topology.current()))
-            .filter(|namespace| !self.failover.is_settling(namespace.id))
+            .filter(|namespace| !self.failover.is_quiescing(namespace.id))
             .map(|namespace| (namespace.id, namespace.failover_version))
             .collect();
         // A peer that has never connected starts from the beginning: no task that it may need has been deleted.
         let source = self.sender.sources.entry(key).or_insert_with(|| Source::new(key, TaskId(0)));
         source.open(now);
-        source.owes_settled = elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
+        source.unannounced_quiesced = active_elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
         // The peer repeats its resync requests.
-        self.sender.seeders.forget(key);
-        self.remind_of_rejoined();
-        self.pump(key);
-        self.look_at_handovers();
+        self.sender.resyncs.remove(key);
+        self.remind_rejoined_peers();
+        self.send_to_peer(key);
+        self.check_handovers();
     }
 
     fn on_ack(&mut self, now: Timestamp, key: StreamKey, state: wire::SyncReplicationState) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let extension = state.meridian;
         let done = extension.as_ref().map(|ours| ours.done_tasks);
-        let held = TaskId(extension.as_ref().map_or(0, |ours| ours.held_task_id));
-        if core::mem::replace(&mut source.held, held) != held {
+        let first_quarantined = TaskId(extension.as_ref().map_or(0, |ours| ours.held_task_id));
+        if core::mem::replace(&mut source.first_quarantined, first_quarantined) != first_quarantined {
             self.timers.set(Timer::Record, now);
         }
-        source.held_of = extension.as_ref().map(|ours| {
+        source.quarantined_namespaces = extension.as_ref().map(|ours| {
             let namespaces = ours.held_namespace_ids.iter();
             namespaces.filter_map(|namespace| NamespaceId::parse(namespace).ok()).collect()
         });
         // A Temporal cluster announces no features, and supports all of them.
-        let features = extension.as_ref().map_or(Feature::ALL.into(), |ours| Feature::of_numbers(&ours.features));
+        let features = extension.as_ref().map_or(Feature::ALL.into(), |ours| Feature::from_numbers(&ours.features));
         if source.features.as_ref() != Some(&features) {
             source.features = Some(features);
             self.timers.set(Timer::Record, now);
-            self.sender.note_features();
+            self.sender.update_peer_features();
         }
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         if source.on_ack(now, TaskId(state.inclusive_low_watermark), done) {
-            self.timers.set_if_unset(Timer::Record, now + RECORD_AFTER);
-            if let Some(least) = self.replicated(now) {
-                self.sender.queue.release(least);
+            self.timers.set_if_unset(Timer::Record, now + RECORD_WRITE_DELAY);
+            if let Some(last_deletable) = self.truncation_point(now) {
+                self.sender.queue.evict_through(last_deletable);
             }
         }
         if let Some(extension) = extension {
-            self.on_wanted(now, key, extension.wanted);
-            self.note_resent(now, key);
+            self.on_resync_requested(now, key, extension.wanted);
+            self.check_resync_acked(now, key);
         }
-        self.pump(key);
-        self.look_at_handovers();
+        self.send_to_peer(key);
+        self.check_handovers();
     }
 
     /// Sends the readable tasks to every peer: immediately after an idle period, otherwise at the next tick of an
     /// interval that all shards share, so that writes are batched. While a failover or handover is waiting for a peer,
     /// tasks are always sent immediately.
-    pub(in crate::shard) fn pump_soon(&mut self, now: Timestamp) {
-        let beat = Timestamp(now.0 - now.0.rem_euclid(BEAT));
-        let owes_settled = self.sender.sources.values().any(|source| source.is_open && !source.owes_settled.is_empty());
-        let is_urgent = owes_settled || self.failover.is_urgent();
-        if beat == self.sender.pumped && !is_urgent {
-            self.timers.set_if_unset(Timer::Send, Timestamp(beat.0 + BEAT));
+    pub(in crate::shard) fn schedule_send(&mut self, now: Timestamp) {
+        let tick = Timestamp(now.0 - now.0.rem_euclid(SEND_INTERVAL_NANOS));
+        let has_announcements =
+            self.sender.sources.values().any(|source| source.is_open && !source.unannounced_quiesced.is_empty());
+        let is_urgent = has_announcements || self.failover.is_urgent();
+        if tick == self.sender.last_send_tick && !is_urgent {
+            self.timers.set_if_unset(Timer::Send, Timestamp(tick.0 + SEND_INTERVAL_NANOS));
         } else {
-            self.sender.pumped = beat;
+            self.sender.last_send_tick = tick;
             self.timers.clear(Timer::Send);
-            self.pump_all();
+            self.send_to_all_peers();
         }
     }
 
     /// Sends the readable tasks to every peer.
-    pub(in crate::shard) fn pump_all(&mut self) {
+    pub(in crate::shard) fn send_to_all_peers(&mut self) {
         let open: Vec<StreamKey> =
             self.sender.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
         for key in open {
-            self.pump(key);
+            self.send_to_peer(key);
         }
-        self.look_at_handovers();
+        self.check_handovers();
     }
 
-    fn pump(&mut self, key: StreamKey) {
+    fn send_to_peer(&mut self, key: StreamKey) {
         if !self.is_ready() {
             return;
         }
@@ -144,50 +145,57 @@ impl Shard {
                 self.send_gap(key, end);
                 continue;
             }
-            self.look_on(key, end);
+            self.fill_lanes(key, end);
             if !self.send_frame(key, end) {
                 break;
             }
         }
-        self.report_settled(key);
-        self.walk_on(key);
+        self.send_announcements(key);
+        self.advance_resync(key);
     }
 
     /// Adds the readable rows that have not been scanned to the lanes, up to their capacity, and refills lanes with the
     /// rows that did not fit earlier. Rows that are not in memory are read from the store.
-    fn look_on(&mut self, key: StreamKey, end: TaskId) {
+    fn fill_lanes(&mut self, key: StreamKey, end: TaskId) {
         while let Some(source) = self.sender.sources.get(&key).filter(|source| !source.is_reading()) {
-            let (after, again) = match source.lanes.starving() {
+            let (after, refill) = match source.lanes.needs_refill() {
                 Some((lane, after)) => (after, Some(lane)),
-                None if source.lanes.scanned().next() < end && source.lanes.has_room() => {
+                None if source.lanes.scanned().next() < end && source.lanes.has_capacity() => {
                     (source.lanes.scanned(), None)
                 }
                 None => return,
             };
-            let Some(rows) = self.sender.queue.after(after, end) else {
-                let id = self.storage.read(Wanted::Backlog(key), Load::Backlog { after, limit: FRAME_TASKS });
+            let Some(rows) = self.sender.queue.cached_range(after, end) else {
+                let id =
+                    self.storage.begin_read(ReadPurpose::Backlog(key), Load::Backlog { after, limit: MAX_FRAME_TASKS });
                 if let Some(source) = self.sender.sources.get_mut(&key) {
-                    source.begin_read(id, end, again);
+                    source.begin_read(id, end, refill);
                 }
                 return;
             };
-            let rows: Vec<BacklogTask> = rows.take(LOOK).cloned().collect();
-            let is_all = rows.len() < LOOK;
-            self.look_at(key, rows, is_all.then_some(end), again);
+            let rows: Vec<BacklogTask> = rows.take(SCAN_BATCH_SIZE).cloned().collect();
+            let is_exhaustive = rows.len() < SCAN_BATCH_SIZE;
+            self.add_to_lanes(key, rows, is_exhaustive.then_some(end), refill);
         }
     }
 
     /// Adds rows to the lanes: either the rows that follow the scanned ones, or those that refill one lane. If `end` is
     /// given, these are all the rows below it.
-    fn look_at(&mut self, key: StreamKey, rows: Vec<BacklogTask>, end: Option<TaskId>, again: Option<lanes::Key>) {
+    fn add_to_lanes(
+        &mut self,
+        key: StreamKey,
+        rows: Vec<BacklogTask>,
+        end: Option<TaskId>,
+        refill: Option<lanes::LaneKey>,
+    ) {
         let Some(last) = end.map(|end| TaskId(end.0 - 1)).or(rows.last().map(|row| row.task.key.id)) else { return };
-        let rows: Vec<BacklogTask> = rows.into_iter().filter(|row| self.concerns(key, row)).collect();
+        let rows: Vec<BacklogTask> = rows.into_iter().filter(|row| self.is_for_stream(key, row)).collect();
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
-        match again {
+        match refill {
             Some(lane) => source.lanes.refill(lane, rows, last),
             None => {
-                let in_turns = source.takes_turns();
-                rows.into_iter().for_each(|row| source.lanes.add(row, in_turns));
+                let is_round_robin = source.accepts_out_of_order();
+                rows.into_iter().for_each(|row| source.lanes.add(row, is_round_robin));
                 source.lanes.skip_to(last);
             }
         }
@@ -204,8 +212,8 @@ impl Shard {
             meridian: Some(StreamExtension { gap: true, ..StreamExtension::default() }),
             ..wire::WorkflowReplicationMessages::default()
         };
-        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
-        self.report(Report::GapTold { to: key.cluster, is_new });
+        self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        self.report(Report::GapAnnounced { to: key.cluster, is_new });
     }
 
     /// Announces to a peer which namespaces it has rejoined.
@@ -216,18 +224,18 @@ impl Shard {
             meridian: Some(StreamExtension { rejoined_namespace_ids: rejoined, ..StreamExtension::default() }),
             ..wire::WorkflowReplicationMessages::default()
         };
-        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
     }
 
     /// Sends the next frame, filled round-robin from the namespaces' lanes. Returns whether there was anything to send.
     fn send_frame(&mut self, key: StreamKey, end: TaskId) -> bool {
         let Some(source) = self.sender.sources.get_mut(&key) else { return false };
         let (mut tasks, mut bytes, mut count) = (Vec::new(), 0, 0);
-        while bytes < FRAME_BYTES && count < FRAME_TASKS {
+        while bytes < MAX_FRAME_BYTES && count < MAX_FRAME_TASKS {
             let Some(row) = source.lanes.take_next() else { break };
             bytes += row.events.iter().map(bytes::Bytes::len).sum::<usize>();
             count += 1;
-            tasks.extend(outgoing::to_wire(&row, self.tombstones.instead(&row.task.run, key.cluster)));
+            tasks.extend(outgoing::to_wire(&row, self.tombstones.removal_to_send(&row.task.run, key.cluster)));
         }
         let sizes = tasks.iter().map(|task| (TaskId(task.source_task_id), prost::Message::encoded_len(task)));
         source.on_sent(sizes);
@@ -237,19 +245,19 @@ impl Shard {
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: (source.sent.0 + 1).min(end.0),
             replication_tasks: tasks,
-            meridian: self.life.map(|life| StreamExtension {
-                life: bytes::Bytes::copy_from_slice(life.as_bytes()),
+            meridian: self.store_incarnation.map(|store_incarnation| StreamExtension {
+                life: bytes::Bytes::copy_from_slice(store_incarnation.as_bytes()),
                 ..StreamExtension::default()
             }),
             ..wire::WorkflowReplicationMessages::default()
         };
-        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
         true
     }
 
     /// Whether a row belongs to a workflow of the peer shard, in a namespace that the peer has. Rows of an unknown
     /// namespace are sent: a duplicate is better than a loss.
-    pub(super) fn concerns(&self, key: StreamKey, row: &BacklogTask) -> bool {
+    pub(super) fn is_for_stream(&self, key: StreamKey, row: &BacklogTask) -> bool {
         let workflow = &row.task.run.workflow;
         if !row.task.is_for(key.cluster) {
             return false;
@@ -257,60 +265,61 @@ impl Shard {
         let namespace = self.namespaces.get(&workflow.namespace);
         let name = self.topology.name_of(key.cluster);
         namespace.zip(name).is_none_or(|(namespace, name)| namespace.is_on(name))
-            && self.topology.is_way_of(workflow, key.cluster, key.cluster, key.shard)
+            && self.topology.is_stream_for(workflow, key.cluster, key.cluster, key.shard)
     }
 
     /// Announces to a peer which namespaces have quiesced here, and which resync pages are complete, once all earlier
     /// tasks have been sent.
-    fn report_settled(&mut self, key: StreamKey) {
+    fn send_announcements(&mut self, key: StreamKey) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let sent = source.sent;
         let is_due = |watermark: TaskId| watermark.0 <= sent.0 + 1;
-        let (due, later) = source.owes_settled.drain(..).partition(|(watermark, _, _)| is_due(*watermark));
-        source.owes_settled = later;
+        let (due, later) = source.unannounced_quiesced.drain(..).partition(|(watermark, _, _)| is_due(*watermark));
+        source.unannounced_quiesced = later;
         let due: Vec<(TaskId, NamespaceId, FailoverVersion)> = due;
-        let seeded = self.sender.seeders.take_told(key, sent);
-        if due.is_empty() && seeded.is_empty() {
+        let resync_pages = self.sender.resyncs.take_sent_pages(key, sent);
+        if due.is_empty() && resync_pages.is_empty() {
             return;
         }
-        let settled = due.into_iter().map(|(_, namespace, version)| Settled {
+        let quiesced = due.into_iter().map(|(_, namespace, version)| Settled {
             namespace_id: namespace.to_string(),
             failover_version: version.0,
         });
-        let extension = StreamExtension { settled: settled.collect(), seeded, ..StreamExtension::default() };
+        let extension =
+            StreamExtension { settled: quiesced.collect(), seeded: resync_pages, ..StreamExtension::default() };
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: sent.0 + 1,
             meridian: Some(extension),
             ..wire::WorkflowReplicationMessages::default()
         };
-        self.storage.say(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
     }
 
     /// Handles older tasks that were read from the store for a peer.
     pub(in crate::shard) fn on_backlog_loaded(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
-        let Some((end, again)) = source.end_read(id) else { return };
+        let Some((end, refill)) = source.end_read(id) else { return };
         let end = if planted(Defect::BacklogIsTrustedTooFar) { self.storage.readable_end() } else { end };
         let Loaded::Backlog(mut rows) = loaded else {
-            self.timers.set_if_unset(Timer::Send, now + RETRY);
+            self.timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
             return;
         };
-        let is_all = rows.len() < FRAME_TASKS;
+        let is_exhaustive = rows.len() < MAX_FRAME_TASKS;
         rows.retain(|row| row.task.key.id < end);
-        self.look_at(key, rows, is_all.then_some(end), again);
-        self.pump(key);
-        self.look_at_handovers();
+        self.add_to_lanes(key, rows, is_exhaustive.then_some(end), refill);
+        self.send_to_peer(key);
+        self.check_handovers();
     }
 }
 
 /// The maximum number of tasks per frame and per backlog read.
-const FRAME_TASKS: usize = 128;
+const MAX_FRAME_TASKS: usize = 128;
 /// The number of in-memory tasks that are scanned at a time.
-const LOOK: usize = 512;
+const SCAN_BATCH_SIZE: usize = 512;
 /// A frame is closed when its events reach this size, which is well below the message size limit.
-const FRAME_BYTES: usize = 1 << 20;
+const MAX_FRAME_BYTES: usize = 1 << 20;
 /// The interval at which replication tasks are sent, in nanoseconds. Sending one write costs about as much as sending
 /// ten, and the latency to a peer is about this long anyway.
-const BEAT: i64 = 40_000_000;
+const SEND_INTERVAL_NANOS: i64 = 40_000_000;
 
-const _: () = assert!(FRAME_TASKS <= WINDOW, "a frame fits the window");
+const _: () = assert!(MAX_FRAME_TASKS <= WINDOW_TASKS, "a frame fits the window");

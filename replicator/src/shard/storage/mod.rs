@@ -10,7 +10,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{RangeId, RunId, ShardId, TaskId, WorkflowKey},
     io::{Failure, Load, LoadId, Output, RequestId, StreamKey, Transaction, TransactionId},
-    shard::in_flight::InFlight,
+    shard::in_flight::InFlightWrite,
     task::Category,
     workflow::transaction::draft::TaskIds,
 };
@@ -20,9 +20,9 @@ use crate::{
 pub(crate) struct Storage {
     shard: ShardId,
     ownership: Ownership,
-    writes: BTreeMap<TransactionId, InFlight>,
+    writes: BTreeMap<TransactionId, InFlightWrite>,
     /// The reads in flight, except the one that acquires the shard.
-    reads: BTreeMap<LoadId, Wanted>,
+    reads: BTreeMap<LoadId, ReadPurpose>,
     outbox: Outbox<Output>,
     /// The last id assigned to a read or write.
     last_id: u64,
@@ -45,17 +45,17 @@ impl Storage {
     // Ownership
 
     /// Starts acquiring the shard. The result of the read carries its range and its record.
-    pub(crate) fn acquire(&mut self, leaps: bool) {
+    pub(crate) fn acquire(&mut self, skip_ahead: bool) {
         let load = LoadId(self.next_id());
-        self.ownership = Ownership::Acquiring { load, leaps };
-        self.say(Output::Load(load, Load::AcquireShard { leaps }));
+        self.ownership = Ownership::Acquiring { load, skip_ahead };
+        self.emit(Output::Load(load, Load::AcquireShard { skip_ahead }));
     }
 
     /// If this is the read that acquires the shard, returns whether it skips ahead to a range far above all earlier
     /// ones.
-    pub(crate) fn was_to_acquire(&self, id: LoadId) -> Option<bool> {
+    pub(crate) fn pending_acquire(&self, id: LoadId) -> Option<bool> {
         match self.ownership {
-            Ownership::Acquiring { load, leaps } if load == id => Some(leaps),
+            Ownership::Acquiring { load, skip_ahead } if load == id => Some(skip_ahead),
             _ => None,
         }
     }
@@ -66,8 +66,8 @@ impl Storage {
     }
 
     /// Starts releasing the shard to another host.
-    pub(crate) fn leave(&mut self) {
-        self.ownership.leave();
+    pub(crate) fn begin_release(&mut self) {
+        self.ownership.begin_release();
     }
 
     /// Drops ownership because the shard's state could not be loaded. The shard must be acquired again.
@@ -81,12 +81,12 @@ impl Storage {
     }
 
     /// Whether the shard is owned and is not being released.
-    pub(crate) fn is_kept(&self) -> bool {
-        matches!(self.ownership, Ownership::Owned { is_leaving: false, .. })
+    pub(crate) fn is_retained(&self) -> bool {
+        matches!(self.ownership, Ownership::Owned { is_releasing: false, .. })
     }
 
     /// Whether the range is nearly exhausted, and no write is in flight that renewing it could fence.
-    pub(crate) fn is_exhausted(&self) -> bool {
+    pub(crate) fn needs_new_range(&self) -> bool {
         self.ownership.is_exhausted() && self.writes.is_empty()
     }
 
@@ -99,7 +99,7 @@ impl Storage {
     }
 
     /// The task id allocator, if the shard is owned.
-    pub(crate) fn ids(&mut self) -> Option<&mut TaskIds> {
+    pub(crate) fn task_ids(&mut self) -> Option<&mut TaskIds> {
         match &mut self.ownership {
             Ownership::Owned { ids, .. } => Some(ids),
             Ownership::None | Ownership::Acquiring { .. } => None,
@@ -107,7 +107,7 @@ impl Storage {
     }
 
     /// Every task id that has been allocated is lower than this, whether or not it is durable.
-    pub(crate) fn drawn_end(&self) -> TaskId {
+    pub(crate) fn next_task_id(&self) -> TaskId {
         match &self.ownership {
             Ownership::Owned { ids, .. } => ids.peek(),
             Ownership::None | Ownership::Acquiring { .. } => TaskId(0),
@@ -116,32 +116,36 @@ impl Storage {
 
     /// The exclusive read limit of the replication queue: every lower id is durable or was never written.
     pub(crate) fn readable_end(&self) -> TaskId {
-        let next = self.drawn_end();
+        let next = self.next_task_id();
         if planted(Defect::InFlightIsPassedOver) {
             return next;
         }
         // A write of only the shard record has no task ids. It neither lowers the limit nor raises it.
-        self.writes.values().map(|flight| flight.lowest).min().map_or(next, |lowest| lowest.min(next))
+        self.writes
+            .values()
+            .map(|in_flight| in_flight.min_task_id)
+            .min()
+            .map_or(next, |min_task_id| min_task_id.min(next))
     }
 
     // -----------------------------------------------------------------------------------------------------------------
     // Reads
 
     /// Starts a read.
-    pub(crate) fn read(&mut self, wanted: Wanted, load: Load) -> LoadId {
+    pub(crate) fn begin_read(&mut self, purpose: ReadPurpose, load: Load) -> LoadId {
         let id = LoadId(self.next_id());
-        self.reads.insert(id, wanted);
-        self.say(Output::Load(id, load));
+        self.reads.insert(id, purpose);
+        self.emit(Output::Load(id, load));
         id
     }
 
     /// Returns the purpose of a completed read, or `None` if the read was abandoned.
-    pub(crate) fn take_read(&mut self, id: LoadId) -> Option<Wanted> {
+    pub(crate) fn take_read(&mut self, id: LoadId) -> Option<ReadPurpose> {
         self.reads.remove(&id)
     }
 
     /// Abandons the reads in flight.
-    pub(crate) fn forget_reads(&mut self) {
+    pub(crate) fn abandon_reads(&mut self) {
         self.reads.clear();
     }
 
@@ -149,37 +153,37 @@ impl Storage {
     // Writes
 
     /// Returns an empty transaction, if the shard is owned.
-    pub(crate) fn transaction(&mut self) -> Option<Transaction> {
+    pub(crate) fn new_transaction(&mut self) -> Option<Transaction> {
         let range = self.range()?;
-        Some(Transaction::of(TransactionId(self.next_id()), self.shard, range))
+        Some(Transaction::new(TransactionId(self.next_id()), self.shard, range))
     }
 
     /// Starts a write, together with the effects that depend on its outcome.
-    pub(crate) fn write(&mut self, transaction: Transaction, flight: InFlight) -> TransactionId {
+    pub(crate) fn begin_write(&mut self, transaction: Transaction, in_flight: InFlightWrite) -> TransactionId {
         assert_eq!(Some(transaction.range), self.range(), "every write is fenced by the shard's current range id");
         let id = transaction.id;
-        self.writes.insert(id, flight);
+        self.writes.insert(id, in_flight);
         self.outbox.begin(id, Output::Commit(Box::new(transaction)));
         id
     }
 
     /// The writes in flight.
-    pub(crate) fn writes(&self) -> impl Iterator<Item = &InFlight> {
+    pub(crate) fn writes_in_flight(&self) -> impl Iterator<Item = &InFlightWrite> {
         self.writes.values()
     }
 
     /// Takes a write whose outcome has arrived. Returns `None` if it was abandoned earlier.
-    pub(crate) fn take_write(&mut self, id: TransactionId) -> Option<InFlight> {
+    pub(crate) fn take_write(&mut self, id: TransactionId) -> Option<InFlightWrite> {
         self.writes.remove(&id)
     }
 
     /// Puts back a write whose outcome is inconclusive. It counts as in flight until all writes are abandoned.
-    pub(crate) fn put_back(&mut self, id: TransactionId, flight: InFlight) {
-        self.writes.insert(id, flight);
+    pub(crate) fn put_back_write(&mut self, id: TransactionId, in_flight: InFlightWrite) {
+        self.writes.insert(id, in_flight);
     }
 
     /// Abandons and returns all writes in flight.
-    pub(crate) fn take_writes(&mut self) -> BTreeMap<TransactionId, InFlight> {
+    pub(crate) fn take_writes(&mut self) -> BTreeMap<TransactionId, InFlightWrite> {
         core::mem::take(&mut self.writes)
     }
 
@@ -190,26 +194,26 @@ impl Storage {
 
     /// Returns the outputs that waited for a write that failed or has an unknown outcome. They must not be emitted as
     /// they are.
-    pub(crate) fn on_rejected(&mut self, id: TransactionId) -> Vec<Output> {
-        self.outbox.on_rejected(id)
+    pub(crate) fn on_write_failed(&mut self, id: TransactionId) -> Vec<Output> {
+        self.outbox.on_write_failed(id)
     }
 
     // -----------------------------------------------------------------------------------------------------------------
     // Outputs
 
     /// Emits an output immediately.
-    pub(crate) fn say(&mut self, output: Output) {
+    pub(crate) fn emit(&mut self, output: Output) {
         self.outbox.push(output);
     }
 
     /// Emits an output once the write is durable.
-    pub(crate) fn say_after(&mut self, id: TransactionId, output: Output) {
+    pub(crate) fn emit_after_commit(&mut self, id: TransactionId, output: Output) {
         self.outbox.push_after(id, output);
     }
 
     /// Replies to a request with an error, immediately.
-    pub(crate) fn refuse(&mut self, id: RequestId, failure: Failure) {
-        self.say(Output::Reply(id, Box::new(Err(failure))));
+    pub(crate) fn fail_request(&mut self, id: RequestId, failure: Failure) {
+        self.emit(Output::Reply(id, Box::new(Err(failure))));
     }
 
     /// The next output for the driver.
@@ -225,7 +229,7 @@ impl Storage {
 
 /// The purpose of a read.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Wanted {
+pub(crate) enum ReadPurpose {
     /// The workflow of a slot.
     Slot(WorkflowKey),
     /// A queue, read in pages after a restart.

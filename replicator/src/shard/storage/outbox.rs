@@ -56,7 +56,7 @@ impl<O> Outbox<O> {
     }
 
     /// Returns the outputs behind `id`, which did not commit. They must not be emitted as they are.
-    pub(super) fn on_rejected(&mut self, id: TransactionId) -> Vec<O> {
+    pub(super) fn on_write_failed(&mut self, id: TransactionId) -> Vec<O> {
         self.held.remove(&id).expect("transaction in flight")
     }
 
@@ -94,7 +94,7 @@ mod tests {
         outbox.begin(T1, "commit 1");
         outbox.push_after(T1, "reply 1");
         outbox.poll();
-        assert_eq!(outbox.on_rejected(T1), ["reply 1"]);
+        assert_eq!(outbox.on_write_failed(T1), ["reply 1"]);
         assert_eq!(drain(&mut outbox), Vec::<&str>::new());
     }
 

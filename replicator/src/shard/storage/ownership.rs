@@ -12,7 +12,7 @@ pub(super) enum Ownership {
         /// The read that acquires the shard.
         load: LoadId,
         /// Whether the range must be far above all earlier ones.
-        leaps: bool,
+        skip_ahead: bool,
     },
     /// Owned under this range, which fences every write.
     Owned {
@@ -21,7 +21,7 @@ pub(super) enum Ownership {
         /// Ids for events and tasks.
         ids: TaskIds,
         /// Whether the shard is being released to another host, so that nothing more is decided.
-        is_leaving: bool,
+        is_releasing: bool,
     },
 }
 
@@ -29,13 +29,13 @@ impl Ownership {
     /// Records that the shard was acquired under `range`.
     pub(super) fn become_owned(&mut self, range: RangeId) {
         assert!(matches!(self, Self::Acquiring { .. }), "a shard is acquired before it is owned");
-        *self = Self::Owned { range, ids: TaskIds::of_range(range), is_leaving: false };
+        *self = Self::Owned { range, ids: TaskIds::for_range(range), is_releasing: false };
     }
 
     /// Starts releasing the shard to another host.
-    pub(super) fn leave(&mut self) {
+    pub(super) fn begin_release(&mut self) {
         match self {
-            Self::Owned { is_leaving, .. } => *is_leaving = true,
+            Self::Owned { is_releasing, .. } => *is_releasing = true,
             Self::None | Self::Acquiring { .. } => *self = Self::None,
         }
     }
@@ -43,15 +43,15 @@ impl Ownership {
     /// Whether decisions may be made: the shard is owned, is not being released, and has enough ids left for the
     /// largest transaction.
     pub(super) fn is_owned(&self) -> bool {
-        matches!(self, Self::Owned { ids, is_leaving: false, .. } if ids.left() > RESERVE)
+        matches!(self, Self::Owned { ids, is_releasing: false, .. } if ids.remaining() > TASK_ID_RESERVE)
     }
 
     /// Whether the range is nearly used up, so that a new one is needed.
     pub(super) fn is_exhausted(&self) -> bool {
-        matches!(self, Self::Owned { ids, is_leaving: false, .. } if ids.left() <= RESERVE)
+        matches!(self, Self::Owned { ids, is_releasing: false, .. } if ids.remaining() <= TASK_ID_RESERVE)
     }
 }
 
 /// More ids than one transaction allocates: a completed workflow task may record 2,000 events and schedule as many
 /// tasks.
-const RESERVE: i64 = 1 << 16;
+const TASK_ID_RESERVE: i64 = 1 << 16;

@@ -13,11 +13,11 @@ use proto::temporal::api::{
     workflowservice::v1 as api,
 };
 
-use super::world::{A, B, World, command, done, go_on, signal_call, workflow};
+use super::world::{A, B, World, command, continue_as_new, done, signal_call, workflow};
 use crate::{
     ids::{RunKey, WorkflowKey},
-    io::{Answer, Call, CallId, Failure, Request, Response},
-    workflow::{MutableState, external::errand},
+    io::{Call, CallId, CallOutcome, Failure, Request, Response},
+    workflow::{MutableState, external::external_request},
 };
 
 fn child_key() -> WorkflowKey {
@@ -63,25 +63,25 @@ fn work_on(world: &mut World, cluster: usize, workflow: &WorkflowKey, commands: 
     };
     let call = Call::StartWorkflowTask { scheduled, request_id: "child poll".into(), poll: poll.into() };
     let run = Some(state.run.run);
-    let asked = world.ask(cluster, Request { workflow: workflow.clone(), run, call });
-    let Some(Ok(Response::WorkflowTask(task))) = world.reply(cluster, asked) else { panic!("no task") };
+    let request_id = world.send(cluster, Request { workflow: workflow.clone(), run, call });
+    let Some(Ok(Response::WorkflowTask(task))) = world.reply(cluster, request_id) else { panic!("no task") };
     let completion = api::RespondWorkflowTaskCompletedRequest { commands, ..Default::default() };
     let call = Call::CompleteWorkflowTask(task.claim, completion.into());
-    let asked = world.ask(cluster, Request { workflow: workflow.clone(), run, call });
-    world.reply(cluster, asked).expect("it is answered").expect("the completion is taken");
+    let request_id = world.send(cluster, Request { workflow: workflow.clone(), run, call });
+    world.reply(cluster, request_id).expect("it is answered").expect("the completion is taken");
 }
 
 /// The parent's history events that concern other workflows.
-fn news(world: &World, cluster: usize) -> String {
+fn external_events(world: &World, cluster: usize) -> String {
     let run = world.current(cluster).expect("a run").run.run;
-    let is_news = |word: &&str| ["Child", "External"].iter().any(|part| word.contains(part));
-    let story = world.story(cluster, run);
-    let words = story.split(' ').filter(is_news).map(|word| word.split_once(':').map_or(word, |(_, name)| name));
+    let is_external = |word: &&str| ["Child", "External"].iter().any(|part| word.contains(part));
+    let history = world.story(cluster, run);
+    let words = history.split(' ').filter(is_external).map(|word| word.split_once(':').map_or(word, |(_, name)| name));
     words.collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_parent_hears_of_its_child_once_and_in_every_cluster() {
+fn a_parent_records_its_childs_events_once_in_every_cluster() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Terminate), signal_child("go")]);
@@ -89,48 +89,48 @@ fn a_parent_hears_of_its_child_once_and_in_every_cluster() {
     assert_eq!(current(&world, A, &child_key()).map(|child| child.signals.count), Some(1));
     work_on(&mut world, A, &child_key(), vec![done()]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     let expected = "StartChildWorkflowExecutionInitiated SignalExternalWorkflowExecutionInitiated \
                     ChildWorkflowExecutionStarted ExternalWorkflowExecutionSignaled ChildWorkflowExecutionCompleted";
-    assert_eq!([news(&world, A), news(&world, B)], [expected, expected]);
-    assert!(world.current(A).is_some_and(|parent| parent.ties.table.is_empty()));
-    assert!(current(&world, A, &child_key()).is_some_and(|child| child.ties.table.is_empty()));
+    assert_eq!([external_events(&world, A), external_events(&world, B)], [expected, expected]);
+    assert!(world.current(A).is_some_and(|parent| parent.pending_externals.table.is_empty()));
+    assert!(current(&world, A, &child_key()).is_some_and(|child| child.pending_externals.table.is_empty()));
 }
 
 /// The child was started and signalled, and the parent's cluster crashes before it receives the responses. After the
 /// restart, or in another cluster, the parent retries.
 #[test]
-fn a_call_whose_answer_was_lost_counts_once() {
-    for moves in [false, true] {
+fn a_call_whose_response_was_lost_takes_effect_once() {
+    for fails_over in [false, true] {
         let mut world = World::new(2);
         world.start(A, 0);
-        world.clusters[A].loses_answers = true;
+        world.clusters[A].drops_responses = true;
         world.work(A, vec![start_child(ParentClosePolicy::Terminate), signal_child("go")]);
         world.tick(100);
         let child = current(&world, A, &child_key()).expect("the child is there");
         world.deliver_all();
-        assert_eq!(news(&world, A).split(' ').count(), 2, "nothing is known of the calls");
-        world.clusters[A].loses_answers = false;
-        let active = if moves { B } else { A };
-        if moves {
+        assert_eq!(external_events(&world, A).split(' ').count(), 2, "nothing is known of the calls");
+        world.clusters[A].drops_responses = false;
+        let active = if fails_over { B } else { A };
+        if fails_over {
             world.failover(B, &[A, B]);
         } else {
             world.restart(A);
         }
         world.tick(1_000);
         let again = current(&world, active, &child_key()).expect("the child is there");
-        assert_eq!((again.run.run, again.signals.count), (child.run.run, 1), "moves: {moves}");
-        assert!(news(&world, active).contains("ChildWorkflowExecutionStarted"));
-        assert!(news(&world, active).contains("ExternalWorkflowExecutionSignaled"));
+        assert_eq!((again.run.run, again.signals.count), (child.run.run, 1), "moves: {fails_over}");
+        assert!(external_events(&world, active).contains("ChildWorkflowExecutionStarted"));
+        assert!(external_events(&world, active).contains("ExternalWorkflowExecutionSignaled"));
         world.deliver_all();
-        world.agree();
+        world.assert_converged();
     }
 }
 
 /// The parent closes or continues as new. Its child is handled according to the parent close policy.
 #[test]
-fn children_are_closed_with_their_parent_as_it_asked() {
-    for end in [done(), go_on()] {
+fn children_follow_the_parent_close_policy() {
+    for end in [done(), continue_as_new()] {
         for (policy, expected) in [
             (ParentClosePolicy::Terminate, (false, false)),
             (ParentClosePolicy::RequestCancel, (true, true)),
@@ -145,14 +145,14 @@ fn children_are_closed_with_their_parent_as_it_asked() {
             let child = current(&world, A, &child_key()).expect("the child is there");
             assert_eq!((child.is_open(), child.execution.cancel_requested.is_some()), expected, "{policy:?}");
             world.deliver_all();
-            world.agree();
+            world.assert_converged();
         }
     }
 }
 
 /// The parent is reset to a point after the child had started. The child has closed since, and does not close twice.
 #[test]
-fn a_reset_parent_hears_of_a_child_that_has_ended() {
+fn a_reset_parent_is_notified_of_a_child_that_has_closed() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Terminate)]);
@@ -162,16 +162,16 @@ fn a_reset_parent_hears_of_a_child_that_has_ended() {
     world.tick(100);
     let _ = world.reset(A, run, 9);
     world.tick(100);
-    assert!(news(&world, A).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
-    assert!(world.current(A).is_some_and(|parent| parent.ties.table.is_empty()));
+    assert!(external_events(&world, A).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
+    assert!(world.current(A).is_some_and(|parent| parent.pending_externals.table.is_empty()));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 /// The parent was terminated, and its child with it, or the child closed on its own afterwards. No parent run was open
 /// to be notified. Then the parent is reset to a point at which the child was running.
 #[test]
-fn a_reset_parent_hears_of_a_child_that_ended_after_it() {
+fn a_reset_parent_is_notified_of_a_child_that_closed_after_it() {
     use ParentClosePolicy::{Abandon, Terminate};
     for (policy, is_deleted, end) in
         [(Terminate, false, "Terminated"), (Abandon, false, "Completed"), (Abandon, true, "Terminated")]
@@ -187,24 +187,24 @@ fn a_reset_parent_hears_of_a_child_that_ended_after_it() {
             work_on(&mut world, A, &child_key(), vec![done()]);
         }
         if is_deleted {
-            let asked = world.ask(A, Request { workflow: child_key(), run: None, call: Call::Delete });
-            world.reply(A, asked).expect("it is answered").expect("the child is deleted");
+            let request_id = world.send(A, Request { workflow: child_key(), run: None, call: Call::Delete });
+            world.reply(A, request_id).expect("it is answered").expect("the child is deleted");
             world.tick(100);
         }
         let _ = world.reset(A, run, 9);
         world.tick(100);
         let end = format!("ChildWorkflowExecutionStarted ChildWorkflowExecution{end}");
-        assert!(news(&world, A).ends_with(&end), "{}", news(&world, A));
-        assert!(world.current(A).is_some_and(|parent| parent.ties.table.is_empty()));
-        assert!(current(&world, A, &child_key()).is_none_or(|child| child.ties.table.is_empty()));
+        assert!(external_events(&world, A).ends_with(&end), "{}", external_events(&world, A));
+        assert!(world.current(A).is_some_and(|parent| parent.pending_externals.table.is_empty()));
+        assert!(current(&world, A, &child_key()).is_none_or(|child| child.pending_externals.table.is_empty()));
         world.deliver_all();
-        world.agree();
+        world.assert_converged();
     }
 }
 
 /// The child is still running. It notifies the new run when it closes, and is called only once.
 #[test]
-fn a_reset_parent_hears_of_a_child_that_goes_on() {
+fn a_reset_parent_is_notified_by_a_child_that_is_still_running() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Abandon)]);
@@ -212,18 +212,18 @@ fn a_reset_parent_hears_of_a_child_that_goes_on() {
     world.work(A, vec![]);
     let _ = world.reset(A, run, 9);
     world.tick(100);
-    assert!(world.current(A).is_some_and(|parent| parent.ties.wanting().next().is_none()));
+    assert!(world.current(A).is_some_and(|parent| parent.pending_externals.needing_call().next().is_none()));
     work_on(&mut world, A, &child_key(), vec![done()]);
     world.tick(100);
-    assert!(news(&world, A).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
+    assert!(external_events(&world, A).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 /// A worker of the old active cluster holds the new run's workflow task. In the new active cluster, the child's
 /// notification must not wait for that task.
 #[test]
-fn a_reset_parent_hears_of_a_child_that_ends_in_another_cluster() {
+fn a_reset_parent_is_notified_of_a_child_that_closes_in_another_cluster() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Abandon)]);
@@ -235,14 +235,14 @@ fn a_reset_parent_hears_of_a_child_that_ends_in_another_cluster() {
     world.failover(B, &[A, B]);
     work_on(&mut world, B, &child_key(), vec![done()]);
     world.tick(100);
-    assert!(news(&world, B).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
+    assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 /// The child closed in a partitioned cluster, and its parent was notified there. That branch of the parent lost.
 #[test]
-fn a_parent_hears_of_a_child_whose_end_only_a_losing_branch_has() {
+fn a_parent_is_notified_of_a_close_that_only_a_losing_branch_has() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Terminate)]);
@@ -253,49 +253,49 @@ fn a_parent_hears_of_a_child_whose_end_only_a_losing_branch_has() {
     world.signal(B, "won");
     work_on(&mut world, A, &child_key(), vec![done()]);
     world.tick(100);
-    assert!(news(&world, A).ends_with("ChildWorkflowExecutionCompleted"), "{}", news(&world, A));
-    world.hear(&[A]);
+    assert!(external_events(&world, A).ends_with("ChildWorkflowExecutionCompleted"), "{}", external_events(&world, A));
+    world.deliver_namespace(&[A]);
     world.deliver_all();
     world.tick(100);
     world.deliver_all();
     world.tick(100);
-    assert!(news(&world, B).ends_with("ChildWorkflowExecutionCompleted"), "{}", news(&world, B));
-    assert!(world.current(B).is_some_and(|parent| parent.ties.table.is_empty()));
+    assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionCompleted"), "{}", external_events(&world, B));
+    assert!(world.current(B).is_some_and(|parent| parent.pending_externals.table.is_empty()));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 /// A child in another namespace sends its close notification to the cluster that its own cluster believes the parent to
 /// be active in.
 #[test]
-fn a_cluster_that_has_not_heard_of_the_parents_failover_lets_the_child_try_again() {
+fn a_cluster_unaware_of_the_parents_failover_lets_the_child_retry() {
     let mut world = World::new(2);
     world.failover(B, &[B]);
     world.start(B, 0);
     world.work(B, vec![start_child(ParentClosePolicy::Terminate)]);
     world.tick(100);
-    world.clusters[B].loses_answers = true;
+    world.clusters[B].drops_responses = true;
     work_on(&mut world, B, &child_key(), vec![done()]);
     let child = current(&world, B, &child_key()).expect("the child");
-    let (event, tie) = child.ties.wanting().next().expect("it has to tell its end");
-    let asked = world.ask(A, errand::call(&child, &world.namespace, *event, tie));
-    let reply = world.reply(A, asked).expect("a answers");
-    assert_eq!(Answer::of(&reply), None, "{reply:?}");
+    let (event, external) = child.pending_externals.needing_call().next().expect("it has to tell its end");
+    let request_id = world.send(A, external_request::build_request(&child, &world.namespace, *event, external));
+    let reply = world.reply(A, request_id).expect("a answers");
+    assert_eq!(CallOutcome::from_reply(&reply), None, "{reply:?}");
 }
 
 /// The parent's cluster may be unreachable for longer than the retention period.
 #[test]
-fn a_child_is_kept_until_its_parent_has_heard_of_its_end() {
+fn a_child_is_retained_until_its_parent_is_notified() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Abandon)]);
     world.tick(100);
-    world.clusters[A].loses_answers = true;
+    world.clusters[A].drops_responses = true;
     work_on(&mut world, A, &child_key(), vec![done()]);
     let days = |world: &mut World, days: u64| (0..days).for_each(|_| world.tick_far(24 * 3600));
     days(&mut world, 40);
     assert!(current(&world, A, &child_key()).is_some(), "nobody has answered");
-    world.clusters[A].loses_answers = false;
+    world.clusters[A].drops_responses = false;
     // The child retries its notification.
     world.restart(A);
     days(&mut world, 2);
@@ -319,27 +319,28 @@ fn a_child_is_described_with_the_namespace_of_its_parent() {
 #[test]
 fn a_throttled_run_makes_its_calls_when_capacity_is_freed_later() {
     let mut world = World::new(1);
-    world.clusters[A].loses_answers = true;
+    world.clusters[A].drops_responses = true;
     let keys: Vec<_> =
         (0..11).map(|n| WorkflowKey { workflow: format!("{n}").as_str().into(), ..workflow() }).collect();
     for key in &keys {
         let call = world.start_call(0);
-        world.ask(A, Request { workflow: key.clone(), run: None, call });
+        world.send(A, Request { workflow: key.clone(), run: None, call });
         work_on(&mut world, A, key, vec![signal_child("go"); 20]);
     }
-    world.clusters[A].loses_answers = false;
+    world.clusters[A].drops_responses = false;
     world.clusters[A].held = Some(Vec::new());
     for key in &keys[..10] {
-        world.ask(A, Request { workflow: key.clone(), run: None, call: signal_call("busy") });
+        world.send(A, Request { workflow: key.clone(), run: None, call: signal_call("busy") });
         let caller = current(&world, A, key).expect("it was started");
-        for (event, _) in caller.ties.wanting() {
-            let id = CallId { run: caller.run.clone(), event: *event, is_left: false };
-            let answer = Answer::of(&Err(Failure::NotFound("no such workflow".into())));
-            world.clusters[A].shard.handle_called(world.now, id, answer);
+        for (event, _) in caller.pending_externals.needing_call() {
+            let id = CallId { run: caller.run.clone(), event: *event, is_after_close: false };
+            let outcome = CallOutcome::from_reply(&Err(Failure::NotFound("no such workflow".into())));
+            world.clusters[A].shard.handle_call_outcome(world.now, id, outcome);
         }
     }
-    world.release(A);
+    world.commit_held(A);
     world.tick(1_000);
-    let pending = keys.iter().map(|key| current(&world, A, key).map(|caller| caller.ties.wanting().count()));
+    let pending =
+        keys.iter().map(|key| current(&world, A, key).map(|caller| caller.pending_externals.needing_call().count()));
     assert_eq!(pending.collect::<Vec<_>>(), [Some(0); 11]);
 }

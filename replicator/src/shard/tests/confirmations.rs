@@ -10,18 +10,18 @@ use crate::io::{Call, Failure, Request, RequestId, Response};
 /// replica of `a`.
 fn world(is_worked_on: bool) -> World {
     let mut world = World::new(2);
-    world.stream();
+    world.enable_streaming();
     world.start(A, 0);
     if !is_worked_on {
         world.work(A, vec![]);
     }
     world.exchange();
-    world.pair(Some(B));
+    world.set_sync_replica(Some(B));
     world
 }
 
 fn signal(world: &mut World, name: &str) -> RequestId {
-    world.ask(A, Request { workflow: workflow(), run: None, call: signal_call(name) })
+    world.send(A, Request { workflow: workflow(), run: None, call: signal_call(name) })
 }
 
 #[track_caller]
@@ -36,7 +36,7 @@ fn check(world: &mut World, request: RequestId, expected: &str) {
 }
 
 #[test]
-fn an_answer_waits_until_the_partner_has_the_write() {
+fn a_reply_waits_until_the_sync_replica_has_the_write() {
     let mut world = world(false);
     let one = signal(&mut world, "one");
     check(&mut world, one, "waits");
@@ -47,13 +47,13 @@ fn an_answer_waits_until_the_partner_has_the_write() {
 
 /// Events that are buffered behind a started workflow task are replicated when that task ends.
 #[test]
-fn an_answer_waits_for_events_in_a_buffer() {
+fn a_reply_waits_for_buffered_events() {
     let mut world = world(true);
     let task = world.poll(A);
     let one = signal(&mut world, "one");
     world.exchange();
     check(&mut world, one, "waits");
-    let completed = world.ask_to_complete(A, &task, vec![]);
+    let completed = world.send_completion(A, &task, vec![]);
     world.exchange();
     check(&mut world, one, "taken");
     assert!(matches!(world.reply(A, completed), Some(Ok(_))));
@@ -61,18 +61,19 @@ fn an_answer_waits_for_events_in_a_buffer() {
 
 /// The replica had a quarantined task, and skipped it while it was disconnected.
 #[test]
-fn a_partner_tells_of_its_quarantine_when_it_is_connected_again() {
+fn a_sync_replica_reports_its_quarantine_on_reconnect() {
     let mut world = world(false);
-    world.link(false);
+    world.set_link(false);
     signal(&mut world, "damaged");
-    world.link(true);
+    world.set_link(true);
     damage_tasks(&mut world);
     world.exchange();
-    let kept: std::vec::Vec<_> = world.clusters[B].shard.quarantined().map(|kept| kept.task).collect();
-    assert!(!kept.is_empty());
-    world.link(false);
-    world.skip(B, &kept);
-    world.link(true);
+    let quarantined: std::vec::Vec<_> =
+        world.clusters[B].shard.quarantined().map(|quarantined| quarantined.task).collect();
+    assert!(!quarantined.is_empty());
+    world.set_link(false);
+    world.skip(B, &quarantined);
+    world.set_link(true);
     // The signal is a duplicate, so nothing is sent.
     let again = signal(&mut world, "damaged");
     check(&mut world, again, "waits");
@@ -82,16 +83,16 @@ fn a_partner_tells_of_its_quarantine_when_it_is_connected_again() {
 }
 
 #[test]
-fn a_partner_that_does_not_answer_is_named_and_may_be_left_out() {
+fn an_unresponsive_sync_replica_causes_an_error_and_can_be_removed() {
     let mut world = world(false);
-    world.link(false);
+    world.set_link(false);
     let (one, two) = (signal(&mut world, "one"), signal(&mut world, "two"));
     world.tick(4_000);
     check(&mut world, one, "waits");
-    world.pair(None);
+    world.set_sync_replica(None);
     check(&mut world, one, "taken");
     check(&mut world, two, "taken");
-    world.pair(Some(B));
+    world.set_sync_replica(Some(B));
     let three = signal(&mut world, "three");
     world.tick(5_001);
     let late = "it is written here, but the other cluster that has to confirm it does not answer; try again";

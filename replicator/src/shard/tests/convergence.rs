@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
 use proptest::{prelude::*, test_runner::RngSeed};
 
-use super::world::{World, activity, done, go_on, timer};
+use super::world::{World, activity, continue_as_new, done, timer};
 use crate::{
     io::{Call, Report},
     workflow::state::execution::Phase,
@@ -24,7 +24,7 @@ enum Step {
     StartActivity(usize),
     EndActivity(usize, u8),
     Failover(usize, u8),
-    Hear(u8),
+    LearnNamespace(u8),
     Deliver(usize),
     Repeat(usize),
     Restart(usize),
@@ -40,17 +40,17 @@ fn steps(clusters: usize) -> impl Strategy<Value = Vec<Step>> {
         1 => cluster.clone().prop_map(Step::Terminate),
         1 => cluster.clone().prop_map(Step::Reset),
         2 => cluster.clone().prop_map(Step::Poll),
-        4 => (cluster.clone(), any::<u8>()).prop_map(|(cluster, what)| Step::Work(cluster, what)),
+        4 => (cluster.clone(), any::<u8>()).prop_map(|(cluster, choice)| Step::Work(cluster, choice)),
         2 => cluster.clone().prop_map(Step::StartActivity),
-        2 => (cluster.clone(), any::<u8>()).prop_map(|(cluster, how)| Step::EndActivity(cluster, how)),
-        3 => (cluster.clone(), any::<u8>()).prop_map(|(cluster, heard)| Step::Failover(cluster, heard)),
-        2 => any::<u8>().prop_map(Step::Hear),
+        2 => (cluster.clone(), any::<u8>()).prop_map(|(cluster, outcome)| Step::EndActivity(cluster, outcome)),
+        3 => (cluster.clone(), any::<u8>()).prop_map(|(cluster, mask)| Step::Failover(cluster, mask)),
+        2 => any::<u8>().prop_map(Step::LearnNamespace),
         8 => any::<usize>().prop_map(Step::Deliver),
         2 => any::<usize>().prop_map(Step::Repeat),
         1 => cluster.prop_map(Step::Restart),
         1 => (1u64..12).prop_map(Step::Tick),
     ];
-    prop::collection::vec(step, 1..LONGEST)
+    prop::collection::vec(step, 1..MAX_STEPS)
 }
 
 /// 60 cases per property, with a fixed seed. `CONVERGENCE_CASES` changes their number, `CONVERGENCE_SEED` the seed.
@@ -64,7 +64,7 @@ fn config() -> ProptestConfig {
 }
 
 /// The maximum number of steps in a case.
-const LONGEST: usize = 60;
+const MAX_STEPS: usize = 60;
 
 proptest! {
     #![proptest_config(config())]
@@ -80,12 +80,12 @@ proptest! {
     }
 
     #[test]
-    fn two_clusters_converge_whatever_overtakes(steps in steps(2), order in any::<u64>()) {
+    fn two_clusters_converge_despite_reordering(steps in steps(2), order in any::<u64>()) {
         run(2, &steps, order, Network::Any);
     }
 
     #[test]
-    fn three_clusters_converge_whatever_overtakes(steps in steps(3), order in any::<u64>()) {
+    fn three_clusters_converge_despite_reordering(steps in steps(3), order in any::<u64>()) {
         run(3, &steps, order, Network::Any);
     }
 
@@ -95,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn five_clusters_converge_whatever_overtakes(steps in steps(5), order in any::<u64>()) {
+    fn five_clusters_converge_despite_reordering(steps in steps(5), order in any::<u64>()) {
         run(5, &steps, order, Network::Any);
     }
 }
@@ -113,13 +113,13 @@ enum Network {
 fn run(clusters: usize, steps: &[Step], mut order: u64, network: Network) {
     let mut world = World::new(clusters);
     // One cluster has no cache capacity.
-    world.clusters[clusters - 1].shard.limit_cache(0);
-    let mut taken: Vec<String> = Vec::new();
+    world.clusters[clusters - 1].shard.set_cache_limit(0);
+    let mut acknowledged: Vec<String> = Vec::new();
     world.start(0, 0);
     for (index, step) in steps.iter().enumerate() {
-        carry_out(&mut world, clusters, network, index, step, &mut taken);
+        run_step(&mut world, clusters, network, index, step, &mut acknowledged);
     }
-    world.hear(&(0..clusters).collect::<Vec<_>>());
+    world.deliver_namespace(&(0..clusters).collect::<Vec<_>>());
     let pick = |count: usize| {
         order = order.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
         (order >> 33) as usize % count
@@ -130,22 +130,22 @@ fn run(clusters: usize, steps: &[Step], mut order: u64, network: Network) {
         world.tick(11_000);
         world.deliver_all();
     }
-    world.agree_but_for_attempts();
-    let kept: Vec<_> = world.clusters.iter().map(|cluster| cluster.shard.quarantined().count()).collect();
-    assert_eq!(kept, vec![0; clusters], "nothing is kept");
-    check_signals(&world, &taken);
+    world.assert_converged_except_attempts();
+    let quarantined: Vec<_> = world.clusters.iter().map(|cluster| cluster.shard.quarantined().count()).collect();
+    assert_eq!(quarantined, vec![0; clusters], "nothing is kept");
+    check_signals(&world, &acknowledged);
 }
 
 /// Checks that no run has a signal twice, and that every acknowledged signal is in a run that did not lose, or on a
 /// branch that had closed before it learned that it lost. Otherwise the workflow was closed when the signal was to be
 /// reapplied, and that was reported.
 #[track_caller]
-fn check_signals(world: &World, taken: &[String]) {
+fn check_signals(world: &World, acknowledged: &[String]) {
     let mut found: BTreeSet<String> = BTreeSet::new();
     for state in world.clusters[0].store.states(&super::world::workflow()) {
         for index in 0..state.histories.all().len() {
-            let story = world.story_of(0, &state, index);
-            let signals = World::signals_in(&story).replace('~', "");
+            let history = world.branch_history(0, &state, index);
+            let signals = World::signals_in(&history).replace('~', "");
             let mut all: Vec<&str> = signals.split_whitespace().collect();
             all.sort_unstable();
             assert!(all.windows(2).all(|pair| pair[0] != pair[1]), "a branch has a signal twice: {signals}");
@@ -154,21 +154,28 @@ fn check_signals(world: &World, taken: &[String]) {
                 Phase::Closed(close) if is_current => (close.lost, true),
                 phase => (*phase == Phase::Zombie, false),
             };
-            let last = story.rsplit(':').next().unwrap_or_default();
+            let last = history.rsplit(':').next().unwrap_or_default();
             let ended = ended || ["Completed", "ContinuedAsNew", "Terminated", "TimedOut"].contains(&last);
             if is_current && !lost || !is_current && ended {
                 found.extend(all.into_iter().map(String::from));
             }
         }
     }
-    let is_over = |report: &Report| matches!(report, Report::Reapplied { lost, .. } if *lost > 0);
-    let some_were_lost = world.clusters.iter().flat_map(|cluster| &cluster.reports).any(is_over);
-    let gone: Vec<_> = taken.iter().filter(|signal| !found.contains(*signal)).collect();
+    let is_loss = |report: &Report| matches!(report, Report::Reapplied { lost, .. } if *lost > 0);
+    let some_were_lost = world.clusters.iter().flat_map(|cluster| &cluster.reports).any(is_loss);
+    let gone: Vec<_> = acknowledged.iter().filter(|signal| !found.contains(*signal)).collect();
     assert!(gone.is_empty() || some_were_lost, "signals are gone: {gone:?}");
 }
 
-fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize, step: &Step, taken: &mut Vec<String>) {
-    let hearing = |mask: u8| (0..clusters).filter(|cluster| mask & (1 << cluster) != 0).collect::<Vec<_>>();
+fn run_step(
+    world: &mut World,
+    clusters: usize,
+    network: Network,
+    index: usize,
+    step: &Step,
+    acknowledged: &mut Vec<String>,
+) {
+    let clusters_in = |mask: u8| (0..clusters).filter(|cluster| mask & (1 << cluster) != 0).collect::<Vec<_>>();
     let is_open = |world: &World, cluster: usize| {
         world.current(cluster).is_some_and(|state| state.execution.phase == Phase::Running)
     };
@@ -178,7 +185,7 @@ fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize,
             // Every third signal has no request id.
             let name = format!("{}{index}", if index.is_multiple_of(3) { "_" } else { "s" });
             if world.try_signal(*cluster, None, &name).is_ok() {
-                taken.push(name);
+                acknowledged.push(name);
             }
         }
         Step::Cancel(cluster) => {
@@ -194,11 +201,11 @@ fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize,
             }
         }
         Step::Poll(cluster) => _ = world.try_poll(*cluster),
-        Step::Work(cluster, what) if is_open(world, *cluster) => {
+        Step::Work(cluster, choice) if is_open(world, *cluster) => {
             if let Some(task) = world.try_poll(*cluster) {
-                let commands = match what % 6 {
+                let commands = match choice % 6 {
                     0 => vec![done()],
-                    1 => vec![go_on()],
+                    1 => vec![continue_as_new()],
                     2 => vec![timer(&format!("t{index}"), 5)],
                     3 | 4 => vec![activity(&format!("a{index}"))],
                     _ => vec![],
@@ -207,9 +214,9 @@ fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize,
             }
         }
         Step::StartActivity(cluster) => _ = world.try_start_activity(*cluster),
-        Step::EndActivity(cluster, how) => _ = world.try_end_activity(*cluster, *how),
-        Step::Failover(cluster, mask) => world.failover(*cluster, &hearing(*mask)),
-        Step::Hear(mask) => world.hear(&hearing(*mask)),
+        Step::EndActivity(cluster, outcome) => _ = world.try_end_activity(*cluster, *outcome),
+        Step::Failover(cluster, mask) => world.failover(*cluster, &clusters_in(*mask)),
+        Step::LearnNamespace(mask) => world.deliver_namespace(&clusters_in(*mask)),
         Step::Deliver(which) => {
             world.flush();
             if let Some(index) = world.pick(network == Network::InOrder, |count| which % count) {
@@ -233,7 +240,7 @@ fn carry_out(world: &mut World, clusters: usize, network: Network, index: usize,
 /// `b` has a run that a reset created, and continues it as new before it receives the base run. The reset inherited the
 /// base run's signals with the shared events.
 #[test]
-fn what_a_reset_shares_with_its_base_is_not_given_to_the_run_that_follows_it() {
+fn inputs_that_a_reset_shares_with_its_base_are_not_reapplied_to_its_successor() {
     let steps = [
         Step::Signal(0),
         Step::Work(0, 2),
@@ -252,7 +259,7 @@ fn what_a_reset_shares_with_its_base_is_not_given_to_the_run_that_follows_it() {
 /// `a` reapplied a signal on its branch of a run. `b` had reset the run on another branch, without the signal. The
 /// reset run wins, and gets the signal.
 #[test]
-fn what_one_branch_of_the_base_has_is_not_held_for_what_a_reset_of_another_has() {
+fn an_input_on_one_branch_is_reapplied_to_a_reset_of_another_branch() {
     let steps = [
         Step::Start(0),
         Step::Signal(0),

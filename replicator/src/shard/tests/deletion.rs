@@ -4,7 +4,7 @@
 use std::{format, string::ToString, vec, vec::Vec};
 
 use super::{
-    seeding::{exchange, wired},
+    resync::{exchange, streaming_world},
     world::{A, B, C, World, activity, done, workflow},
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A closed run that every cluster has.
-fn over(clusters: usize) -> (World, RunId) {
+fn closed_run(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
     let run = world.start(A, 0);
     world.signal(A, "one");
@@ -47,27 +47,27 @@ fn a_deletion_that_a_crash_interrupted_is_finished() {
     world.clusters[A].store.fails_after(1);
     assert!(world.call(A, None, Call::Delete).is_ok(), "it is durable that it will be done");
     assert!(world.has(A, run));
-    world.clusters[A].store.works();
+    world.clusters[A].store.stop_failing();
     world.restart(A);
     assert!(!world.has(A, run) && is_missing(&mut world, A, Some(run)));
 }
 
 #[test]
-fn every_cluster_deletes_what_one_was_asked_to() {
-    let (mut world, run) = over(3);
+fn a_deletion_is_replicated_to_every_cluster() {
+    let (mut world, run) = closed_run(3);
     world.delete(A, None);
     world.deliver_all();
     for cluster in [A, B, C] {
         assert!(!world.has(cluster, run), "cluster {cluster}");
         assert_eq!(world.current(cluster).map(|state| state.run.run), None);
     }
-    assert!(world.complaints().is_empty(), "{:?}", world.complaints());
+    assert!(world.error_reports().is_empty(), "{:?}", world.error_reports());
 }
 
 /// A peer receives the close of an open run and its deletion in either order, repeatedly, and once more after the run
 /// is removed.
 #[test]
-fn nothing_that_comes_late_brings_a_deleted_run_back() {
+fn late_tasks_do_not_resurrect_a_deleted_run() {
     let scenario = || {
         let mut world = World::new(2);
         let run = world.start(A, 0);
@@ -119,7 +119,7 @@ fn a_stale_deletion_deletes_nothing_that_is_newer() {
     assert_eq!((world.phase(B, run), world.signals(B, run)), ("running".into(), "one".into()));
     // The cluster that deleted the run has all of it again.
     world.deliver_all();
-    world.hear(&[A]);
+    world.deliver_namespace(&[A]);
     world.signal(B, "two");
     world.deliver_all();
     assert_eq!((world.phase(A, run), world.signals(A, run)), ("running".into(), "one two".into()));
@@ -129,33 +129,33 @@ fn a_stale_deletion_deletes_nothing_that_is_newer() {
 /// A run is marked for deletion, but its row still exists when events arrive from another cluster that did not know of
 /// the deletion. Callers see the run again, and no second run is started beside it.
 #[test]
-fn a_run_that_went_on_elsewhere_is_not_deleted_any_more() {
+fn a_run_that_continued_elsewhere_survives_its_deletion() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(B, "one");
     world.flush();
-    world.slow(A, true);
-    world.ask(A, Request { workflow: workflow(), run: None, call: Call::Delete });
-    world.hear(&[A]);
+    world.delay_writes(A, true);
+    world.send(A, Request { workflow: workflow(), run: None, call: Call::Delete });
+    world.deliver_namespace(&[A]);
     world.deliver_to(A);
-    world.slow(A, false);
-    world.written(A);
+    world.delay_writes(A, false);
+    world.commit_delayed(A);
     assert_eq!((world.phase(A, run), world.signals(A, run)), ("running".into(), "one".into()));
     world.failover(A, &[A, B]);
     let start = world.start_call(0);
     assert!(matches!(world.call(A, None, start), Err(Failure::AlreadyStarted { .. })));
     world.tick(60_000);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert!(world.has(A, run));
 }
 
 /// Two clusters start the same workflow, and the winning run is deleted. The other run continues: both where the
 /// deleted run was never known, and, once the deletion arrives, where it had lost.
 #[test]
-fn the_run_that_lost_to_a_deleted_one_goes_on_everywhere() {
+fn the_run_that_lost_to_a_deleted_one_continues_everywhere() {
     let mut world = World::new(3);
     let lost = world.start(A, 0);
     world.deliver_to(C);
@@ -179,7 +179,7 @@ fn the_run_that_lost_to_a_deleted_one_goes_on_everywhere() {
 
 /// A run was deleted under one version and continued under a higher one. It is restored in full, not in part.
 #[test]
-fn newer_events_of_a_deleted_run_bring_all_of_it_back() {
+fn newer_events_of_a_deleted_run_restore_it_in_full() {
     let mut world = World::new(3);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -199,7 +199,7 @@ fn newer_events_of_a_deleted_run_bring_all_of_it_back() {
 
 /// In Temporal, this response deletes the run.
 #[test]
-fn a_peer_that_has_not_the_run_deletes_nothing() {
+fn not_found_from_a_peer_deletes_nothing() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -208,7 +208,7 @@ fn a_peer_that_has_not_the_run_deletes_nothing() {
     world.wires.clear();
     world.signal(A, "two");
     world.flush();
-    world.clusters[A].store.forget(&crate::ids::RunKey { workflow: workflow(), run });
+    world.clusters[A].store.lose_run(&crate::ids::RunKey { workflow: workflow(), run });
     let wires: Vec<_> = std::mem::take(&mut world.wires);
     wires.iter().for_each(|wire| world.deliver(wire));
     world.tick(3_000);
@@ -219,7 +219,7 @@ fn a_peer_that_has_not_the_run_deletes_nothing() {
 
 /// A reset run and its base stay readable in every cluster, whichever of the two is deleted.
 #[test]
-fn a_shared_beginning_outlives_the_run_it_was_written_in() {
+fn a_shared_history_prefix_survives_the_deletion_of_either_run() {
     for delete_base in [true, false] {
         let mut world = World::new(2);
         let run = world.start(A, 0);
@@ -228,12 +228,12 @@ fn a_shared_beginning_outlives_the_run_it_was_written_in() {
         world.deliver_all();
         let new = world.reset(A, run, 4);
         world.deliver_all();
-        let story = world.story(A, if delete_base { new } else { run });
+        let history = world.story(A, if delete_base { new } else { run });
         world.delete(A, Some(if delete_base { run } else { new }));
         world.deliver_all();
         for cluster in [A, B] {
             assert_eq!((world.has(cluster, run), world.has(cluster, new)), (!delete_base, delete_base));
-            assert_eq!(world.story(cluster, if delete_base { new } else { run }), story);
+            assert_eq!(world.story(cluster, if delete_base { new } else { run }), history);
         }
     }
 }
@@ -260,8 +260,8 @@ fn a_run_made_by_a_reset_of_a_deleted_one_is_fetched_whole() {
 
 /// Quarantine does not block a deletion, and the run's quarantined tasks are removed with it.
 #[test]
-fn a_deletion_overtakes_what_is_in_quarantine() {
-    let (mut world, run) = over(2);
+fn a_deletion_overtakes_quarantined_tasks() {
+    let (mut world, run) = closed_run(2);
     world.delete(A, None);
     world.flush();
     let mut wires: Vec<_> = std::mem::take(&mut world.wires);
@@ -277,8 +277,8 @@ fn a_deletion_overtakes_what_is_in_quarantine() {
 
 /// A tombstone is kept for as long as the run would have been retained.
 #[test]
-fn tombstones_do_not_stand_for_ever() {
-    let mut world = wired(2);
+fn tombstones_expire() {
+    let mut world = streaming_world(2);
     world.start(A, 0);
     world.delete(A, None);
     exchange(&mut world);

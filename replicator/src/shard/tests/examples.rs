@@ -38,8 +38,8 @@ fn in_every_order(scenario: impl Fn() -> (World, RunId), check: impl Fn(&World, 
         let wires: Vec<_> = std::mem::take(&mut world.wires);
         order.iter().for_each(|index| world.deliver(&wires[*index]));
         world.deliver_all();
-        world.agree();
-        assert!(world.complaints().is_empty(), "{order:?}: {:?}", world.complaints());
+        world.assert_converged();
+        assert!(world.error_reports().is_empty(), "{order:?}: {:?}", world.error_reports());
         check(&world, run);
     }
 }
@@ -67,7 +67,7 @@ fn a_conflict() {
 
 /// A conflict with inputs: the active cluster reapplies to the winning branch those that only the losing branch has.
 #[test]
-fn inputs_of_the_losing_branch_are_put_into_the_winning_one() {
+fn inputs_of_the_losing_branch_are_reapplied_to_the_winning_one() {
     let scenario = || {
         let (mut world, run) = step_0(0);
         world.signal(B, "lost");
@@ -113,7 +113,7 @@ fn a_zombie() {
     assert!(world.try_signal(B, Some(first), "refused").is_err(), "it is changed by replication alone");
     first_wires[1..].iter().for_each(|wire| world.deliver(wire));
     assert_eq!((world.phase(B, first), world.phase(B, second)), ("terminated".into(), "running".into()));
-    world.agree();
+    world.assert_converged();
     // Run 1 preceded run 2 and received its own inputs; arriving late does not make it a loser.
     world.failover(B, &[A, B]);
     world.deliver_all();

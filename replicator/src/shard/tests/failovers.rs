@@ -4,7 +4,7 @@ use super::world::{A, B, World, name, signal_call, workflow};
 use crate::{
     ids::ClusterId,
     io::{Failure, Request},
-    shard::Standing,
+    shard::PeerReplicationStatus,
     version::FailoverVersion,
 };
 
@@ -12,63 +12,63 @@ use crate::{
 /// announced as quiesced before its own tasks, and those cannot be sent yet, because a lower task id is still being
 /// written.
 #[test]
-fn a_namespace_settles_behind_everything_it_wrote() {
+fn a_namespace_is_announced_as_quiesced_after_all_its_tasks() {
     let mut world = World::new(2);
-    world.stream();
+    world.enable_streaming();
     let other = world.another_namespace();
     let run = world.start(A, 0);
     world.exchange();
-    world.slow(A, true);
+    world.delay_writes(A, true);
     let start = world.start_call(0);
-    world.ask(A, Request { workflow: other, run: None, call: start });
-    world.slow(A, false);
+    world.send(A, Request { workflow: other, run: None, call: start });
+    world.delay_writes(A, false);
     world.signal(A, "late");
     world.failover(B, &[A]);
-    assert_eq!(world.settled_on_the_way(), 0);
-    world.written(A);
+    assert_eq!(world.quiesced_frames(), 0);
+    world.commit_delayed(A);
     world.exchange();
     assert_eq!(world.signals(B, run), "late");
 }
 
 /// `a` has learned of the failover to `b`. The cluster that initiated it is gone before it could replicate it to `b`.
 #[test]
-fn a_cluster_that_hears_that_a_namespace_settled_asks_where_it_is() {
+fn an_announcement_with_a_newer_version_refreshes_the_namespace() {
     let mut world = World::new(2);
-    world.stream();
+    world.enable_streaming();
     world.failover(B, &[A]);
     world.exchange();
-    assert_eq!(world.clusters[B].asked, [ClusterId(1)]);
+    assert_eq!(world.clusters[B].refreshed_from, [ClusterId(1)]);
 }
 
 /// A namespace becomes active here and fails over again before the old active cluster has announced it as quiesced.
 /// Waiting callers are redirected to the active cluster immediately.
 #[test]
-fn who_waits_for_a_namespace_that_does_not_stay_is_told() {
+fn callers_at_a_gate_are_redirected_when_the_namespace_fails_over_again() {
     let mut world = World::new(2);
-    world.stream();
+    world.enable_streaming();
     world.start(A, 0);
     world.exchange();
-    moves(&mut world, B, 2);
-    let asked = world.ask(B, Request { workflow: workflow(), run: None, call: signal_call("early") });
-    assert_eq!(world.reply(B, asked), None, "it is not known yet what a wrote");
-    moves(&mut world, A, 11);
-    let told = world.reply(B, asked);
-    assert!(matches!(&told, Some(Err(Failure::NotActive { active, .. })) if active == "a"), "{told:?}");
+    set_active_in_b(&mut world, B, 2);
+    let request = world.send(B, Request { workflow: workflow(), run: None, call: signal_call("early") });
+    assert_eq!(world.reply(B, request), None, "it is not known yet what a wrote");
+    set_active_in_b(&mut world, A, 11);
+    let reply = world.reply(B, request);
+    assert!(matches!(&reply, Some(Err(Failure::NotActive { active, .. })) if active == "a"), "{reply:?}");
 }
 
 /// `b` learns in which cluster the namespace is active. No time passes.
-fn moves(world: &mut World, to: usize, version: i64) {
+fn set_active_in_b(world: &mut World, to: usize, version: i64) {
     world.namespace.active = name(to).into();
     world.namespace.failover_version = FailoverVersion(version);
     let namespace = world.namespace.clone();
     world.clusters[B].shard.handle_namespace(world.now, namespace);
-    world.carry_out(B);
+    world.run_outputs(B);
 }
 
 /// A signal is buffered behind a started workflow task, and the process crashes. The signal was acknowledged, so the
 /// new active cluster receives it.
 #[test]
-fn what_was_kept_back_is_told_after_a_restart_too() {
+fn buffered_events_are_replicated_after_a_restart() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.poll(A);
@@ -82,14 +82,14 @@ fn what_was_kept_back_is_told_after_a_restart_too() {
 /// A namespace was local when a run started, and is shared with another cluster later. That cluster receives the run
 /// with its next change. The run's first events have version 0.
 #[test]
-fn a_run_of_a_namespace_that_was_local_goes_to_the_other_side() {
+fn a_run_of_a_formerly_local_namespace_is_replicated() {
     let mut world = World::new(2);
-    world.stream();
+    world.enable_streaming();
     let workflow = world.local_namespace();
     let call = world.start_call(0);
-    world.ask(A, Request { workflow: workflow.clone(), run: None, call });
+    world.send(A, Request { workflow: workflow.clone(), run: None, call });
     world.promote_namespace(&workflow);
-    world.ask(A, Request { workflow: workflow.clone(), run: None, call: signal_call("shared") });
+    world.send(A, Request { workflow: workflow.clone(), run: None, call: signal_call("shared") });
     world.exchange();
     let states = |cluster: usize| world.clusters[cluster].store.states(&workflow);
     let digests =
@@ -99,40 +99,40 @@ fn a_run_of_a_namespace_that_was_local_goes_to_the_other_side() {
 
 /// A peer's unreplicated data is what a failover would lose: the unacknowledged tasks and the buffered events.
 #[test]
-fn what_a_peer_lacks_is_counted() {
+fn unreplicated_data_is_counted() {
     let mut world = World::new(2);
-    world.stream();
+    world.enable_streaming();
     world.start(A, 0);
     world.exchange();
-    check_lacks(&world, (0, 0));
-    world.link(false);
+    check_unreplicated(&world, (0, 0));
+    world.set_link(false);
     world.signal(A, "one");
     world.signal(A, "two");
-    check_lacks(&world, (2, 1));
-    let standing = lacks(&world);
-    assert!(!standing.is_open && standing.stored.is_none() && standing.acked < standing.next);
+    check_unreplicated(&world, (2, 1));
+    let status = peer_status(&world);
+    assert!(!status.is_open && status.uncounted_through.is_none() && status.acked < status.next_task_id);
     world.poll(A);
     world.signal(A, "behind a task");
-    check_lacks(&world, (4, 1));
+    check_unreplicated(&world, (4, 1));
     // The link is back, and the buffered signal would still be lost.
-    world.link(true);
+    world.set_link(true);
     world.exchange();
-    check_lacks(&world, (1, 1));
+    check_unreplicated(&world, (1, 1));
     // After a restart the tasks come from the store.
-    world.link(false);
+    world.set_link(false);
     world.restart(A);
-    world.link(true);
+    world.set_link(true);
     world.exchange();
-    assert_eq!(lacks(&world).stored, None);
+    assert_eq!(peer_status(&world).uncounted_through, None);
 }
 
-fn lacks(world: &World) -> Standing {
-    world.clusters[A].shard.standings().next().expect("the other cluster")
+fn peer_status(world: &World) -> PeerReplicationStatus {
+    world.clusters[A].shard.peer_statuses().next().expect("the other cluster")
 }
 
 #[track_caller]
-fn check_lacks(world: &World, expected: (u64, usize)) {
-    let exposures = lacks(world).exposures;
-    let exposure = exposures.values().next().cloned().unwrap_or_default();
-    assert_eq!((exposure.events, exposure.workflows.len()), expected);
+fn check_unreplicated(world: &World, expected: (u64, usize)) {
+    let by_namespace = peer_status(world).unreplicated;
+    let unreplicated = by_namespace.values().next().cloned().unwrap_or_default();
+    assert_eq!((unreplicated.events, unreplicated.workflows.len()), expected);
 }

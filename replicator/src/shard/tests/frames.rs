@@ -8,43 +8,43 @@ use super::world::{A, B, World};
 use crate::io::Frame;
 
 /// A run that was started and signalled while the peer was disconnected, sent in one frame.
-fn told_at_once() -> (World, crate::ids::RunId) {
+fn sent_in_one_frame() -> (World, crate::ids::RunId) {
     let mut world = World::new(2);
-    world.stream();
-    world.link(false);
+    world.enable_streaming();
+    world.set_link(false);
     let run = world.start(A, 0);
     for name in ["x", "y", "z"] {
         world.signal(A, name);
     }
-    world.link(true);
+    world.set_link(true);
     (world, run)
 }
 
 #[test]
 fn a_frame_is_one_write_for_each_of_its_workflows() {
     for is_known in [false, true] {
-        let (mut world, run) = told_at_once();
+        let (mut world, run) = sent_in_one_frame();
         if is_known {
             world.exchange();
-            world.link(false);
+            world.set_link(false);
             ["1", "2", "3"].iter().for_each(|name| world.signal(A, name));
-            world.link(true);
+            world.set_link(true);
         }
         world.clusters[B].held = Some(Vec::new());
         while world.deliver_frame() {}
         let writes = world.clusters[B].held.as_ref().map(Vec::len);
         assert_eq!(writes, Some(1), "the workflow was known before: {is_known}");
-        world.release(B);
+        world.commit_held(B);
         world.exchange();
         assert_eq!(world.signals(B, run), world.signals(A, run));
-        world.agree();
+        world.assert_converged();
     }
 }
 
 /// A standby's store is full while tasks of a run keep arriving. The write is retried ten times a second, not once per
 /// task. When the store has capacity again, nothing is missing.
 #[test]
-fn what_cannot_be_written_is_tried_again_at_a_steady_pace() {
+fn a_failing_write_is_retried_at_a_fixed_rate() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -61,17 +61,17 @@ fn what_cannot_be_written_is_tried_again_at_a_steady_pace() {
     world.tick(200);
     world.deliver_all();
     assert_eq!(world.signals(B, run), world.signals(A, run));
-    world.agree();
+    world.assert_converged();
 }
 
 /// An unreadable task goes to quarantine, and so do later tasks of its run. Earlier ones are applied.
 #[test]
-fn what_a_frame_tells_before_a_damaged_task_does_not_wait_behind_it() {
-    let (mut world, run) = told_at_once();
+fn tasks_before_a_corrupt_task_in_a_frame_are_applied() {
+    let (mut world, run) = sent_in_one_frame();
     world.exchange();
-    world.link(false);
+    world.set_link(false);
     ["before", "damaged", "after"].iter().for_each(|name| world.signal(A, name));
-    world.link(true);
+    world.set_link(true);
     for (_, to, frame) in &mut world.frames {
         if let (B, Frame::Tasks(messages)) = (*to, frame) {
             let damaged = messages.replication_tasks[1].attributes.as_mut();

@@ -11,7 +11,7 @@ use proto::{
     },
 };
 
-use super::world::{A, B, World, command, done, go_on};
+use super::world::{A, B, World, command, continue_as_new, done};
 use crate::{
     ids::RunId,
     io::{Call, Delivery, Failure, Outbound, Reply},
@@ -28,9 +28,9 @@ fn operation(endpoint: &str) -> Command {
 fn calling(operations: Vec<Command>) -> World {
     let mut world = World::new(2);
     let shard = &mut world.clusters[A].shard;
-    shard.know_endpoints(Arc::new(["shop", "slow"].map(|name| (name.into(), name.into())).into()));
-    shard.limit_runs(Arc::new(Limits {
-        usual: RunLimits { pending_operations: 100, ..RunLimits::default() },
+    shard.set_endpoints(Arc::new(["shop", "slow"].map(|name| (name.into(), name.into())).into()));
+    shard.set_run_limits(Arc::new(Limits {
+        defaults: RunLimits { pending_operations: 100, ..RunLimits::default() },
         ..Limits::default()
     }));
     world.start(A, 0);
@@ -39,16 +39,16 @@ fn calling(operations: Vec<Command>) -> World {
 }
 
 /// Responds to a cluster's oldest outbound request.
-fn answer(world: &mut World, cluster: usize, delivery: Delivery) -> Outbound {
+fn respond(world: &mut World, cluster: usize, delivery: Delivery) -> Outbound {
     let (id, request) = world.clusters[cluster].outbound.remove(0);
     let now = world.now;
     world.clusters[cluster].shard.handle_delivery(now, id, delivery);
-    world.carry_out(cluster);
+    world.run_outputs(cluster);
     request
 }
 
 fn started(world: &mut World) -> Reference {
-    let Outbound::Start { reference, .. } = answer(world, A, Delivery::Started("token".into(), vec![])) else {
+    let Outbound::Start { reference, .. } = respond(world, A, Delivery::Started("token".into(), vec![])) else {
         panic!("no start")
     };
     reference
@@ -58,9 +58,9 @@ fn complete(world: &mut World, cluster: usize, named: &Reference) -> Reply {
     world.call(cluster, RunId::parse(&named.run_id).ok(), Call::CompleteOperation(named.clone().into(), Box::default()))
 }
 
-fn news(world: &World, cluster: usize) -> String {
-    let story = world.story(cluster, world.current(cluster).expect("a run").run.run);
-    let words = story.split(' ').filter_map(|word| word.split_once("NexusOperation").map(|(_, rest)| rest));
+fn operation_events(world: &World, cluster: usize) -> String {
+    let history = world.story(cluster, world.current(cluster).expect("a run").run.run);
+    let words = history.split(' ').filter_map(|word| word.split_once("NexusOperation").map(|(_, rest)| rest));
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -75,18 +75,18 @@ fn a_promoted_cluster_repeats_the_same_start() {
 }
 
 #[test]
-fn a_start_that_failed_is_repeated_after_a_rest_that_outlasts_a_restart() {
+fn a_failed_start_is_retried_after_a_backoff_that_survives_a_restart() {
     let mut world = calling(vec![operation("shop")]);
-    let first = answer(&mut world, A, Delivery::Failed(Default::default()));
+    let first = respond(&mut world, A, Delivery::Failed(Default::default()));
     world.restart(A);
     world.tick(400);
     assert_eq!(world.clusters[A].outbound, []);
     world.tick(400);
-    assert_eq!(answer(&mut world, A, Delivery::Accepted), first);
+    assert_eq!(respond(&mut world, A, Delivery::Accepted), first);
 }
 
 #[test]
-fn an_end_counts_once_even_while_it_is_buffered() {
+fn a_completion_takes_effect_once_even_while_it_is_buffered() {
     let mut world = calling(vec![operation("shop")]);
     let named = started(&mut world);
     let task = world.poll(A);
@@ -96,28 +96,28 @@ fn an_end_counts_once_even_while_it_is_buffered() {
     world.restart(A);
     assert!(matches!(complete(&mut world, A, &named), Err(Failure::NotFound(_))));
     world.complete(A, &task, vec![]).unwrap();
-    assert_eq!(news(&world, A), "Scheduled Started Completed");
+    assert_eq!(operation_events(&world, A), "Scheduled Started Completed");
 }
 
 #[test]
-fn an_end_that_only_a_losing_branch_has_reaches_the_winner() {
+fn a_completion_that_only_a_losing_branch_has_reaches_the_winner() {
     let mut world = calling(vec![operation("shop")]);
     let named = started(&mut world);
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(B, "won");
     complete(&mut world, A, &named).unwrap();
-    world.hear(&[A]);
+    world.deliver_namespace(&[A]);
     for _ in 0..3 {
         world.deliver_all();
         world.tick(100);
     }
-    world.agree();
-    assert_eq!(news(&world, B), "Scheduled Started Completed");
+    world.assert_converged();
+    assert_eq!(operation_events(&world, B), "Scheduled Started Completed");
 }
 
 #[test]
-fn an_end_that_comes_before_its_caller_has_to_come_again() {
+fn a_completion_that_arrives_before_its_run_must_be_retried() {
     let mut world = calling(vec![operation("shop")]);
     let named = started(&mut world);
     world.failover(B, &[A, B]);
@@ -128,7 +128,7 @@ fn an_end_that_comes_before_its_caller_has_to_come_again() {
 }
 
 #[test]
-fn an_end_reaches_the_new_run_of_a_reset_whether_it_came_before_or_after() {
+fn a_completion_before_or_after_a_reset_reaches_the_new_run() {
     for is_before in [true, false] {
         let mut world = calling(vec![operation("shop")]);
         let named = started(&mut world);
@@ -138,17 +138,17 @@ fn an_end_reaches_the_new_run_of_a_reset_whether_it_came_before_or_after() {
         }
         world.reset(A, RunId::parse(&named.run_id).unwrap(), 9);
         assert_eq!(complete(&mut world, A, &named).is_ok(), !is_before);
-        assert_eq!(news(&world, A), "Scheduled Started Completed");
+        assert_eq!(operation_events(&world, A), "Scheduled Started Completed");
     }
 }
 
 #[test]
-fn a_destination_that_hangs_holds_up_no_other() {
+fn a_destination_that_hangs_blocks_no_other() {
     let mut world = calling([vec![operation("slow"); MAX_IN_FLIGHT + 5], vec![operation("shop")]].concat());
     let is_shop = |(_, request): &(_, Outbound)| matches!(request, Outbound::Start { operation, .. } if operation.endpoint == "shop");
     assert!(world.clusters[A].outbound.iter().any(is_shop));
     assert_eq!(world.clusters[A].outbound.len(), MAX_IN_FLIGHT + 1);
-    answer(&mut world, A, Delivery::Accepted);
+    respond(&mut world, A, Delivery::Accepted);
     assert_eq!(world.clusters[A].outbound.len(), MAX_IN_FLIGHT + 1, "the next one takes its place");
 }
 
@@ -160,11 +160,11 @@ fn the_last_run_calls_back_and_a_promoted_cluster_only_does_what_is_left() {
     start.completion_callbacks =
         ["https://one", "https://two"].map(|url| Callback { variant: Some(to(url)), links: vec![] }).into();
     world.call(A, None, Call::Start(start)).unwrap();
-    world.work(A, vec![go_on()]);
+    world.work(A, vec![continue_as_new()]);
     world.tick(1_100);
     assert_eq!(world.clusters[A].outbound, []);
     world.work(A, vec![done()]);
-    answer(&mut world, A, Delivery::Accepted);
+    respond(&mut world, A, Delivery::Accepted);
     world.deliver_all();
     world.failover(B, &[A, B]);
     world.tick(1_000);

@@ -12,16 +12,16 @@ use crate::{
 
 /// A signal that is being written is committed and acknowledged; one that is parked behind it is left to the next host.
 #[test]
-fn what_is_under_way_is_written_and_nothing_else_is_decided() {
+fn a_released_shard_finishes_its_writes_and_decides_nothing_else() {
     let mut world = World::new(1);
     let run = world.start(A, 0);
-    world.slow(A, true);
+    world.delay_writes(A, true);
     let first = signal(&mut world, "first");
     let second = signal(&mut world, "second");
     world.clusters[A].shard.release();
-    world.carry_out(A);
+    world.run_outputs(A);
     assert!(world.clusters[A].shard.is_writing());
-    world.written(A);
+    world.commit_delayed(A);
     world.tick(10_000);
     assert!(!world.clusters[A].shard.is_writing());
     assert!(matches!(world.reply(A, first), Some(Ok(_))));
@@ -34,12 +34,12 @@ fn what_is_under_way_is_written_and_nothing_else_is_decided() {
 
 /// A shard that is not owned yet can be released, too. The result of its acquisition arrives too late.
 #[test]
-fn a_shard_that_is_being_taken_can_be_let_go() {
+fn a_shard_that_is_being_acquired_can_be_released() {
     let mut world = World::new(1);
     world.start(A, 0);
     world.clusters[A].shard.acquire();
     world.clusters[A].shard.release();
-    world.carry_out(A);
+    world.run_outputs(A);
     let asked = signal(&mut world, "late");
     world.tick(10_000);
     assert!(!world.clusters[A].shard.is_ready() && !world.clusters[A].shard.is_writing());
@@ -49,30 +49,30 @@ fn a_shard_that_is_being_taken_can_be_let_go() {
 /// Another host acquires an idle shard, schedules a task, and is gone. The previous owner writes nothing and does not
 /// receive the task, but still detects the change of ownership.
 #[test]
-fn a_quiet_shard_learns_that_another_host_had_it() {
-    for how in ["by itself", "told"] {
+fn an_idle_shard_detects_that_another_host_owned_it() {
+    for trigger in ["by itself", "told"] {
         let mut world = World::new(1);
         let run = world.start(A, 0);
         let task = world.poll(A);
-        let mut quiet = Shard::new(ShardId(1), topology(0, 1), 7).with_rivals();
-        std::mem::swap(&mut quiet, &mut world.clusters[A].shard);
+        let mut idle = Shard::new(ShardId(1), topology(0, 1), 7).with_multiple_hosts();
+        std::mem::swap(&mut idle, &mut world.clusters[A].shard);
         world.open(A);
         // The other host acquires the shard.
-        std::mem::swap(&mut quiet, &mut world.clusters[A].shard);
+        std::mem::swap(&mut idle, &mut world.clusters[A].shard);
         world.open(A);
         world.complete(A, &task, vec![]).expect("it is its task");
         world.signal(A, "first");
-        std::mem::swap(&mut quiet, &mut world.clusters[A].shard);
-        world.clusters[A].offers.clear();
-        match how {
+        std::mem::swap(&mut idle, &mut world.clusters[A].shard);
+        world.clusters[A].dispatches.clear();
+        match trigger {
             "told" => {
                 let now = world.now;
-                world.clusters[A].shard.doubt(now);
-                world.carry_out(A);
+                world.clusters[A].shard.reacquire(now);
+                world.run_outputs(A);
             }
             _ => world.tick(6_000),
         }
-        assert_eq!(world.clusters[A].offers.len(), 1, "{how}: the task that the signal wants");
+        assert_eq!(world.clusters[A].dispatches.len(), 1, "{trigger}: the task that the signal wants");
         world.signal(A, "second");
         assert_eq!(world.signals(A, run), "first second");
     }
@@ -81,18 +81,18 @@ fn a_quiet_shard_learns_that_another_host_had_it() {
 /// A namespace is being handed over, and the target cluster has everything that this host knows of. But another host
 /// owns the shard and may have written, so this one does not report the shard as drained.
 #[test]
-fn only_who_has_the_shard_says_that_it_is_drained() {
+fn only_the_owner_reports_a_shard_as_drained() {
     for is_taken in [false, true] {
         let mut world = World::new(2);
-        world.clusters[A].shard = Shard::new(ShardId(1), topology(0, 2), 7).with_rivals();
+        world.clusters[A].shard = Shard::new(ShardId(1), topology(0, 2), 7).with_multiple_hosts();
         world.open(A);
-        world.stream();
+        world.enable_streaming();
         world.start(A, 0);
         world.exchange();
         let reports = world.clusters[A].reports.len();
         if is_taken {
             // Acquired by another host, without this one's knowledge.
-            let _ = world.clusters[A].store.load(Load::AcquireShard { leaps: false });
+            let _ = world.clusters[A].store.load(Load::AcquireShard { skip_ahead: false });
         }
         world.pause(B, 15);
         let lost = |report: &Report| matches!(report, Report::OwnershipLost { .. });
@@ -105,23 +105,23 @@ fn only_who_has_the_shard_says_that_it_is_drained() {
 
 /// Matching has lost a task, which is dispatched again unchanged.
 #[test]
-fn what_matching_forgot_is_offered_again() {
+fn a_task_that_matching_lost_is_redispatched() {
     let mut world = World::new(1);
     world.start(A, 0);
-    let offers = std::mem::take(&mut world.clusters[A].offers);
+    let offers = std::mem::take(&mut world.clusters[A].dispatches);
     assert_eq!(offers.len(), 1);
     let now = world.now;
-    world.clusters[A].shard.offer_again(now);
-    world.carry_out(A);
-    assert_eq!(world.clusters[A].offers, offers);
+    world.clusters[A].shard.redispatch_tasks(now);
+    world.run_outputs(A);
+    assert_eq!(world.clusters[A].dispatches, offers);
     assert!(world.try_poll(A).is_some());
     let now = world.now;
-    world.clusters[A].offers.clear();
-    world.clusters[A].shard.offer_again(now);
-    world.carry_out(A);
-    assert_eq!(world.clusters[A].offers, vec![], "a started task is nobody else's");
+    world.clusters[A].dispatches.clear();
+    world.clusters[A].shard.redispatch_tasks(now);
+    world.run_outputs(A);
+    assert_eq!(world.clusters[A].dispatches, vec![], "a started task is nobody else's");
 }
 
 fn signal(world: &mut World, name: &str) -> RequestId {
-    world.ask(A, Request { workflow: workflow(), run: None, call: signal_call(name) })
+    world.send(A, Request { workflow: workflow(), run: None, call: signal_call(name) })
 }

@@ -7,8 +7,8 @@ use proto::temporal::server::api::replication::v1::{
 };
 
 use super::{
-    seeding::{cut, exchange, reconnect, wired},
-    world::{A, B, C, Wire, World, activity, go_on},
+    resync::{cut, exchange, reconnect, streaming_world},
+    world::{A, B, C, Wire, World, activity, continue_as_new},
 };
 use crate::{
     ids::{RunId, RunKey},
@@ -16,8 +16,8 @@ use crate::{
 };
 
 /// The source id and the reason of each task that `b` has quarantined.
-fn kept(world: &World) -> Vec<(i64, std::string::String)> {
-    world.clusters[B].shard.quarantined().map(|kept| (kept.source.0, kept.reason)).collect()
+fn quarantined(world: &World) -> Vec<(i64, std::string::String)> {
+    world.clusters[B].shard.quarantined().map(|quarantined| (quarantined.source.0, quarantined.reason)).collect()
 }
 
 fn key(run: RunId) -> RunKey {
@@ -34,7 +34,7 @@ fn impossible(wire: &Wire) -> Wire {
 }
 
 /// Four tasks: the start, and three signals.
-fn told() -> (World, RunId, Vec<Wire>) {
+fn four_tasks() -> (World, RunId, Vec<Wire>) {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     for name in ["one", "two", "three"] {
@@ -48,14 +48,14 @@ fn told() -> (World, RunId, Vec<Wire>) {
 
 /// While the store is full, tasks may be written in a different order than they arrived. Fetches from the peer fail.
 #[test]
-fn tasks_are_tried_again_in_the_order_in_which_the_peer_told_them() {
-    let (mut world, run, wires) = told();
-    world.peers_answer = false;
+fn tasks_are_retried_in_stream_order() {
+    let (mut world, run, wires) = four_tasks();
+    world.peers_respond = false;
     wires.iter().rev().for_each(|wire| world.deliver(wire));
-    assert_eq!(kept(&world).len(), 4);
+    assert_eq!(quarantined(&world).len(), 4);
     world.tick(5_000);
-    assert_eq!((kept(&world), world.signals(B, run)), (Vec::new(), "one two three".into()));
-    world.agree();
+    assert_eq!((quarantined(&world), world.signals(B, run)), (Vec::new(), "one two three".into()));
+    world.assert_converged();
 }
 
 /// The undelivered tasks of `a`. Those of other clusters are dropped.
@@ -65,7 +65,7 @@ fn from_a(world: &mut World) -> Vec<Wire> {
 }
 
 #[test]
-fn a_second_branch_of_a_version_is_kept_and_later_tasks_of_the_run_wait_behind_it() {
+fn a_second_branch_of_a_version_is_quarantined_and_the_stream_continues() {
     let mut world = World::new(3);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -78,8 +78,8 @@ fn a_second_branch_of_a_version_is_kept_and_later_tasks_of_the_run_wait_behind_i
     let to_c = wires.iter().find(|wire| wire.to == C).unwrap();
     world.deliver(&impossible(to_c));
     let reason = "it would make a second branch under a version that has one";
-    let kept: Vec<_> = world.clusters[C].shard.quarantined().collect();
-    assert_eq!((kept.len(), kept[0].reason.as_str(), &kept[0].run), (1, reason, &key(run)));
+    let quarantined: Vec<_> = world.clusters[C].shard.quarantined().collect();
+    assert_eq!((quarantined.len(), quarantined[0].reason.as_str(), &quarantined[0].run), (1, reason, &key(run)));
     assert_eq!(world.signals(C, run), "one");
     // The stream continues.
     world.tick(100);
@@ -89,7 +89,7 @@ fn a_second_branch_of_a_version_is_kept_and_later_tasks_of_the_run_wait_behind_i
 /// `b` continued a run of `a` as new. `a` has quarantined tasks of the first run, so the second run arrives first. `a`
 /// fetches the end of the first run, and does not terminate it.
 #[test]
-fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
+fn a_run_that_overtakes_its_quarantined_predecessor_does_not_terminate_it() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -97,22 +97,22 @@ fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
     world.signal(B, "missed");
     world.flush();
     world.wires.clear();
-    world.work(B, [go_on()].into());
+    world.work(B, [continue_as_new()].into());
     world.flush();
-    world.peers_answer = false;
-    let told = std::mem::take(&mut world.wires);
-    told.iter().for_each(|wire| world.deliver(wire));
-    assert_eq!(world.clusters[A].shard.quarantined().count(), told.len());
+    world.peers_respond = false;
+    let sent = std::mem::take(&mut world.wires);
+    sent.iter().for_each(|wire| world.deliver(wire));
+    assert_eq!(world.clusters[A].shard.quarantined().count(), sent.len());
     // Quarantined tasks are retried after one second, two, four, eight.
     world.tick(10_000);
-    world.peers_answer = true;
+    world.peers_respond = true;
     world.poll(B);
     let namespace = world.namespace.id;
-    assert!(world.clusters[A].shard.receiver.forget_resync(namespace), "it is not being told everything");
+    assert!(world.clusters[A].shard.receiver.reset_resync(namespace), "it is not being told everything");
     world.deliver_all();
     world.tick(10_000);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.clusters[A].shard.quarantined().count(), 0);
     assert_eq!(world.signals(A, run), "missed");
     let conflicts = |report: &&Report| matches!(report, Report::Conflict { .. });
@@ -122,28 +122,28 @@ fn a_run_that_overtakes_what_is_kept_of_the_one_before_does_not_end_it() {
 /// Both clusters wrote to a run, and `b` continued it as new. `a` temporarily cannot read its own branch. So the end of
 /// the run is quarantined, and fetching it from `b` again does not help. The next run waits for it.
 #[test]
-fn a_run_waits_for_what_is_kept_of_the_one_that_it_would_end() {
+fn a_run_waits_for_the_quarantined_tasks_of_the_run_that_it_would_terminate() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(A, "own");
     world.signal(B, "one");
-    world.work(B, [go_on()].into());
+    world.work(B, [continue_as_new()].into());
     world.signal(B, "two");
     world.flush();
     world.clusters[A].store.is_damaged = true;
-    world.hear(&[A]);
-    let told = std::mem::take(&mut world.wires);
-    told.iter().filter(|wire| wire.to == A).for_each(|wire| world.deliver(wire));
+    world.deliver_namespace(&[A]);
+    let sent = std::mem::take(&mut world.wires);
+    sent.iter().filter(|wire| wire.to == A).for_each(|wire| world.deliver(wire));
     assert_eq!(world.phase(A, run), "running");
     world.clusters[A].store.is_damaged = false;
     world.tick(10_000);
-    told.iter().filter(|wire| wire.to == B).for_each(|wire| world.deliver(wire));
+    sent.iter().filter(|wire| wire.to == B).for_each(|wire| world.deliver(wire));
     world.deliver_all();
     world.tick(10_000);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.clusters[A].shard.quarantined().count(), 0);
     let current = world.current(A).map(|state| state.run.run).unwrap();
     assert_eq!((world.signals(A, run), world.signals(A, current)), ("one".into(), "two own~".into()));
@@ -152,20 +152,20 @@ fn a_run_waits_for_what_is_kept_of_the_one_that_it_would_end() {
 /// As above, but the run's quarantined tasks have been retried for more than two minutes. So its end is fetched, and
 /// cannot be applied either. The next run is then quarantined, too, and does not refetch immediately.
 #[test]
-fn an_answer_that_cannot_be_applied_is_not_asked_for_at_once_again() {
+fn fetched_events_that_cannot_be_applied_are_not_refetched_immediately() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(A, "own");
-    world.work(B, [go_on()].into());
+    world.work(B, [continue_as_new()].into());
     world.flush();
     let end = std::mem::take(&mut world.wires);
     world.signal(B, "two");
     world.flush();
     let next = std::mem::take(&mut world.wires);
     world.clusters[A].store.is_damaged = true;
-    world.hear(&[A]);
+    world.deliver_namespace(&[A]);
     end.iter().filter(|wire| wire.to == A).for_each(|wire| world.deliver(wire));
     world.tick(200_000);
     next.iter().filter(|wire| wire.to == A).for_each(|wire| world.deliver(wire));
@@ -175,54 +175,54 @@ fn an_answer_that_cannot_be_applied_is_not_asked_for_at_once_again() {
     world.tick(300_000);
     end.iter().filter(|wire| wire.to == B).for_each(|wire| world.deliver(wire));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.clusters[A].shard.quarantined().count(), 0);
 }
 
 #[test]
-fn what_cannot_be_fetched_waits_in_order_and_goes_on_when_it_can_be() {
-    let (mut world, run, wires) = told();
+fn tasks_wait_in_order_until_a_fetch_succeeds() {
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
-    world.peers_answer = false;
+    world.peers_respond = false;
     world.deliver(&wires[2]);
     world.deliver(&wires[3]);
-    let reasons: Vec<_> = kept(&world).into_iter().map(|(_, reason)| reason).collect();
+    let reasons: Vec<_> = quarantined(&world).into_iter().map(|(_, reason)| reason).collect();
     assert_eq!(reasons, ["the events before it cannot be fetched: the peer is not connected", ""]);
     world.tick(100);
     assert_eq!(world.clusters[B].acked[&A], wires[3].task.source_task_id + 1, "the stream does not wait");
     // The task is retried automatically, and the task behind it follows immediately.
-    world.peers_answer = true;
+    world.peers_respond = true;
     world.tick(5_000);
-    assert_eq!(kept(&world), []);
+    assert_eq!(quarantined(&world), []);
     assert_eq!(world.signals(B, run), "one two three");
     assert_eq!(world.fetches.last().unwrap(), "2@1..4@1", "exactly the gap");
-    world.agree();
+    world.assert_converged();
     let released = |report: &&Report| matches!(report, Report::Released { .. });
     assert_eq!(world.clusters[B].reports.iter().filter(released).count(), 2);
 }
 
 #[test]
-fn what_is_kept_survives_a_restart() {
-    let (mut world, run, wires) = told();
+fn quarantine_survives_a_restart() {
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
-    world.peers_answer = false;
+    world.peers_respond = false;
     world.deliver(&wires[2]);
     world.restart(B);
-    assert_eq!(kept(&world).len(), 1, "{}", world.clusters[B].store.categories());
+    assert_eq!(quarantined(&world).len(), 1, "{}", world.clusters[B].store.categories());
     world.deliver(&wires[2]);
-    assert_eq!(kept(&world).len(), 1, "a repetition is kept once");
+    assert_eq!(quarantined(&world).len(), 1, "a repetition is kept once");
     world.deliver(&wires[3]);
-    assert_eq!(kept(&world).len(), 2);
-    world.peers_answer = true;
+    assert_eq!(quarantined(&world).len(), 2);
+    world.peers_respond = true;
     assert!(world.retry(B, &key(run)), "an operator does not wait");
-    assert_eq!(kept(&world), []);
+    assert_eq!(quarantined(&world), []);
     assert_eq!(world.signals(B, run), "one two three");
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
-fn an_operator_lets_a_task_go() {
-    let (mut world, run, wires) = told();
+fn an_operator_skips_a_task() {
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
     let mut broken = wires[1].clone();
     if let Some(Attributes::HistoryTaskAttributes(history)) = &mut broken.task.attributes {
@@ -230,51 +230,54 @@ fn an_operator_lets_a_task_go() {
     }
     world.deliver(&broken);
     world.deliver(&wires[2]);
-    assert_eq!(kept(&world).into_iter().map(|(_, reason)| reason).collect::<Vec<_>>(), ["events are missing", ""]);
+    assert_eq!(
+        quarantined(&world).into_iter().map(|(_, reason)| reason).collect::<Vec<_>>(),
+        ["events are missing", ""]
+    );
     let first = world.clusters[B].shard.quarantined().next().unwrap().task;
     assert_eq!(world.skip(B, &[first]), [first]);
     assert_eq!(world.skip(B, &[first]), [], "it is gone");
     // The task behind it detects the gap, and fetches the missing events.
-    assert_eq!(kept(&world), []);
+    assert_eq!(quarantined(&world), []);
     assert_eq!(world.signals(B, run), "one two");
 }
 
 #[test]
-fn tasks_that_name_no_run_are_kept_too() {
-    let (mut world, _, wires) = told();
+fn tasks_that_name_no_run_are_quarantined_too() {
+    let (mut world, _, wires) = four_tasks();
     let nothing = ReplicationTask { attributes: None, raw_task_info: None, ..wires[0].task.clone() };
     world.deliver(&Wire { task: nothing, ..wires[0].clone() });
-    assert_eq!(kept(&world), [(wires[0].task.source_task_id, "attributes are missing".to_string())]);
+    assert_eq!(quarantined(&world), [(wires[0].task.source_task_id, "attributes are missing".to_string())]);
     world.deliver(&wires[1]);
     world.deliver(&wires[2]);
-    assert_eq!(kept(&world).len(), 1, "nobody waits behind it");
+    assert_eq!(quarantined(&world).len(), 1, "nobody waits behind it");
 }
 
 /// A peer that has lost a run responds with "not found", and nothing is deleted.
 #[test]
 fn a_peer_that_does_not_know_the_run_deletes_nothing() {
-    let (mut world, run, wires) = told();
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
-    world.clusters[A].store.forget(&key(run));
+    world.clusters[A].store.lose_run(&key(run));
     world.deliver(&wires[3]);
-    assert_eq!(kept(&world)[0].1, "the peer no longer has the run");
+    assert_eq!(quarantined(&world)[0].1, "the peer no longer has the run");
     assert_eq!(world.phase(B, run), "running");
 }
 
 /// Requests to a workflow are served while its events are being fetched from a peer.
 #[test]
 fn callers_do_not_wait_for_peers() {
-    let (mut world, run, wires) = told();
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
     world.failover(B, &[B]);
-    world.peers_answer = false;
+    world.peers_respond = false;
     world.deliver(&wires[2]);
     world.signal(B, "now");
     assert_eq!(world.signals(B, run), "now");
 }
 
 #[test]
-fn a_damaged_branch_holds_back_its_run_alone() {
+fn an_unreadable_branch_blocks_only_its_run() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -284,49 +287,53 @@ fn a_damaged_branch_holds_back_its_run_alone() {
     world.flush();
     world.clusters[A].store.is_damaged = true;
     world.deliver_to(A);
-    let kept: Vec<_> = world.clusters[A].shard.quarantined().map(|kept| kept.reason).collect();
-    assert_eq!(kept, ["the branch that it belongs to cannot be read: a page is damaged"]);
+    let quarantined: Vec<_> = world.clusters[A].shard.quarantined().map(|quarantined| quarantined.reason).collect();
+    assert_eq!(quarantined, ["the branch that it belongs to cannot be read: a page is damaged"]);
     world.signal(A, "still here");
     world.clusters[A].store.is_damaged = false;
     world.tick(5_000);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.tree(A, run).split('|').count(), 2);
 }
 
 /// All named tasks are removed in one write. Those behind them are not retried before that.
 #[test]
-fn an_operator_lets_a_set_of_tasks_go() {
-    let (mut world, run, wires) = told();
+fn an_operator_skips_a_set_of_tasks() {
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
-    world.peers_answer = false;
+    world.peers_respond = false;
     for wire in [&wires[2], &wires[3]] {
         world.deliver(wire);
     }
     let named: Vec<_> = world.clusters[B].shard.quarantined().map(|kept| kept.task).collect();
     assert!(!world.clusters[B].shard.retry_quarantined(world.now, named[1]), "it waits behind the other");
-    world.peers_answer = true;
+    world.peers_respond = true;
     assert_eq!(world.skip(B, &named), named);
-    assert_eq!(kept(&world), []);
+    assert_eq!(quarantined(&world), []);
     world.tick(5_000);
     assert_eq!(world.signals(B, run), "", "none of them was tried");
     // The next task detects the gap, and everything is fetched.
     world.signal(A, "four");
     world.deliver_all();
     assert_eq!(world.signals(B, run), "one two three four");
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
-fn a_run_that_cannot_be_read_holds_back_itself_alone() {
-    let (mut world, run, wires) = told();
+fn an_unreadable_run_blocks_only_itself() {
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[0]);
     world.restart(B);
     world.clusters[B].store.damage(&key(run));
     world.deliver(&wires[1]);
     world.deliver(&wires[2]);
-    assert_eq!(kept(&world).len(), 2);
-    assert!(kept(&world)[0].1.starts_with("what is stored of its workflow cannot be read: "), "{:?}", kept(&world));
+    assert_eq!(quarantined(&world).len(), 2);
+    assert!(
+        quarantined(&world)[0].1.starts_with("what is stored of its workflow cannot be read: "),
+        "{:?}",
+        quarantined(&world)
+    );
     world.tick(100);
     assert_eq!(world.clusters[B].acked[&A], wires[2].task.source_task_id + 1, "the stream does not wait");
 }
@@ -334,7 +341,7 @@ fn a_run_that_cannot_be_read_holds_back_itself_alone() {
 /// The store rejects the write of one blocked task, so that it ends up behind a later one. When that later task is
 /// applied, the first one's activity attempt is missing. This is not reported as a digest mismatch.
 #[test]
-fn tasks_that_changed_places_while_they_were_kept_are_not_compared() {
+fn tasks_reordered_in_quarantine_report_no_digest_mismatch() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.work(A, std::vec![activity("pack")]);
@@ -349,19 +356,22 @@ fn tasks_that_changed_places_while_they_were_kept_are_not_compared() {
     world.flush();
     let wires = std::mem::take(&mut world.wires);
     let [_, two, attempt, three] = wires.as_slice() else { panic!("{wires:?}") };
-    world.peers_answer = false;
+    world.peers_respond = false;
     world.deliver(two);
     world.clusters[B].store.writes_left = Some(0);
     world.deliver(attempt);
     world.clusters[B].store.writes_left = None;
     world.deliver(three);
     world.tick(500);
-    let order: Vec<_> = kept(&world).iter().map(|(source, _)| *source).collect();
+    let order: Vec<_> = quarantined(&world).iter().map(|(source, _)| *source).collect();
     assert_eq!(order, [two, three, attempt].map(|wire| wire.task.source_task_id));
-    world.peers_answer = true;
+    world.peers_respond = true;
     world.tick(60_000);
-    assert_eq!((kept(&world), world.complaints().iter().filter(|r| is_about_digests(r)).count()), (Vec::new(), 0));
-    world.agree();
+    assert_eq!(
+        (quarantined(&world), world.error_reports().iter().filter(|r| is_about_digests(r)).count()),
+        (Vec::new(), 0)
+    );
+    world.assert_converged();
 }
 
 fn is_about_digests(report: &Report) -> bool {
@@ -371,7 +381,7 @@ fn is_about_digests(report: &Report) -> bool {
 /// The start task was lost in transit, so `b` has fetched the run. A caller that retries its start gets the same run.
 #[test]
 fn a_run_that_was_fetched_knows_the_request_that_started_it() {
-    let (mut world, run, wires) = told();
+    let (mut world, run, wires) = four_tasks();
     world.deliver(&wires[3]);
     assert_eq!(world.signals(B, run), "one two three");
     let request = |world: &World, cluster| world.state(cluster, run).execution.start.request_id.clone();
@@ -383,17 +393,17 @@ fn a_run_that_was_fetched_knows_the_request_that_started_it() {
 
 /// The peer found the run, and removed it before it had read the events.
 #[test]
-fn a_task_whose_run_the_peer_removes_while_it_answers_waits_for_the_news_of_that() {
-    let (mut world, _, wires) = told();
-    world.clusters[A].store.forget_events();
+fn a_task_whose_run_the_peer_removes_during_the_fetch_is_quarantined() {
+    let (mut world, _, wires) = four_tasks();
+    world.clusters[A].store.lose_events();
     world.deliver(&wires[1]);
-    assert_eq!(kept(&world), [(wires[1].task.source_task_id, "the peer no longer has the run".to_string())]);
+    assert_eq!(quarantined(&world), [(wires[1].task.source_task_id, "the peer no longer has the run".to_string())]);
 }
 
 /// A run of `a` continues under a newer version than that of the run which `b` has open. `b` fails to write the
 /// preceding task, and meanwhile fetches the end of its own run.
 #[test]
-fn what_could_not_be_written_still_comes_before_what_waits_for_a_fetch() {
+fn a_task_whose_write_failed_stays_ahead_of_tasks_that_wait_for_a_fetch() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.failover(B, &[B]);
@@ -406,7 +416,7 @@ fn what_could_not_be_written_still_comes_before_what_waits_for_a_fetch() {
     let wires = from_a(&mut world);
     world.clusters[B].store.fails_after(0);
     world.deliver_together(&wires);
-    world.clusters[B].store.works();
+    world.clusters[B].store.stop_failing();
     world.tick(2_000);
     assert_eq!((world.phase(B, run), world.signals(B, run)), ("running".into(), "one two".into()));
     assert_eq!(world.fetches, ["2@2..-"], "nothing is fetched that had come");
@@ -428,8 +438,8 @@ fn held_from_a(world: &mut World) -> Vec<(usize, usize, Frame)> {
 /// A run of `a` lost to one of `b`, which got its input and was continued as new. `a` is active again. It receives the
 /// last run, and cannot apply the changes of `b` to the first.
 #[test]
-fn an_input_that_a_run_in_quarantine_has_is_not_applied_again() {
-    let mut world = wired(2);
+fn an_input_that_a_quarantined_run_has_is_not_reapplied() {
+    let mut world = streaming_world(2);
     cut(&mut world, A);
     world.start(A, 0);
     world.signal(A, "one");
@@ -439,7 +449,7 @@ fn an_input_that_a_run_in_quarantine_has_is_not_applied_again() {
     reconnect(&mut world, A);
     let mut held = held_from_a(&mut world);
     assert_eq!(world.signals(B, first), "two one~");
-    world.work(B, std::vec![go_on()]);
+    world.work(B, std::vec![continue_as_new()]);
     let last = world.current(B).expect("it goes on").run.run;
     world.signal(B, "three");
     held.extend(held_from_a(&mut world));

@@ -2,10 +2,10 @@
 
 use std::{format, vec, vec::Vec};
 
-use super::world::{A, B, C, World, done, go_on};
-use crate::{ids::RunId, io::Report, shard::failover::PATIENCE};
+use super::world::{A, B, C, World, continue_as_new, done};
+use crate::{ids::RunId, io::Report, shard::failover::MAX_REAPPLY_DELAY};
 
-fn parted(clusters: usize) -> (World, RunId) {
+fn split_brain(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -15,37 +15,37 @@ fn parted(clusters: usize) -> (World, RunId) {
 
 #[test]
 fn inputs_keep_their_order() {
-    let (mut world, run) = parted(2);
+    let (mut world, run) = split_brain(2);
     for n in 0..5 {
         world.signal(A, &format!("{}{n}", if n % 2 == 0 { "_" } else { "s" }));
     }
     world.signal(B, "won");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(A, run), "won _0~ s1~ _2~ s3~ _4~");
 }
 
 /// `b` is waiting for a resync from `a`, which may show that an input has already taken effect. But `a` does not
 /// support resyncs.
 #[test]
-fn inputs_wait_for_who_tells_everything_and_not_for_ever() {
-    let (mut world, run) = parted(2);
-    world.clusters[B].shard.failover.limit_reapplications(PATIENCE);
+fn reapplication_waits_for_a_resync_for_a_bounded_time() {
+    let (mut world, run) = split_brain(2);
+    world.clusters[B].shard.failover.set_max_reapply_delay(MAX_REAPPLY_DELAY);
     world.signal(A, "one");
     world.signal(B, "two");
     world.deliver_all();
     world.tick(10_000);
     assert_eq!(world.signals(B, run), "two");
-    world.tick_far(PATIENCE.as_secs());
+    world.tick_far(MAX_REAPPLY_DELAY.as_secs());
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(A, run), "two one~");
 }
 
 /// The namespace fails over to `b` and back to `a` before `b` has received the writes of `a`. Temporal loses those.
 #[test]
 fn from_a_to_b_and_back_to_a_nothing_is_lost() {
-    let (mut world, run) = parted(2);
+    let (mut world, run) = split_brain(2);
     world.signal(A, "one");
     world.signal(B, "two");
     world.flush();
@@ -56,7 +56,7 @@ fn from_a_to_b_and_back_to_a_nothing_is_lost() {
     assert_eq!(world.signals(A, run), "two one~");
     to_b.iter().for_each(|wire| world.deliver(wire));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(B, run), "two one~");
 }
 
@@ -71,7 +71,7 @@ fn inputs_wait_for_a_run_that_is_being_fetched() {
     world.flush();
     world.deliver_to(B);
     assert_eq!(world.signals(B, middle), "one~");
-    world.work(B, vec![go_on()]);
+    world.work(B, vec![continue_as_new()]);
     world.signal(B, "two");
     let last = world.current(B).unwrap().run.run;
     world.flush();
@@ -84,17 +84,17 @@ fn inputs_wait_for_a_run_that_is_being_fetched() {
     world.delay_fetches(A, None);
     wires.iter().for_each(|wire| world.deliver(wire));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!((world.signals(A, middle), world.signals(A, last)), ("one~".into(), "two".into()));
 }
 
 /// Reapplied inputs are remembered across restarts and failovers.
 #[test]
-fn nothing_is_given_twice_across_restarts_and_failovers() {
-    let (mut world, run) = parted(3);
+fn nothing_is_reapplied_twice_across_restarts_and_failovers() {
+    let (mut world, run) = split_brain(3);
     world.signal(A, "_one");
     world.signal(B, "two");
-    world.hear(&[A, B, C]);
+    world.deliver_namespace(&[A, B, C]);
     world.deliver_all();
     assert_eq!(world.signals(B, run), "two _one~");
     for (round, to) in [C, A, B, A].into_iter().enumerate() {
@@ -106,14 +106,14 @@ fn nothing_is_given_twice_across_restarts_and_failovers() {
         world.signal(to, &format!("more{round}"));
         world.deliver_all();
     }
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(A, run), "two _one~ more0 more1 more2 more3");
 }
 
 /// The write that reapplies an input also records that; after a crash before that write, the reapplication is repeated.
 #[test]
-fn a_debt_survives_the_death_of_who_has_to_pay_it() {
-    let (mut world, run) = parted(2);
+fn a_pending_reapplication_survives_a_crash() {
+    let (mut world, run) = split_brain(2);
     world.signal(A, "one");
     world.signal(B, "two");
     world.flush();
@@ -128,24 +128,24 @@ fn a_debt_survives_the_death_of_who_has_to_pay_it() {
     world.restart(B);
     assert_eq!(world.signals(B, run), "two three one~");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 /// A request id that a caller sent to both sides identifies the same input.
 #[test]
-fn a_signal_that_its_caller_repeated_on_the_winning_side_is_there_once() {
-    let (mut world, run) = parted(2);
+fn a_signal_that_was_retried_on_the_winning_side_is_recorded_once() {
+    let (mut world, run) = split_brain(2);
     world.signal(A, "same");
     world.signal(B, "same");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(A, run), "same");
 }
 
 /// Buffered events are flushed before branches are compared.
 #[test]
 fn buffered_events_are_written_before_they_lose() {
-    let (mut world, run) = parted(2);
+    let (mut world, run) = split_brain(2);
     world.poll(A);
     world.signal(A, "kept");
     world.signal(A, "back");
@@ -153,31 +153,31 @@ fn buffered_events_are_written_before_they_lose() {
     world.deliver_to(A);
     assert_eq!(world.tree(A, run), "*2@1 3@2 | 7@1", "started, failed, two signals, scheduled");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(A, run), "won kept~ back~");
 }
 
 #[test]
 fn a_request_to_cancel_and_to_terminate_reaches_the_winner() {
-    let (mut world, run) = parted(2);
+    let (mut world, run) = split_brain(2);
     world.cancel(A);
     world.signal(B, "won");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert!(world.state(B, run).execution.cancel_requested.is_some());
 
-    let (mut world, run) = parted(2);
+    let (mut world, run) = split_brain(2);
     world.terminate(A);
     world.signal(B, "won");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.phase(B, run), "terminated");
 }
 
 /// A close that the server initiated is not an input. A request to stop a run does not apply to a run that was started
 /// later.
 #[test]
-fn the_end_of_another_run_ends_nothing() {
+fn the_termination_of_a_losing_run_is_not_reapplied() {
     let mut world = World::new(2);
     let older = world.start(A, 0);
     world.flush();
@@ -185,7 +185,7 @@ fn the_end_of_another_run_ends_nothing() {
     let newer = world.start(B, 0);
     world.deliver_all();
     assert_eq!((world.phase(A, older), world.phase(A, newer)), ("terminated".into(), "running".into()));
-    world.hear(&[A, B]);
+    world.deliver_namespace(&[A, B]);
     world.deliver_all();
     assert_eq!(world.phase(B, newer), "running");
 }
@@ -193,8 +193,8 @@ fn the_end_of_another_run_ends_nothing() {
 /// No worker saw the input before its run was terminated. So its reapplication is pending in every cluster, including
 /// `a`.
 #[test]
-fn an_input_of_a_losing_end_reaches_the_run_that_was_started_next() {
-    let (mut world, _) = parted(2);
+fn an_input_of_a_closed_losing_branch_reaches_the_next_run() {
+    let (mut world, _) = split_brain(2);
     world.terminate(B);
     world.signal(A, "one");
     world.terminate(A);
@@ -202,24 +202,24 @@ fn an_input_of_a_losing_end_reaches_the_run_that_was_started_next() {
     world.failover(A, &[A, B]);
     world.signal(A, "two");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(B, next), "two one~");
 }
 
 /// The workflow continued after the run that had the input, so the input is not reapplied again.
 #[test]
-fn what_was_given_to_a_run_is_not_given_to_the_next() {
-    let (mut world, run) = parted(3);
+fn an_input_reapplied_to_a_run_is_not_reapplied_to_the_next() {
+    let (mut world, run) = split_brain(3);
     world.signal(A, "_one");
     world.signal(B, "two");
     world.deliver_all();
     world.work(B, vec![done()]);
     let next = world.start(B, 0);
-    world.hear(&[A, B, C]);
+    world.deliver_namespace(&[A, B, C]);
     world.deliver_all();
     world.failover(C, &[A, B, C]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!((world.signals(C, run), world.signals(C, next)), ("two _one~".into(), "".into()));
     let given = |report: &&Report| matches!(report, Report::Reapplied { given, .. } if *given > 0);
     assert_eq!(world.clusters[C].reports.iter().filter(given).count(), 0);
@@ -228,17 +228,17 @@ fn what_was_given_to_a_run_is_not_given_to_the_next() {
 /// A losing branch has a copy of an input that is on the winner's own branch. The winner was continued as new
 /// meanwhile. The copy is not reapplied to the new run.
 #[test]
-fn what_the_winner_had_itself_is_not_given_to_the_run_that_follows_it() {
-    let (mut world, run) = parted(2);
+fn the_winners_own_input_is_not_reapplied_to_its_successor() {
+    let (mut world, run) = split_brain(2);
     world.signal(A, "one");
     world.signal(B, "two");
     world.deliver_to(B);
     assert_eq!(world.signals(B, run), "two one~");
     world.failover(A, &[A]);
-    world.work(A, vec![go_on()]);
-    world.hear(&[B]);
+    world.work(A, vec![continue_as_new()]);
+    world.deliver_namespace(&[B]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     let next = world.current(A).unwrap().run.run;
     assert_ne!(next, run);
     assert_eq!((world.signals(A, run), world.signals(A, next)), ("one".into(), "two~".into()));
@@ -247,21 +247,21 @@ fn what_the_winner_had_itself_is_not_given_to_the_run_that_follows_it() {
 /// A run was continued as new, and lost in another cluster to events that were written to it there. Inputs that both
 /// branches have are not reapplied to the next run.
 #[test]
-fn what_a_run_had_before_it_went_on_is_not_given_to_the_run_that_follows_it() {
+fn inputs_from_before_continue_as_new_are_not_reapplied_to_the_successor() {
     let mut world = World::new(3);
     world.start(A, 0);
     world.signal(A, "one");
     world.deliver_all();
-    world.work(A, vec![go_on()]);
+    world.work(A, vec![continue_as_new()]);
     let next = world.current(A).unwrap().run.run;
     world.deliver_to(B);
     world.failover(C, &[C]);
     world.signal(C, "two");
     world.failover(B, &[B]);
     world.signal(B, "three");
-    world.hear(&[A, B, C]);
+    world.deliver_namespace(&[A, B, C]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.current(B).unwrap().run.run, next);
     assert_eq!(world.signals(B, next), "three two~");
 }

@@ -3,9 +3,9 @@
 use std::{format, string::String, vec::Vec};
 
 use super::{
-    seeding::{cut, exchange, reconnect, told_of, wired},
+    resync::{count_reports, cut, exchange, reconnect, streaming_world},
     store::Store,
-    world::{A, B, C, World, done, go_on as continue_as_new},
+    world::{A, B, C, World, continue_as_new, done},
 };
 use crate::{
     ids::{RangeId, RunId},
@@ -14,28 +14,28 @@ use crate::{
 };
 
 /// Resumes the namespace in a restored cluster that has consulted all its peers. Returns its namespace record.
-fn go_on(world: &mut World, cluster: usize, backup: &(Store, Namespace)) -> Namespace {
-    let life = world.clusters[cluster].store.life();
-    let federation = Federation::alone(super::world::topology(cluster, world.clusters.len()));
+fn resume_namespace(world: &mut World, cluster: usize, backup: &(Store, Namespace)) -> Namespace {
+    let store_incarnation = world.clusters[cluster].store.store_incarnation();
+    let federation = Federation::standalone(super::world::topology(cluster, world.clusters.len()));
     let known = if world.namespace.failover_version > backup.1.failover_version { &world.namespace } else { &backup.1 };
-    let resumed = resume(known, life, world.now, &federation).expect("it rests").namespace;
+    let resumed = resume(known, store_incarnation, world.now, &federation).expect("it rests").namespace;
     // Peers do not receive the fields that are local to this cluster.
-    let told = Namespace { resumed_in: None, ..resumed.clone() };
-    world.namespace = told;
+    let replicated = Namespace { resumed_in: None, ..resumed.clone() };
+    world.namespace = replicated;
     let all: Vec<usize> = (0..world.clusters.len()).filter(|other| *other != cluster).collect();
-    world.hear(&all);
-    hear(world, cluster, resumed.clone());
+    world.deliver_namespace(&all);
+    deliver_namespace(world, cluster, resumed.clone());
     resumed
 }
 
-fn hear(world: &mut World, cluster: usize, namespace: Namespace) {
+fn deliver_namespace(world: &mut World, cluster: usize, namespace: Namespace) {
     world.clusters[cluster].shard.handle_namespace(world.now, namespace);
-    world.carry_out(cluster);
+    world.run_outputs(cluster);
 }
 
 /// `count` clusters, of which `lost` loses its store. Its backup predates a signal that the others have.
-fn forgetful(count: usize, lost: usize) -> (World, RunId, (Store, Namespace)) {
-    let mut world = wired(count);
+fn with_stale_backup(count: usize, lost: usize) -> (World, RunId, (Store, Namespace)) {
+    let mut world = streaming_world(count);
     let run = world.start(A, 0);
     exchange(&mut world);
     let backup = world.back_up(lost);
@@ -55,8 +55,8 @@ fn recovered(world: &World, cluster: usize) -> bool {
 /// `b` is a standby. The stream does not resend what `b` had received after the backup, but `b` eventually has all of
 /// it.
 #[test]
-fn a_standby_is_told_again_what_it_lost() {
-    let mut world = wired(2);
+fn a_restored_standby_is_resynced() {
+    let mut world = streaming_world(2);
     let run = world.start(A, 0);
     exchange(&mut world);
     let backup = world.back_up(B);
@@ -69,86 +69,87 @@ fn a_standby_is_told_again_what_it_lost() {
     assert!(!world.has(B, second));
     reconnect(&mut world, B);
     exchange(&mut world);
-    world.agree();
+    world.assert_converged();
     assert!(world.has(B, run) && world.has(B, second) && recovered(&world, B));
-    assert_eq!(told_of(&world, B, |report| matches!(report, Report::Restored { namespaces: 1 })), 1);
+    assert_eq!(count_reports(&world, B, |report| matches!(report, Report::Restored { namespaces: 1 })), 1);
 }
 
 /// `a` is active. It had written `one` as event 3@1 and replicated it to `b`, and then lost it. Its next event must
 /// have a different version.
 #[test]
-fn no_event_is_named_like_one_that_is_forgotten() {
-    let (mut world, run, backup) = forgetful(2, A);
+fn no_event_reuses_the_id_and_version_of_a_lost_one() {
+    let (mut world, run, backup) = with_stale_backup(2, A);
     world.restore(A, &backup);
-    let leapt = |report: &Report| matches!(report, Report::Ready { range, .. } if *range > RangeId(1).next(true));
-    assert_eq!(told_of(&world, A, leapt), 1, "nor does any id of a task come twice");
-    assert_eq!(refusal(&mut world), CATCHES_UP);
+    let has_skipped_ahead =
+        |report: &Report| matches!(report, Report::Ready { range, .. } if *range > RangeId(1).next(true));
+    assert_eq!(count_reports(&world, A, has_skipped_ahead), 1, "nor does any id of a task come twice");
+    assert_eq!(refusal(&mut world), RECOVERING);
     reconnect(&mut world, A);
     exchange(&mut world);
-    assert_eq!(refusal(&mut world), CATCHES_UP);
-    go_on(&mut world, A, &backup);
+    assert_eq!(refusal(&mut world), RECOVERING);
+    resume_namespace(&mut world, A, &backup);
     world.signal(A, "two");
     exchange(&mut world);
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.story(B, run), "1@1:Started 2@1:TaskScheduled 3@1:!one 4@10001:!two");
 }
 
 /// `a` starts before `b` is reachable. It has only the backup, and waits.
 #[test]
-fn a_cluster_that_nobody_tells_what_it_lost_is_not_active() {
-    let (mut world, _, backup) = forgetful(2, A);
+fn a_restored_cluster_rejects_requests_until_it_is_resynced() {
+    let (mut world, _, backup) = with_stale_backup(2, A);
     world.restore(A, &backup);
-    let resumed = go_on(&mut world, A, &backup);
+    let resumed = resume_namespace(&mut world, A, &backup);
     world.tick(60_000);
-    assert_eq!(refusal(&mut world), CATCHES_UP);
+    assert_eq!(refusal(&mut world), RECOVERING);
     world.restart(A);
-    hear(&mut world, A, resumed);
-    assert_eq!(refusal(&mut world), CATCHES_UP);
+    deliver_namespace(&mut world, A, resumed);
+    assert_eq!(refusal(&mut world), RECOVERING);
     reconnect(&mut world, A);
     exchange(&mut world);
     world.signal(A, "two");
     exchange(&mut world);
-    world.agree();
+    world.assert_converged();
 }
 
 /// `b` has everything that `a` wrote after the backup, and `c` nothing. `b` sends it to `a`, and `a` to `c`.
 #[test]
-fn what_one_peer_has_every_peer_gets() {
-    let (mut world, _, backup) = forgetful(3, A);
+fn writes_that_only_one_peer_has_reach_every_peer() {
+    let (mut world, _, backup) = with_stale_backup(3, A);
     world.restore(A, &backup);
     reconnect(&mut world, A);
     reconnect(&mut world, C);
     exchange(&mut world);
-    go_on(&mut world, A, &backup);
+    resume_namespace(&mut world, A, &backup);
     exchange(&mut world);
-    world.agree();
+    world.assert_converged();
 }
 
 /// `b` has received what `a` wrote after the backup, but its store rejects writes. It resyncs `a` only once it has
 /// written that, too.
 #[test]
-fn what_a_peer_has_heard_and_not_written_yet_is_told_too() {
-    let mut world = wired(2);
+fn a_resync_includes_tasks_that_the_peer_has_received_but_not_written() {
+    let mut world = streaming_world(2);
     let backup = world.back_up(A);
     world.clusters[B].store.fails_after(0);
     let run = world.start(A, 0);
     exchange(&mut world);
     world.restore(A, &backup);
     reconnect(&mut world, A);
-    go_on(&mut world, A, &backup);
+    resume_namespace(&mut world, A, &backup);
     exchange(&mut world);
     assert!(!recovered(&world, A));
-    world.clusters[B].store.works();
+    world.clusters[B].store.stop_failing();
     world.tick(5_000);
     exchange(&mut world);
     assert!(world.has(A, run) && recovered(&world, A));
-    world.agree();
+    world.assert_converged();
 }
 
 /// Both clusters lost their stores at the same time. Each waits for the other's resync.
 #[test]
-fn two_clusters_that_were_brought_back_wait_for_each_other_and_go_on() {
-    let mut world = wired(2);
+fn two_restored_clusters_resync_each_other_and_resume() {
+    let mut world = streaming_world(2);
     world.start(A, 0);
     exchange(&mut world);
     let backups = [A, B].map(|cluster| world.back_up(cluster));
@@ -158,18 +159,18 @@ fn two_clusters_that_were_brought_back_wait_for_each_other_and_go_on() {
     world.restore(B, &backups[B]);
     reconnect(&mut world, A);
     exchange(&mut world);
-    go_on(&mut world, A, &backups[A]);
+    resume_namespace(&mut world, A, &backups[A]);
     exchange(&mut world);
     assert!(recovered(&world, A) && recovered(&world, B));
     world.signal(A, "two");
     exchange(&mut world);
-    world.agree();
+    world.assert_converged();
 }
 
 /// `b` was made active while `a` had no store. `a` learns of it, and is a standby.
 #[test]
-fn what_was_failed_over_meanwhile_stays_there() {
-    let (mut world, run, backup) = forgetful(2, A);
+fn a_failover_during_the_outage_survives_the_restore() {
+    let (mut world, run, backup) = with_stale_backup(2, A);
     cut(&mut world, A);
     take_over(&mut world, &backup);
     assert!(recovered(&world, A));
@@ -180,8 +181,8 @@ fn what_was_failed_over_meanwhile_stays_there() {
 /// over while `a` has no store, so the second run has lost when `a` returns. The signal is not lost, and is not written
 /// to a zombie.
 #[test]
-fn a_run_that_lost_while_its_cluster_caught_up_ends_with_what_waited_in_it() {
-    let mut world = wired(2);
+fn a_run_that_lost_during_recovery_closes_with_its_buffered_events() {
+    let mut world = streaming_world(2);
     let first = world.start(A, 0);
     exchange(&mut world);
     cut(&mut world, A);
@@ -202,40 +203,40 @@ fn a_run_that_lost_while_its_cluster_caught_up_ends_with_what_waited_in_it() {
 /// `b` is permanently gone. `a` waits for it until an operator removes it from the namespace. Then `a` resumes, also
 /// after a restart.
 #[test]
-fn a_cluster_whose_only_peer_is_gone_goes_on_when_that_is_taken_out() {
-    let (mut world, _, backup) = forgetful(2, A);
+fn a_cluster_whose_only_peer_is_gone_resumes_when_the_peer_is_removed() {
+    let (mut world, _, backup) = with_stale_backup(2, A);
     cut(&mut world, B);
     world.restore(A, &backup);
     assert_eq!(awaited(&world, A), ["b"]);
     let alone = Namespace { clusters: ["a".into()].into(), config_version: 1, ..backup.1.clone() };
-    hear(&mut world, A, alone.clone());
+    deliver_namespace(&mut world, A, alone.clone());
     assert_eq!(
         (awaited(&world, A), refusal(&mut world)),
-        (Vec::new(), CATCHES_UP.into()),
+        (Vec::new(), RECOVERING.into()),
         "its version is still to change"
     );
     world.namespace = alone.clone();
-    world.restart_before_it_has_read(A);
-    assert_eq!(refusal(&mut world), CATCHES_UP);
-    let resumed = go_on(&mut world, A, &(backup.0, alone));
+    world.restart_before_load(A);
+    assert_eq!(refusal(&mut world), RECOVERING);
+    let resumed = resume_namespace(&mut world, A, &(backup.0, alone));
     world.signal(A, "two");
     assert!(recovered(&world, A));
     world.restart(A);
-    hear(&mut world, A, resumed);
+    deliver_namespace(&mut world, A, resumed);
     world.signal(A, "three");
 }
 
 /// One of two peers is permanently gone. The cluster still waits for the other's resync.
 #[test]
 fn a_cluster_that_left_is_not_waited_for_and_the_others_are() {
-    let (mut world, run, backup) = forgetful(3, A);
+    let (mut world, run, backup) = with_stale_backup(3, A);
     world.restore(A, &backup);
     assert_eq!(awaited(&world, A), ["b", "c"]);
     let left = Namespace { clusters: ["a".into(), "b".into()].into(), config_version: 1, ..backup.1 };
-    hear(&mut world, A, left.clone());
+    deliver_namespace(&mut world, A, left.clone());
     assert_eq!(awaited(&world, A), ["b"]);
-    go_on(&mut world, A, &(backup.0, left));
-    assert_eq!(refusal(&mut world), CATCHES_UP);
+    resume_namespace(&mut world, A, &(backup.0, left));
+    assert_eq!(refusal(&mut world), RECOVERING);
     reconnect(&mut world, A);
     cut(&mut world, C);
     exchange(&mut world);
@@ -246,27 +247,27 @@ fn a_cluster_that_left_is_not_waited_for_and_the_others_are() {
 
 /// An operator disconnects `b`, which is not gone after all. It sends what it has once it is reconnected.
 #[test]
-fn a_cluster_that_is_disconnected_is_not_waited_for_and_tells_later() {
-    let (mut world, _, backup) = forgetful(2, A);
+fn a_disconnected_cluster_is_not_waited_for_and_resyncs_later() {
+    let (mut world, _, backup) = with_stale_backup(2, A);
     cut(&mut world, B);
     world.restore(A, &backup);
-    go_on(&mut world, A, &backup);
-    assert_eq!(refusal(&mut world), CATCHES_UP);
+    resume_namespace(&mut world, A, &backup);
+    assert_eq!(refusal(&mut world), RECOVERING);
     let mut apart = super::world::topology(A, 2);
     apart.disconnect("b".into());
     world.clusters[A].shard.handle_topology(world.now, apart);
-    world.carry_out(A);
+    world.run_outputs(A);
     world.signal(A, "two");
     world.clusters[A].shard.handle_topology(world.now, super::world::topology(A, 2));
     reconnect(&mut world, A);
     exchange(&mut world);
-    world.agree();
+    world.assert_converged();
 }
 
 /// The clusters that a cluster waits for.
 fn awaited(world: &World, cluster: usize) -> Vec<&'static str> {
-    let standings = world.clusters[cluster].shard.standings().filter(|standing| !standing.awaited.is_empty());
-    standings.map(|standing| super::world::name(usize::try_from(standing.peer.0).unwrap() - 1)).collect()
+    let statuses = world.clusters[cluster].shard.peer_statuses().filter(|status| !status.recovering.is_empty());
+    statuses.map(|status| super::world::name(usize::try_from(status.peer.0).unwrap() - 1)).collect()
 }
 
 /// `b` takes over while `a` is unreachable. Then `a` returns with its backup, and the clusters converge.
@@ -274,10 +275,10 @@ fn take_over(world: &mut World, backup: &(Store, Namespace)) {
     world.failover(B, &[B]);
     world.signal(B, "two");
     world.restore(A, backup);
-    world.hear(&[A]);
+    world.deliver_namespace(&[A]);
     reconnect(world, A);
     exchange(world);
-    world.agree();
+    world.assert_converged();
 }
 
 /// The error with which `a` rejects a signal.
@@ -289,4 +290,4 @@ fn refusal(world: &mut World) -> String {
 }
 
 /// The error that callers get during recovery.
-const CATCHES_UP: &str = "the store was brought back from a backup and is catching up";
+const RECOVERING: &str = "the store was brought back from a backup and is catching up";

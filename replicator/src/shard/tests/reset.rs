@@ -2,7 +2,7 @@
 
 use std::{format, string::String, string::ToString, vec, vec::Vec};
 
-use super::world::{A, B, World, activity, done, go_on, timer};
+use super::world::{A, B, World, activity, continue_as_new, done, timer};
 use crate::{
     ids::{EventId, RunId},
     io::{Failure, Reply},
@@ -15,7 +15,7 @@ use crate::{
 /// 1 Started  2 TaskScheduled  3 TaskStarted | 4 TaskCompleted  5 TimerStarted  6 ActivityTaskScheduled
 /// | 7 !one  8 TaskScheduled | 9 TaskStarted | 10 TaskCompleted | 11 !two  12 TaskScheduled
 /// ```
-fn worked(clusters: usize) -> (World, RunId) {
+fn run_with_two_tasks(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
     let run = world.start(A, 0);
     world.work(A, vec![timer("t", 3600), activity("a")]);
@@ -33,8 +33,8 @@ fn refusal(reply: Reply) -> String {
 }
 
 #[test]
-fn a_reset_shares_the_beginning_and_is_given_what_came_after() {
-    let (mut world, run) = worked(1);
+fn a_reset_shares_the_prefix_and_reapplies_later_inputs() {
+    let (mut world, run) = run_with_two_tasks(1);
     let new = world.reset(A, run, 4);
     assert_eq!(
         world.story(A, new),
@@ -46,7 +46,7 @@ fn a_reset_shares_the_beginning_and_is_given_what_came_after() {
     assert_eq!(base.local.reset_run, Some(new));
     let [shared, own] = [&base, &made].map(|state| &state.histories.current().branch);
     assert_eq!((own.tree, own.begin()), (shared.tree, EventId(4)), "a fork, and no copy");
-    assert_eq!(made.began(), world.now);
+    assert_eq!(made.start_time(), world.now);
     world.work(A, vec![done()]);
     assert_eq!(world.phase(A, new), "completed");
 }
@@ -55,8 +55,8 @@ fn a_reset_shares_the_beginning_and_is_given_what_came_after() {
 /// run's signals are gone.
 #[test]
 fn an_older_run_is_reset_when_the_last_one_was_deleted() {
-    let (mut world, run) = worked(2);
-    world.work(A, vec![go_on()]);
+    let (mut world, run) = run_with_two_tasks(2);
+    world.work(A, vec![continue_as_new()]);
     world.signal(A, "deleted");
     let last = world.current(A).unwrap().run.run;
     world.delete(A, None);
@@ -65,12 +65,12 @@ fn an_older_run_is_reset_when_the_last_one_was_deleted() {
     assert_eq!(world.current(A).unwrap().run.run, new);
     assert_eq!((world.phase(A, new), world.signals(A, new)), ("running".into(), "one~ two~".into()));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
 fn a_reset_to_a_later_task_keeps_what_is_pending() {
-    let (mut world, run) = worked(1);
+    let (mut world, run) = run_with_two_tasks(1);
     world.try_start_activity(A).unwrap().unwrap();
     world.tick(2_000);
     let new = world.reset(A, run, 10);
@@ -86,18 +86,18 @@ fn a_reset_to_a_later_task_keeps_what_is_pending() {
 
 #[test]
 fn a_task_that_no_worker_had_is_started_first() {
-    let (mut world, run) = worked(1);
+    let (mut world, run) = run_with_two_tasks(1);
     let new = world.reset(A, run, 9);
-    let story = world.story(A, new);
+    let history = world.story(A, new);
     assert!(
-        story.ends_with("8@1:TaskScheduled 9@1:TaskStarted 10@1:TaskFailed 11@1:!two 12@1:TaskScheduled"),
-        "{story}"
+        history.ends_with("8@1:TaskScheduled 9@1:TaskStarted 10@1:TaskFailed 11@1:!two 12@1:TaskScheduled"),
+        "{history}"
     );
 }
 
 #[test]
-fn what_waits_behind_a_started_task_is_given_too() {
-    let (mut world, run) = worked(1);
+fn buffered_inputs_are_reapplied_too() {
+    let (mut world, run) = run_with_two_tasks(1);
     world.poll(A);
     world.signal(A, "three");
     let new = world.reset(A, run, 4);
@@ -106,30 +106,30 @@ fn what_waits_behind_a_started_task_is_given_too() {
 }
 
 #[test]
-fn events_that_no_reset_can_go_to_are_refused_by_name() {
-    let (mut world, run) = worked(1);
+fn invalid_reset_points_are_rejected_with_the_reason() {
+    let (mut world, run) = run_with_two_tasks(1);
     let out_of_range = "Workflow task finish ID must be > 1 && <= workflow last event ID.";
     for event in [i64::MIN, -1, 0, 1, 13, i64::MAX] {
         assert_eq!(refusal(world.try_reset(A, run, event, "x")), out_of_range, "event {event}");
     }
     for event in [2, 5, 6, 8, 12] {
-        let told = refusal(world.try_reset(A, run, event, "x"));
+        let message = refusal(world.try_reset(A, run, event, "x"));
         let expected = format!(
             "StateRebuilder unable to Rebuild mutable state to event ID: {}, version: 1, this event must be at the boundary",
             event - 1
         );
-        assert_eq!(told, expected, "event {event}");
+        assert_eq!(message, expected, "event {event}");
     }
-    let told = refusal(world.try_reset(A, run, 11, "x"));
-    assert!(told.starts_with("Can only reset workflow to event ID in range"), "{told}");
+    let message = refusal(world.try_reset(A, run, 11, "x"));
+    assert!(message.starts_with("Can only reset workflow to event ID in range"), "{message}");
     assert_eq!(world.current(A).unwrap().run.run, run, "nothing was changed");
-    let nobody = RunId::from_bytes([9; 16]);
-    assert!(refusal(world.try_reset(A, nobody, 4, "x")).starts_with("workflow execution not found"));
+    let unknown = RunId::from_bytes([9; 16]);
+    assert!(refusal(world.try_reset(A, unknown, 4, "x")).starts_with("workflow execution not found"));
 }
 
 #[test]
 fn the_same_request_gets_the_same_run() {
-    let (mut world, run) = worked(1);
+    let (mut world, run) = run_with_two_tasks(1);
     let first = world.try_reset(A, run, 4, "again").unwrap();
     assert_eq!(world.try_reset(A, run, 4, "again"), Ok(first.clone()));
     world.restart(A);
@@ -138,14 +138,14 @@ fn the_same_request_gets_the_same_run() {
 }
 
 #[test]
-fn signals_of_the_runs_that_followed_come_along() {
+fn signals_of_successor_runs_are_reapplied() {
     let mut world = World::new(1);
     let run = world.start(A, 0);
     world.signal(A, "one");
-    world.work(A, vec![go_on()]);
+    world.work(A, vec![continue_as_new()]);
     world.tick(1_100);
     world.signal(A, "two");
-    world.work(A, vec![go_on()]);
+    world.work(A, vec![continue_as_new()]);
     world.tick(1_100);
     world.signal(A, "three");
     let new = world.reset(A, run, 5);
@@ -154,7 +154,7 @@ fn signals_of_the_runs_that_followed_come_along() {
 
 #[test]
 fn a_closed_run_and_one_that_is_not_current_can_be_reset() {
-    let (mut world, run) = worked(1);
+    let (mut world, run) = run_with_two_tasks(1);
     world.work(A, vec![done()]);
     let other = world.start(A, 0);
     world.signal(A, "not meant");
@@ -170,8 +170,8 @@ fn a_closed_run_and_one_that_is_not_current_can_be_reset() {
 }
 
 #[test]
-fn history_that_cannot_be_read_is_an_honest_unavailable() {
-    let (mut world, run) = worked(1);
+fn unreadable_history_fails_with_unavailable() {
+    let (mut world, run) = run_with_two_tasks(1);
     world.clusters[A].store.is_damaged = true;
     assert!(matches!(world.try_reset(A, run, 4, "x"), Err(Failure::Unavailable(_))));
     world.clusters[A].store.is_damaged = false;
@@ -180,12 +180,12 @@ fn history_that_cannot_be_read_is_an_honest_unavailable() {
 
 /// A peer that has the base run builds the new run from it, and fetches nothing.
 #[test]
-fn a_peer_makes_the_new_run_from_the_base_it_has() {
-    let (mut world, run) = worked(2);
+fn a_peer_builds_the_new_run_from_its_copy_of_the_base() {
+    let (mut world, run) = run_with_two_tasks(2);
     world.deliver_all();
     let new = world.reset(A, run, 4);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(B, new), "one~ two~");
     assert_eq!((world.fetches.len(), world.state(B, run).local.reset_run), (0, Some(new)));
     let [shared, own] = [run, new].map(|run| world.state(B, run).histories.current().branch.clone());
@@ -197,14 +197,14 @@ fn a_peer_makes_the_new_run_from_the_base_it_has() {
     assert!(format!("{again:?}").contains(&new.to_string()), "{again:?}");
     world.work(B, vec![done()]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.phase(A, new), "completed");
 }
 
 /// A peer that lacks the base run, or part of the shared events, fetches the whole new run.
 #[test]
 fn a_peer_without_the_base_fetches_the_new_run() {
-    let (mut world, run) = worked(2);
+    let (mut world, run) = run_with_two_tasks(2);
     let new = world.reset(A, run, 10);
     world.flush();
     let text = new.to_string();
@@ -218,14 +218,14 @@ fn a_peer_without_the_base_fetches_the_new_run() {
     rest.iter().for_each(|wire| world.deliver(wire));
     world.deliver_all();
     assert_eq!((world.phase(B, run), world.phase(B, new)), ("terminated".into(), "running".into()));
-    world.agree();
+    world.assert_converged();
 }
 
 /// In whatever order tasks arrive, the new run is current everywhere, and has every input once.
 #[test]
 fn tasks_of_a_reset_may_arrive_in_any_order() {
     let scenario = || {
-        let (mut world, run) = worked(2);
+        let (mut world, run) = run_with_two_tasks(2);
         world.deliver_all();
         let new = world.reset(A, run, 4);
         world.signal(A, "three");
@@ -243,15 +243,15 @@ fn tasks_of_a_reset_may_arrive_in_any_order() {
             ("terminated".into(), "one~ two~ three".into()),
             "{order:?}"
         );
-        world.agree();
-        assert!(world.complaints().is_empty(), "{order:?}: {:?}", world.complaints());
+        world.assert_converged();
+        assert!(world.error_reports().is_empty(), "{order:?}: {:?}", world.error_reports());
     }
 }
 
 /// The namespace fails over, and the new active cluster continues the base run. Meanwhile the old one resets it.
 #[test]
-fn a_reset_that_lost_gives_its_inputs_back_once() {
-    let (mut world, run) = worked(2);
+fn the_inputs_of_a_losing_reset_are_reapplied_once() {
+    let (mut world, run) = run_with_two_tasks(2);
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(A, "late");
@@ -259,7 +259,7 @@ fn a_reset_that_lost_gives_its_inputs_back_once() {
     world.signal(A, "later");
     world.signal(B, "won");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     for cluster in [A, B] {
         assert_eq!((world.phase(cluster, run), world.phase(cluster, new)), ("running".into(), "terminated".into()));
         assert_eq!(world.signals(cluster, run), "one two won late~ later~");
@@ -270,15 +270,15 @@ fn a_reset_that_lost_gives_its_inputs_back_once() {
 /// other had.
 #[test]
 fn two_resets_of_one_run() {
-    let (mut world, run) = worked(2);
+    let (mut world, run) = run_with_two_tasks(2);
     world.deliver_all();
     world.failover(B, &[B]);
     world.signal(A, "late");
     let lost = world.reset(A, run, 10);
     let won = world.reset(B, run, 4);
-    assert_eq!(world.state(B, won).lineage.begin(won).unwrap().version, FailoverVersion(2));
+    assert_eq!(world.state(B, won).lineage.reset_that_created(won).unwrap().version, FailoverVersion(2));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     for cluster in [A, B] {
         assert_eq!(world.current(cluster).unwrap().run.run, won);
         assert_eq!(world.phase(cluster, lost), "terminated");
@@ -289,10 +289,10 @@ fn two_resets_of_one_run() {
 /// If a namespace opts in, a closed workflow is reset to reapply the inputs of a losing branch, and only if there are
 /// any.
 #[test]
-fn a_closed_run_begins_again_where_its_namespace_wants_that() {
-    for (wants, signals) in [(true, vec!["late"]), (true, vec![]), (false, vec!["late"])] {
+fn a_closed_run_is_reset_if_its_namespace_opts_in() {
+    for (is_enabled, signals) in [(true, vec!["late"]), (true, vec![]), (false, vec!["late"])] {
         let mut world = World::new(2);
-        if wants {
+        if is_enabled {
             world.set_data("meridian.closed-runs", "reset");
         }
         let run = world.start(A, 0);
@@ -301,12 +301,12 @@ fn a_closed_run_begins_again_where_its_namespace_wants_that() {
         world.poll(A);
         signals.iter().for_each(|name| world.signal(A, name));
         world.work(B, vec![done()]);
-        world.hear(&[A]);
+        world.deliver_namespace(&[A]);
         world.deliver_all();
-        world.agree();
+        world.assert_converged();
         let current = world.current(B).unwrap().run.run;
         assert_eq!(world.phase(B, run), "completed");
-        assert_eq!(current != run, wants && !signals.is_empty(), "{wants} {signals:?}");
+        assert_eq!(current != run, is_enabled && !signals.is_empty(), "{is_enabled} {signals:?}");
         if current != run {
             assert_eq!(
                 world.story(A, current),
@@ -314,18 +314,18 @@ fn a_closed_run_begins_again_where_its_namespace_wants_that() {
             );
             world.work(B, vec![done()]);
             world.deliver_all();
-            world.agree();
+            world.assert_converged();
         }
     }
 }
 
 /// A caller got no reply to a signal, and retried it after the next run had started.
 #[test]
-fn a_signal_that_came_to_two_runs_is_given_once() {
+fn a_signal_that_reached_two_runs_is_reapplied_once() {
     let mut world = World::new(1);
     let run = world.start(A, 0);
     world.signal(A, "one");
-    world.work(A, vec![go_on()]);
+    world.work(A, vec![continue_as_new()]);
     world.tick(2_000);
     world.signal(A, "one");
     let new = world.reset(A, run, 5);

@@ -46,7 +46,7 @@ fn ten_seconds(policy: Overlap) -> Schedule {
 }
 
 fn ask(world: &mut World, cluster: usize, workflow: WorkflowKey, call: Call) -> Reply {
-    let asked = world.ask(cluster, Request { workflow, run: None, call });
+    let asked = world.send(cluster, Request { workflow, run: None, call });
     world.reply(cluster, asked).expect("it is answered")
 }
 
@@ -71,7 +71,7 @@ fn current(world: &World, cluster: usize, workflow: &WorkflowKey) -> Option<Muta
     store.state(&RunKey { workflow: workflow.clone(), run })
 }
 
-fn remembered(world: &World, cluster: usize) -> State {
+fn schedule_state(world: &World, cluster: usize) -> State {
     let run = current(world, cluster, &key()).expect("the schedule is there");
     run.kind_state::<SchedulerState>().expect("it remembers something").state
 }
@@ -94,7 +94,7 @@ fn terminate(world: &mut World, cluster: usize, id: &str) {
 }
 
 #[test]
-fn it_starts_workflows_that_are_no_children_and_hears_of_their_end() {
+fn a_schedule_starts_workflows_without_a_parent_and_tracks_their_close() {
     let mut world = World::new(2);
     create(&mut world, A, Overlap::Skip);
     world.tick(35_000);
@@ -108,35 +108,35 @@ fn it_starts_workflows_that_are_no_children_and_hears_of_their_end() {
     terminate(&mut world, A, &started[0].0);
     world.tick(10_000);
     assert_eq!(actions(&world, A).len(), 2);
-    let info = remembered(&world, A).info.expect("a schedule has it");
+    let info = schedule_state(&world, A).info.expect("a schedule has it");
     assert_eq!((info.action_count, info.running_workflows.len()), (2, 1));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(actions(&world, A), actions(&world, B));
 }
 
 #[test]
-fn an_action_whose_answer_was_lost_counts_once() {
-    for moves in [false, true] {
+fn an_action_whose_response_was_lost_counts_once() {
+    for fails_over in [false, true] {
         let mut world = World::new(2);
         create(&mut world, A, Overlap::AllowAll);
-        world.clusters[A].loses_answers = true;
+        world.clusters[A].drops_responses = true;
         world.tick(12_000);
-        assert_eq!((actions(&world, A).len(), remembered(&world, A).starting.len()), (1, 1), "it does not know");
+        assert_eq!((actions(&world, A).len(), schedule_state(&world, A).starting.len()), (1, 1), "it does not know");
         world.deliver_all();
-        world.clusters[A].loses_answers = false;
-        let active = if moves { B } else { A };
-        if moves {
+        world.clusters[A].drops_responses = false;
+        let active = if fails_over { B } else { A };
+        if fails_over {
             world.failover(B, &[A, B]);
         } else {
             world.restart(A);
         }
         world.tick(2_000);
-        let state = remembered(&world, active);
-        assert_eq!((state.starting.len(), state.info.expect("it has it").action_count), (0, 1), "moves: {moves}");
+        let state = schedule_state(&world, active);
+        assert_eq!((state.starting.len(), state.info.expect("it has it").action_count), (0, 1), "moves: {fails_over}");
         assert_eq!(actions(&world, active).len(), 1);
         world.deliver_all();
-        world.agree();
+        world.assert_converged();
     }
 }
 
@@ -147,24 +147,24 @@ fn after_a_forced_failover_there_is_one_workflow_for_each_time() {
     create(&mut world, A, Overlap::AllowAll);
     world.tick(12_000);
     world.deliver_all();
-    world.link(false);
+    world.set_link(false);
     world.failover(B, &[B]);
     world.tick(30_000);
     assert_eq!((actions(&world, A).len(), actions(&world, B).len()), (4, 4));
-    world.link(true);
-    world.hear(&[A]);
+    world.set_link(true);
+    world.deliver_namespace(&[A]);
     world.tick(1_000);
     world.deliver_all();
     world.tick(10_000);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     let names: BTreeSet<_> = actions(&world, B).into_iter().map(|(name, _)| name).collect();
     assert_eq!(names.len(), actions(&world, B).len());
-    assert_eq!(remembered(&world, B).info.expect("it has it").action_count, 5);
+    assert_eq!(schedule_state(&world, B).info.expect("it has it").action_count, 5);
 }
 
 #[test]
-fn it_goes_on_in_run_after_run() {
+fn a_schedule_continues_as_new() {
     let mut world = World::new(2);
     create(&mut world, A, Overlap::AllowAll);
     let first = current(&world, A, &key()).expect("the schedule is there").run.run;
@@ -173,11 +173,11 @@ fn it_goes_on_in_run_after_run() {
     }
     let now = current(&world, A, &key()).expect("the schedule is there");
     assert_ne!(now.run.run, first);
-    let state = remembered(&world, A);
+    let state = schedule_state(&world, A);
     let count = usize::try_from(state.info.expect("it has it").action_count).expect("few");
     assert_eq!((count, actions(&world, A).len()), (190, 190));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
@@ -197,13 +197,13 @@ fn changes_need_the_latest_token_and_count_once() {
     for _ in 0..2 {
         ask(&mut world, A, key(), change(1, "two")).expect("the token is the latest, or the request is known");
     }
-    assert_eq!(remembered(&world, A).conflict_token, 2);
+    assert_eq!(schedule_state(&world, A).conflict_token, 2);
     world.tick(30_000);
     assert_eq!(actions(&world, A), vec![], "it has no times any more");
 }
 
 #[test]
-fn nobody_else_starts_a_workflow_with_the_id_of_a_schedule() {
+fn a_schedules_workflow_id_is_reserved() {
     let mut world = World::new(1);
     let request =
         api::StartWorkflowExecutionRequest { workflow_id: "temporal-sys-scheduler:s".into(), ..Default::default() };
@@ -213,7 +213,7 @@ fn nobody_else_starts_a_workflow_with_the_id_of_a_schedule() {
 }
 
 #[test]
-fn it_outlives_actions_with_large_inputs() {
+fn a_schedule_survives_actions_with_large_inputs() {
     let mut world = World::new(1);
     let mut schedule = ten_seconds(Overlap::AllowAll);
     let Some(ScheduleAction { action: Some(Action::StartWorkflow(started)) }) = &mut schedule.action else { panic!() };

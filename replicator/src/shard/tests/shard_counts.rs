@@ -29,42 +29,42 @@ fn a_workflow_goes_to_the_one_shard_that_has_it() {
         assert_eq!(world.wires.is_empty(), sender_knows);
         world.deliver_all();
         world.tick(100);
-        assert!(world.current(B).is_none() && world.complaints().is_empty());
+        assert!(world.current(B).is_none() && world.error_reports().is_empty());
     }
 }
 
 /// A task that one peer shard has is not deleted before the peer's other shards have theirs, even if they have never
 /// connected.
 #[test]
-fn a_shard_of_a_peer_that_was_never_heard_of_holds_everything_back() {
+fn a_peer_shard_that_never_connected_blocks_truncation() {
     let mut world = with_two_shards_in_b();
     world.start(A, 0);
     world.flush();
-    let before = kept(&world, Category::Replication);
+    let before = stored_tasks(&world, Category::Replication);
     acknowledge_all(&mut world, ShardId(1));
-    assert_eq!(kept(&world, Category::Replication), before);
-    hear(&mut world, ShardId(2), StreamEvent::Opened);
+    assert_eq!(stored_tasks(&world, Category::Replication), before);
+    send_stream_event(&mut world, ShardId(2), StreamEvent::Opened);
     acknowledge_all(&mut world, ShardId(2));
-    assert_eq!(kept(&world, Category::Replication), 0);
+    assert_eq!(stored_tasks(&world, Category::Replication), 0);
 }
 
 /// A cluster that leaves a namespace is only known to have what all its shards have acknowledged. It may have the other
 /// runs open.
 #[test]
-fn a_cluster_that_leaves_is_told_of_ends_that_one_of_its_shards_has_not_acknowledged() {
+fn a_close_that_one_shard_of_a_departed_cluster_has_not_acknowledged_leaves_a_tombstone() {
     for (shards, tombstones) in [(&[1][..], 1), (&[1, 2], 0)] {
         let mut world = with_two_shards_in_b();
-        hear(&mut world, ShardId(2), StreamEvent::Opened);
+        send_stream_event(&mut world, ShardId(2), StreamEvent::Opened);
         let run = world.start(A, 0);
         world.terminate(A);
         world.flush();
         shards.iter().for_each(|shard| acknowledge_all(&mut world, ShardId(*shard)));
         world.namespace.clusters.retain(|cluster| cluster.as_str() != name(B));
-        world.hear(&[A]);
+        world.deliver_namespace(&[A]);
         (1..=2).for_each(|shard| acknowledge_all(&mut world, ShardId(shard)));
         world.tick_far(2 * 86_400);
         assert!(!world.has(A, run));
-        assert_eq!(kept(&world, Category::Tombstone), tombstones, "acknowledged by {shards:?}");
+        assert_eq!(stored_tasks(&world, Category::Tombstone), tombstones, "acknowledged by {shards:?}");
     }
 }
 
@@ -77,19 +77,19 @@ fn with_two_shards_in_b() -> World {
 }
 
 /// Delivers an event on the stream from `a` to a shard of `b`.
-fn hear(world: &mut World, shard: ShardId, event: StreamEvent) {
+fn send_stream_event(world: &mut World, shard: ShardId, event: StreamEvent) {
     let key = StreamKey { shard, ..stream(B, StreamRole::Source) };
     world.clusters[A].shard.handle_stream(world.now, key, event);
-    world.carry_out(A);
+    world.run_outputs(A);
 }
 
 fn acknowledge_all(world: &mut World, shard: ShardId) {
     let state = SyncReplicationState { inclusive_low_watermark: i64::MAX, ..SyncReplicationState::default() };
-    hear(world, shard, StreamEvent::Frame(Box::new(Frame::Ack(state))));
+    send_stream_event(world, shard, StreamEvent::Frame(Box::new(Frame::Ack(state))));
     world.tick(3000);
 }
 
 /// How many tasks of a category `a` has in its store.
-fn kept(world: &World, category: Category) -> usize {
-    world.clusters[A].store.tasks.keys().filter(|(kept, _)| *kept == category).count()
+fn stored_tasks(world: &World, category: Category) -> usize {
+    world.clusters[A].store.tasks.keys().filter(|(stored, _)| *stored == category).count()
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::{
     history::{Branch, HistoryBatch, content},
-    ids::{BranchId, EventId, Life, RangeId, RecordVersion, RunId, RunKey, TaskId, WorkflowKey},
+    ids::{BranchId, EventId, RangeId, RecordVersion, RunId, RunKey, StoreIncarnation, TaskId, WorkflowKey},
     io::{BacklogTask, CommitOutcome, ItemKey, Load, Loaded, RunChange, StoredRun, Transaction},
     task::{Category, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     workflow::{MutableState, state::execution::Phase},
@@ -47,16 +47,16 @@ struct Node {
 
 impl Store {
     /// The store incarnation.
-    pub(super) fn life(&self) -> Life {
-        Life::counted(1 + self.restored)
+    pub(super) fn store_incarnation(&self) -> StoreIncarnation {
+        StoreIncarnation::from_number(1 + self.restored)
     }
 
     pub(super) fn load(&mut self, load: Load) -> Loaded {
         match load {
-            Load::AcquireShard { leaps } => {
-                self.range = RangeId(self.range).next(leaps).0;
-                let life = self.life();
-                Loaded::Shard { range: RangeId(self.range), state: self.record.clone(), life }
+            Load::AcquireShard { skip_ahead } => {
+                self.range = RangeId(self.range).next(skip_ahead).0;
+                let store_incarnation = self.store_incarnation();
+                Loaded::Shard { range: RangeId(self.range), state: self.record.clone(), store_incarnation }
             }
             Load::Current(workflow) => {
                 let run = self.current.get(&workflow).map(|run| RunKey { workflow: workflow.clone(), run: *run });
@@ -71,8 +71,10 @@ impl Store {
                 Loaded::Tasks(tasks.take(limit).map(|(_, task)| task.clone()).collect())
             }
             Load::Backlog { after, limit } => {
-                let is_told = |category: Category, key: &TaskKey| category == Category::Replication && key.id > after;
-                let tasks: Vec<_> = self.tasks.iter().filter(|((of, key), _)| is_told(*of, key)).take(limit).collect();
+                let is_in_backlog =
+                    |category: Category, key: &TaskKey| category == Category::Replication && key.id > after;
+                let tasks: Vec<_> =
+                    self.tasks.iter().filter(|((of, key), _)| is_in_backlog(*of, key)).take(limit).collect();
                 Loaded::Backlog(tasks.into_iter().map(|(_, task)| self.backlog(task)).collect())
             }
             Load::Runs { namespace, after, limit } => {
@@ -87,7 +89,7 @@ impl Store {
                 self.reads_before_damage = self.reads_before_damage.saturating_sub(1);
                 // Small pages, so that pagination is tested.
                 let mut batches = self.history(&branch, first, end);
-                let next = batches.get(PAGE).map(|bytes| HistoryBatch::received(bytes.clone()).unwrap().first());
+                let next = batches.get(PAGE).map(|bytes| HistoryBatch::from_bytes(bytes.clone()).unwrap().first());
                 batches.truncate(PAGE);
                 self.batches_read += batches.len();
                 Loaded::Branch { batches, next }
@@ -97,13 +99,13 @@ impl Store {
     }
 
     fn backlog(&self, task: &HistoryTask) -> BacklogTask {
-        let mut told = BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None };
-        if let TaskKind::Replication(ReplicationTask::History(stretch)) = &task.kind {
+        let mut row = BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None };
+        if let TaskKind::Replication(ReplicationTask::History(history_task)) = &task.kind {
             let of = |batch: &WrittenBatch| self.history(&batch.branch, batch.first, batch.next);
-            told.events = of(&stretch.batch);
-            told.new_run_events = stretch.new_run.as_ref().and_then(|(_, batch)| of(batch).into_iter().next());
+            row.events = of(&history_task.batch);
+            row.new_run_events = history_task.new_run.as_ref().and_then(|(_, batch)| of(batch).into_iter().next());
         }
-        told
+        row
     }
 
     /// Batches of a branch, through its ancestors.
@@ -205,10 +207,15 @@ impl Store {
             for (index, history) in state.histories.all().iter().enumerate() {
                 let last = history.versions.last();
                 let batches = self.history(&history.branch, EventId::FIRST, last.event_id.next());
-                let batches = batches.into_iter().map(|bytes| HistoryBatch::received(bytes).expect("a batch"));
+                let batches = batches.into_iter().map(|bytes| HistoryBatch::from_bytes(bytes).expect("a batch"));
                 let batches: Vec<_> = batches.collect();
                 let content = Some(content::sum(&batches));
-                assert_eq!(state.local.contents.all().get(index).copied(), content, "content of {}", history.versions);
+                assert_eq!(
+                    state.local.branch_checksums.all().get(index).copied(),
+                    content,
+                    "content of {}",
+                    history.versions
+                );
                 let batches = batches.into_iter();
                 let end = batches.fold(EventId::FIRST, |expected, batch| {
                     assert_eq!(batch.first(), expected, "no hole in {}", history.versions);
@@ -232,8 +239,9 @@ impl Store {
             matches!(task.kind, TaskKind::Transfer(_) | TaskKind::Timer(_) | TaskKind::Diverged)
                 && task.run.workflow == *workflow
         };
-        let rest: BTreeSet<_> = self.tasks.values().filter(mine).map(|task| (task.kind.category(), task.key)).collect();
-        assert_eq!(known, rest, "the runs know the tasks that are in the queues");
+        let queued: BTreeSet<_> =
+            self.tasks.values().filter(mine).map(|task| (task.kind.category(), task.key)).collect();
+        assert_eq!(known, queued, "the runs know the tasks that are in the queues");
     }
 
     /// Fails all writes after this many more.
@@ -242,17 +250,17 @@ impl Store {
     }
 
     /// Lets writes succeed again.
-    pub(super) fn works(&mut self) {
+    pub(super) fn stop_failing(&mut self) {
         self.writes_left = None;
     }
 
     /// Loses the events of all runs.
-    pub(super) fn forget_events(&mut self) {
+    pub(super) fn lose_events(&mut self) {
         self.nodes.clear();
     }
 
     /// Loses a run.
-    pub(super) fn forget(&mut self, run: &RunKey) {
+    pub(super) fn lose_run(&mut self, run: &RunKey) {
         self.runs.remove(run);
         self.current.remove(&run.workflow);
     }

@@ -3,11 +3,11 @@
 
 use std::vec::Vec;
 
-use super::world::{A, B, C, World, done, go_on};
+use super::world::{A, B, C, World, continue_as_new, done};
 use crate::{ids::RunId, io::Report};
 
 /// Both clusters have a run. Then the namespace fails over to `b`, and only `b` knows it.
-fn parted() -> (World, RunId) {
+fn split_brain() -> (World, RunId) {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
@@ -43,9 +43,9 @@ fn create_a_run_that_is_here_is_a_duplicate() {
     world.flush();
     let wire = world.wires[0].clone();
     world.deliver(&wire);
-    let before = world.picture(B);
+    let before = world.snapshot(B);
     world.deliver(&wire);
-    assert_eq!(world.picture(B), before);
+    assert_eq!(world.snapshot(B), before);
     assert_eq!(world.tree(B, run), "*2@1");
 }
 
@@ -58,11 +58,11 @@ fn create_an_older_run_as_a_zombie() {
     world.deliver_all();
     // The cluster that wrote the run's last event terminates it, and replicates that.
     assert_eq!((world.phase(B, older), world.phase(B, newer)), ("terminated".into(), "running".into()));
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
-fn create_a_newer_run_after_one_that_is_over() {
+fn create_a_newer_run_after_a_closed_one() {
     let mut world = World::new(2);
     let first = world.start(A, 0);
     world.deliver_all();
@@ -70,7 +70,7 @@ fn create_a_newer_run_after_one_that_is_over() {
     let second = world.start(A, 0);
     world.deliver_all();
     assert_eq!((world.phase(B, first), world.phase(B, second)), ("terminated".into(), "running".into()));
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn create_a_newer_run_and_end_our_own_that_is_open() {
     assert_eq!((world.phase(A, older), world.phase(A, newer)), ("terminated".into(), "running".into()));
     assert_eq!(world.story(A, older), "1@1:Started 2@1:TaskScheduled 3@1:Terminated", "under the version it had");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
@@ -94,18 +94,18 @@ fn create_a_newer_run_and_keep_another_clusters_that_is_open_as_a_zombie() {
     assert_eq!((world.phase(C, older), world.phase(C, newer)), ("zombie".into(), "running".into()));
     world.deliver_all();
     assert_eq!((world.phase(C, older), world.phase(C, newer)), ("terminated".into(), "running".into()));
-    world.agree();
+    world.assert_converged();
 }
 
 // The events belong to a run that exists here.
 
 #[test]
 fn update_the_current_run() {
-    let (mut world, run) = parted();
+    let (mut world, run) = split_brain();
     world.signal(B, "one");
     world.deliver_all();
     assert_eq!(world.tree(A, run), "*2@1 3@2");
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
@@ -113,37 +113,37 @@ fn the_run_that_follows_is_current_next() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.deliver_all();
-    world.work(A, std::vec![go_on()]);
+    world.work(A, std::vec![continue_as_new()]);
     let next = world.current(A).unwrap().run.run;
     world.deliver_all();
     assert_eq!((world.phase(B, run), world.phase(B, next)), ("continuedasnew".into(), "running".into()));
     assert_eq!(world.current(B).unwrap().run.run, next);
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
 fn the_run_that_follows_a_zombie_is_one() {
     let (mut world, older, newer) = started_apart();
-    world.work(A, std::vec![go_on()]);
+    world.work(A, std::vec![continue_as_new()]);
     let next = world.current(A).unwrap().run.run;
     world.deliver_to(B);
     let phases = [older, next, newer].map(|run| world.phase(B, run));
     assert_eq!(phases, ["continuedasnew", "zombie", "running"]);
     world.deliver_all();
     assert_eq!([older, next, newer].map(|run| world.phase(A, run)), ["continuedasnew", "terminated", "running"]);
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
 fn resolve_the_current_run() {
-    let (mut world, run) = parted();
+    let (mut world, run) = split_brain();
     world.poll(A);
     world.poll(B);
     world.deliver_to(A);
     assert_eq!(world.tree(A, run), "*2@1 3@2 | 3@1");
     assert_eq!(world.current(A).unwrap().run.run, run);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn update_a_zombie() {
     assert_eq!(world.story(B, older), "1@1:Started 2@1:TaskScheduled 3@1:!one");
     assert_eq!(world.signals(B, newer), "one~", "the cluster that is active started the winner itself");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.signals(A, newer), "one~");
 }
 
@@ -184,14 +184,14 @@ fn resolve_a_zombie() {
     wires.iter().filter(|wire| wire.to != C).for_each(|wire| world.deliver(wire));
     world.deliver_all();
     assert_eq!((world.phase(A, older), world.phase(A, newer)), ("terminated".into(), "running".into()));
-    world.agree();
+    world.assert_converged();
 }
 
 /// A run was continued as new in one cluster and kept running in the other: its successor is suppressed.
 #[test]
 fn suppress_the_current_run_and_revive_an_older_one() {
-    let (mut world, run) = parted();
-    world.work(A, std::vec![go_on()]);
+    let (mut world, run) = split_brain();
+    world.work(A, std::vec![continue_as_new()]);
     let next = world.current(A).unwrap().run.run;
     world.signal(A, "one");
     world.signal(B, "two");
@@ -199,14 +199,14 @@ fn suppress_the_current_run_and_revive_an_older_one() {
     assert_eq!(world.tree(A, run), "*2@1 3@2 | 5@1");
     assert_eq!((world.phase(A, run), world.phase(A, next)), ("running".into(), "terminated".into()));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.tree(B, run), "*2@1 3@2 | 5@1".replace("3@2", "4@2"));
     assert_eq!(world.signals(B, run), "two one~", "the successor's input came back to the run that won");
     assert_eq!((world.phase(B, run), world.phase(B, next)), ("running".into(), "terminated".into()));
 }
 
 #[test]
-fn without_a_current_run_one_that_ends_is_over() {
+fn without_a_current_run_a_zombie_that_closes_does_not_become_current() {
     let (mut world, older, _) = started_apart();
     world.deliver_to(B);
     world.terminate(B);
@@ -234,29 +234,29 @@ fn without_a_current_run_a_zombie_stays_one() {
 // The events belong to a branch that is not the current one.
 
 #[test]
-fn backfill_where_the_run_is_current_active_and_open_gives_inputs_in_place() {
-    let (mut world, run) = parted();
+fn backfill_where_the_run_is_current_active_and_open_reapplies_inputs_in_place() {
+    let (mut world, run) = split_brain();
     world.signal(A, "one");
     world.signal(B, "two");
     world.deliver_to(B);
     assert_eq!(world.tree(B, run), "*2@1 4@2 | 3@1");
     assert_eq!(world.signals(B, run), "two one~");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 /// Temporal reruns the workflow even when there are no inputs to reapply. Here a namespace has to opt in:
-/// `reset::a_closed_run_begins_again_where_its_namespace_wants_that`.
+/// `reset::a_closed_run_is_reset_if_its_namespace_opts_in`.
 #[test]
-fn backfill_where_the_run_is_over_runs_nothing_again_and_says_what_is_lost() {
-    let (mut world, run) = parted();
+fn backfill_where_the_run_is_closed_reruns_nothing_and_reports_the_loss() {
+    let (mut world, run) = split_brain();
     world.signal(A, "one");
     world.work(B, std::vec![done()]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!((world.phase(B, run), world.current(B).unwrap().run.run), ("completed".into(), run));
-    let said = |report: &&Report| matches!(report, Report::Reapplied { given: 0, known: 0, lost: 1, .. });
-    assert_eq!(world.clusters[B].reports.iter().filter(said).count(), 1);
+    let is_loss = |report: &&Report| matches!(report, Report::Reapplied { given: 0, known: 0, lost: 1, .. });
+    assert_eq!(world.clusters[B].reports.iter().filter(is_loss).count(), 1);
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn backfill_where_the_namespace_is_not_active_waits_for_a_promotion() {
 }
 
 #[test]
-fn backfill_of_a_run_that_is_not_current_gives_inputs_to_the_current_one() {
+fn backfill_of_a_run_that_is_not_current_reapplies_inputs_to_the_current_one() {
     // Run 1 diverges between `a` and `b`. Run 2 is started in `c`, which gets the losing branch last.
     let mut world = World::new(3);
     let older = world.start(A, 0);

@@ -39,7 +39,7 @@ fn tasks_of_a_losing_branch_have_no_effect() {
     assert!(stale.iter().all(|task| dispatch(&state, task).is_none()));
     drop(late);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     // The winning branch continues.
     world.complete(B, &held, vec![]).expect("its own task is whole");
 }
@@ -57,7 +57,7 @@ fn attempts_of_activities_go_with_their_branch() {
     world.try_start_activity(A).unwrap().expect("the second starts");
     world.signal(B, "won");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     let state = world.state(A, run);
     let started: Vec<_> = state.activities.table.iter().map(|(_, activity)| activity.started.is_some()).collect();
     assert_eq!(started, [true, false]);
@@ -65,7 +65,7 @@ fn attempts_of_activities_go_with_their_branch() {
 
 /// The active cluster goes down; its timers and timeouts are long overdue when the other cluster is promoted.
 #[test]
-fn a_promoted_cluster_does_all_that_was_due_meanwhile() {
+fn a_promoted_cluster_fires_all_overdue_timers() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     world.work(A, vec![timer("t", 60)]);
@@ -99,7 +99,7 @@ fn the_cost_of_a_rebuild_is_the_length_of_the_branch() {
 }
 
 #[test]
-fn peers_take_a_heartbeat_after_the_clock_went_back() {
+fn peers_accept_a_heartbeat_after_the_clock_went_back() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.work(A, vec![activity("pack")]);
@@ -111,5 +111,5 @@ fn peers_take_a_heartbeat_after_the_clock_went_back() {
     }
     world.tick(1_100);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }

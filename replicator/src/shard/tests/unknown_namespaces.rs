@@ -9,13 +9,13 @@ fn without_namespace() -> World {
     world.clusters[B].store = Default::default();
     world.clusters[B].shard = Shard::new(ShardId(1), topology(B, 2), 77);
     world.clusters[B].shard.acquire();
-    world.carry_out(B);
+    world.run_outputs(B);
     world.open_streams(B);
     world
 }
 
 /// `b` knows no namespace, and `a` has sent it a run with this many signals.
-fn told(signals: usize) -> World {
+fn with_waiting_tasks(signals: usize) -> World {
     let mut world = without_namespace();
     world.start(A, 0);
     for number in 0..signals {
@@ -29,38 +29,38 @@ fn told(signals: usize) -> World {
 }
 
 fn dropped(world: &World) -> usize {
-    world.clusters[B].reports.iter().filter(|report| matches!(report, Report::Forsaken { .. })).count()
+    world.clusters[B].reports.iter().filter(|report| matches!(report, Report::UnknownNamespace { .. })).count()
 }
 
 #[test]
-fn they_wait_for_the_record_which_is_on_its_way() {
-    let mut world = told(3);
+fn tasks_wait_for_the_namespace_record() {
+    let mut world = with_waiting_tasks(3);
     assert!(world.clusters[B].acked.get(&A).is_none_or(|acked| *acked == 0), "nothing is acknowledged");
-    world.hear(&[B]);
-    world.agree();
+    world.deliver_namespace(&[B]);
+    world.assert_converged();
     assert_eq!(dropped(&world), 0);
 }
 
 #[test]
-fn they_do_not_hold_back_others_for_ever() {
-    let mut world = told(3);
+fn tasks_do_not_block_the_stream_indefinitely() {
+    let mut world = with_waiting_tasks(3);
     world.tick(6_000);
     assert!(world.clusters[B].acked[&A] > 0, "the stream goes on");
     assert_eq!(dropped(&world), 1, "and operators know");
     // Once the namespace is known, it is resynced.
-    world.hear(&[B]);
-    assert_eq!(world.clusters[B].shard.seeding().count(), 1);
+    world.deliver_namespace(&[B]);
+    assert_eq!(world.clusters[B].shard.pending_resyncs().count(), 1);
 }
 
 #[test]
-fn they_do_not_fill_the_memory() {
-    let world = told(300);
+fn tasks_do_not_exhaust_memory() {
+    let world = with_waiting_tasks(300);
     assert_eq!(dropped(&world), 1);
 }
 
 /// An earlier task may have been an activity attempt, which has no event.
 #[test]
-fn what_they_make_of_a_run_is_not_compared() {
+fn the_digests_of_waiting_tasks_are_not_compared() {
     let mut world = without_namespace();
     world.start(A, 0);
     world.work(A, std::vec![activity("pack")]);
@@ -73,8 +73,8 @@ fn what_they_make_of_a_run_is_not_compared() {
     for wire in std::mem::take(&mut world.wires) {
         world.deliver(&wire);
     }
-    world.hear(&[B]);
+    world.deliver_namespace(&[B]);
     world.deliver_all();
     assert!(world.current(B).is_some());
-    assert!(world.complaints().is_empty(), "{:?}", world.complaints());
+    assert!(world.error_reports().is_empty(), "{:?}", world.error_reports());
 }

@@ -39,7 +39,7 @@ fn update(world: &mut World, cluster: usize, id: &str) -> RequestId {
         wait_policy: wait(Stage::Accepted),
         ..Default::default()
     };
-    world.ask(cluster, Request { workflow: workflow(), run: None, call: Call::Update(request.into()) })
+    world.send(cluster, Request { workflow: workflow(), run: None, call: Call::Update(request.into()) })
 }
 
 /// The lifecycle stage of an update.
@@ -55,26 +55,26 @@ fn stage(world: &mut World, cluster: usize, id: &str) -> Option<UpdateStage> {
 /// A worker accepts the updates that come with its task, and completes them if `completes`. Returns their ids.
 fn work(world: &mut World, cluster: usize, completes: bool) -> String {
     let task = world.poll(cluster);
-    let ids = asked_in(world, cluster, &task);
-    answer(world, cluster, &task, completes).expect("the completion is taken");
+    let ids = updates_in(world, cluster, &task);
+    accept_updates(world, cluster, &task, completes).expect("the completion is taken");
     ids.join(" ")
 }
 
 /// The updates that a worker learns of with its task: from events, and from messages.
-fn asked_in(world: &World, cluster: usize, task: &StartedWorkflowTask) -> Vec<String> {
+fn updates_in(world: &World, cluster: usize, task: &StartedWorkflowTask) -> Vec<String> {
     let state = world.current(cluster).expect("a run");
-    let told = state.updates.admitted().map(|update| id_of(update).to_string());
-    told.chain(task.messages.iter().map(|message| message.protocol_instance_id.clone())).collect()
+    let admitted = state.updates.admitted().map(|update| id_of(update).to_string());
+    admitted.chain(task.messages.iter().map(|message| message.protocol_instance_id.clone())).collect()
 }
 
-fn answer(world: &mut World, cluster: usize, task: &StartedWorkflowTask, completes: bool) -> Reply {
+fn accept_updates(world: &mut World, cluster: usize, task: &StartedWorkflowTask, completes: bool) -> Reply {
     let message = |id: &str, body: Any| Message {
         id: format!("{id} {}", body.type_url),
         protocol_instance_id: id.to_string(),
         body: Some(body),
         sequencing_id: None,
     };
-    let messages = asked_in(world, cluster, task).into_iter().flat_map(|id| {
+    let messages = updates_in(world, cluster, task).into_iter().flat_map(|id| {
         let accepted = Acceptance {
             accepted_request_message_id: format!("{id}/request"),
             accepted_request_sequencing_event_id: task.claim.scheduled.0,
@@ -108,7 +108,7 @@ fn every_cluster_knows_an_update_that_was_accepted() {
     assert_eq!(work(&mut world, A, false), "u");
     assert!(matches!(world.reply(A, asked), Some(Ok(Response::Updated(_)))));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(stage(&mut world, B, "u"), Some(UpdateStage::Accepted));
     for cluster in [A, B] {
         world.restart(cluster);
@@ -118,7 +118,7 @@ fn every_cluster_knows_an_update_that_was_accepted() {
 
 /// `b` takes over without having received the update that `a` accepted.
 #[test]
-fn what_a_losing_branch_accepted_is_given_to_the_winner() {
+fn an_update_that_a_losing_branch_accepted_is_reapplied_to_the_winner() {
     for completes in [false, true] {
         let (mut world, run) = idle(2);
         world.failover(B, &[B]);
@@ -130,7 +130,7 @@ fn what_a_losing_branch_accepted_is_given_to_the_winner() {
         world.restart(B);
         assert_eq!(work(&mut world, B, true), "lost");
         world.deliver_all();
-        world.agree();
+        world.assert_converged();
         assert_eq!(stage(&mut world, A, "lost"), Some(UpdateStage::Completed));
         assert_eq!(world.story(A, run).matches("UpdateAdmitted").count(), 1);
         assert_eq!(world.story(A, run).matches("UpdateAccepted").count(), 1);
@@ -147,7 +147,7 @@ fn an_update_that_both_sides_had_counts_once() {
     update(&mut world, B, "same");
     work(&mut world, B, true);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert!(!world.story(B, run).contains("UpdateAdmitted"), "{}", world.story(B, run));
 
     // The worker of `b` holds the update when the acceptance from `a` arrives.
@@ -160,15 +160,15 @@ fn an_update_that_both_sides_had_counts_once() {
     update(&mut world, B, "same");
     let task = world.poll(B);
     world.deliver_all();
-    answer(&mut world, B, &task, true).unwrap();
+    accept_updates(&mut world, B, &task, true).unwrap();
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.story(B, run).matches("UpdateAccepted").count(), 1, "{}", world.story(B, run));
 }
 
 /// `b` takes over before it receives what `a` accepted, and has no conflicting events of its own.
 #[test]
-fn late_events_answer_those_who_wait() {
+fn late_events_resolve_waiting_callers() {
     let (mut world, run) = idle(2);
     world.failover(B, &[B]);
     update(&mut world, A, "same");
@@ -181,12 +181,12 @@ fn late_events_answer_those_who_wait() {
     assert_eq!(work(&mut world, B, true), "other");
     assert!(matches!(world.reply(B, other), Some(Ok(Response::Updated(_)))));
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
     assert_eq!(world.story(B, run).matches("UpdateAccepted").count(), 2, "{}", world.story(B, run));
 }
 
 #[test]
-fn those_who_wait_are_sent_to_the_new_active_cluster() {
+fn waiting_callers_are_redirected_to_the_new_active_cluster() {
     let (mut world, _) = idle(2);
     let asked = update(&mut world, A, "u");
     world.failover(B, &[A, B]);
@@ -196,11 +196,11 @@ fn those_who_wait_are_sent_to_the_new_active_cluster() {
     update(&mut world, B, "u");
     assert_eq!(work(&mut world, B, true), "u");
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
-fn a_reset_brings_accepted_updates_along() {
+fn a_reset_reapplies_accepted_updates() {
     let (mut world, run) = idle(2);
     update(&mut world, A, "before");
     work(&mut world, A, true);
@@ -208,8 +208,8 @@ fn a_reset_brings_accepted_updates_along() {
     work(&mut world, A, true);
     // 5 TaskScheduled, 6 TaskStarted, 7 TaskCompleted, 8 and 9 "before", 10 TaskScheduled, 11 TaskStarted
     let new = world.reset(A, run, 12);
-    let story = world.story(A, new);
-    assert!(story.ends_with("12@1:TaskFailed 13@1:UpdateAdmitted 14@1:TaskScheduled"), "{story}");
+    let history = world.story(A, new);
+    assert!(history.ends_with("12@1:TaskFailed 13@1:UpdateAdmitted 14@1:TaskScheduled"), "{history}");
     world.restart(A);
     assert_eq!(stage(&mut world, A, "before"), Some(UpdateStage::Completed));
     assert_eq!(stage(&mut world, A, "after"), Some(UpdateStage::Admitted));
@@ -217,20 +217,20 @@ fn a_reset_brings_accepted_updates_along() {
     world.signal(A, "enough");
     world.work(A, vec![done()]);
     world.deliver_all();
-    world.agree();
+    world.assert_converged();
 }
 
 #[test]
 fn an_update_takes_one_write() {
     let (mut world, run) = idle(2);
-    let before = world.state(A, run).local.record;
+    let before = world.state(A, run).local.record_version;
     update(&mut world, A, "u");
     assert_eq!(work(&mut world, A, true), "u");
-    assert_eq!(world.state(A, run).local.record.0, before.0 + 1);
+    assert_eq!(world.state(A, run).local.record_version.0, before.0 + 1);
 }
 
 #[test]
-fn a_task_that_is_only_in_memory_times_out() {
+fn a_speculative_task_times_out() {
     let (mut world, _) = idle(2);
     let asked = update(&mut world, A, "u");
     world.poll(A);
@@ -240,27 +240,27 @@ fn a_task_that_is_only_in_memory_times_out() {
 }
 
 #[test]
-fn a_task_that_is_only_in_memory_leaves_the_queues_with_its_workflow() {
+fn a_speculative_task_is_dequeued_when_its_workflow_is_evicted() {
     let (mut world, _) = idle(2);
     let asked = update(&mut world, A, "u");
     let shard = &mut world.clusters[A].shard;
     assert_eq!(shard.queues.len(), 1);
-    shard.limit_cache(0);
-    shard.handle_gone(&workflow(), asked);
+    shard.set_cache_limit(0);
+    shard.handle_caller_gone(&workflow(), asked);
     assert!(shard.queues.is_empty());
 }
 
 #[test]
 fn a_signal_that_is_decided_with_an_update_gets_a_task_that_peers_know() {
     let (mut world, run) = idle(2);
-    world.slow(A, true);
+    world.delay_writes(A, true);
     let first = Request { workflow: workflow(), run: None, call: Call::Pause(Default::default()) };
-    world.ask(A, first.clone());
-    world.ask(A, Request { call: Call::Unpause(Default::default()), ..first.clone() });
-    world.ask(A, Request { call: super::world::signal_call("one"), ..first });
+    world.send(A, first.clone());
+    world.send(A, Request { call: Call::Unpause(Default::default()), ..first.clone() });
+    world.send(A, Request { call: super::world::signal_call("one"), ..first });
     update(&mut world, A, "u");
-    world.slow(A, false);
-    world.written(A);
+    world.delay_writes(A, false);
+    world.commit_delayed(A);
     world.deliver_all();
     assert!(world.story(B, run).ends_with("TaskScheduled"), "{}", world.story(B, run));
 }

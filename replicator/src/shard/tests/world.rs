@@ -1,6 +1,6 @@
 //! Single-shard clusters, a fake network between them, and a small scenario language.
 
-mod looking;
+mod inspection;
 mod namespaces;
 
 use core::time::Duration;
@@ -36,13 +36,13 @@ use crate::{
     history::event::{Attributes, HistoryEvent, event_type},
     ids::{ClusterId, EventId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
     io::{
-        ActivityClaim, Answer, Call, CallId, Dispatch, Frame, HandoverProgress, Load, Loaded, Outbound, OutboundId,
-        Output, Reply, Report, Request, RequestId, Response, StartedWorkflowTask, StreamEvent, StreamKey, StreamRole,
-        Transaction,
+        ActivityClaim, Call, CallId, CallOutcome, Dispatch, Frame, HandoverProgress, Load, Loaded, Outbound,
+        OutboundId, Output, Reply, Report, Request, RequestId, Response, StartedWorkflowTask, StreamEvent, StreamKey,
+        StreamRole, Transaction,
     },
     namespace::Namespace,
     shard::Shard,
-    stream::outgoing::items,
+    stream::outgoing::versions_to_wire,
     time::{Timestamp, proto_duration},
     version::{FailoverVersion, Feature, Topology, VersionHistoryItem},
 };
@@ -54,13 +54,13 @@ pub(super) struct World {
     pub(super) namespace: Namespace,
     topology: Topology,
     /// Whether whole frames are delivered, including acknowledgements, as on real streams.
-    pub(super) is_wired: bool,
+    pub(super) is_streaming: bool,
     /// Whole frames in transit: from, to, frame.
     pub(super) frames: VecDeque<(usize, usize, Frame)>,
     /// Tasks in transit, in the order in which they were sent.
     pub(super) wires: Vec<Wire>,
     /// Whether peers respond to fetches of missing events.
-    pub(super) peers_answer: bool,
+    pub(super) peers_respond: bool,
     /// Fetches so far, as `from run after..before`.
     pub(super) fetches: Vec<String>,
     requests: u64,
@@ -72,14 +72,14 @@ pub(super) struct Cluster {
     pub(super) store: Store,
     pub(super) reports: Vec<Report>,
     /// Tasks that were dispatched to matching.
-    pub(super) offers: Vec<Dispatch>,
+    pub(super) dispatches: Vec<Dispatch>,
     /// While this is set, writes wait here and have no outcome.
     pub(super) held: Option<Vec<Transaction>>,
     replies: BTreeMap<RequestId, Reply>,
     /// Requests of workflows to others.
     calls: BTreeMap<RequestId, CallId>,
     /// Whether such requests are executed but their responses are lost.
-    pub(super) loses_answers: bool,
+    pub(super) drops_responses: bool,
     /// Unhandled requests to Nexus handlers and callback receivers.
     pub(super) outbound: Vec<(OutboundId, Outbound)>,
     /// Pending archival attempts.
@@ -94,7 +94,7 @@ pub(super) struct Cluster {
     /// The reported handover progress.
     progress: Vec<HandoverProgress>,
     /// The clusters from which the shard has requested a namespace record.
-    pub(super) asked: Vec<ClusterId>,
+    pub(super) refreshed_from: Vec<ClusterId>,
 }
 
 /// A task in transit from one cluster to another.
@@ -118,26 +118,26 @@ impl World {
             clusters: Vec::new(),
             topology: topology(0, count),
             namespace,
-            is_wired: false,
+            is_streaming: false,
             frames: VecDeque::new(),
             wires: Vec::new(),
-            peers_answer: true,
+            peers_respond: true,
             fetches: Vec::new(),
             requests: 0,
         };
         for index in 0..count {
             let shard = Shard::new(ShardId(1), topology(index, count), 100 + index as u64);
-            let (store, reports, offers, held, replies, loads, acked) = Default::default();
-            let (slow, progress, asked, calls, loses_answers) = Default::default();
+            let (store, reports, dispatches, held, replies, loads, acked) = Default::default();
+            let (slow, progress, refreshed_from, calls, drops_responses) = Default::default();
             let cluster = Cluster {
                 shard,
                 store,
                 reports,
-                offers,
+                dispatches,
                 held,
                 replies,
                 calls,
-                loses_answers,
+                drops_responses,
                 outbound: Vec::new(),
                 archiving: Vec::new(),
                 loads,
@@ -145,7 +145,7 @@ impl World {
                 acked,
                 slow,
                 progress,
-                asked,
+                refreshed_from,
             };
             world.clusters.push(cluster);
             world.open(index);
@@ -155,11 +155,11 @@ impl World {
 
     pub(super) fn open(&mut self, index: usize) {
         self.clusters[index].shard.acquire();
-        self.carry_out(index);
+        self.run_outputs(index);
         let namespace = self.namespace.clone();
         // Only clusters with open streams resync each other.
-        if !self.is_wired {
-            self.clusters[index].shard.failover.limit_reapplications(Duration::ZERO);
+        if !self.is_streaming {
+            self.clusters[index].shard.failover.set_max_reapply_delay(Duration::ZERO);
         }
         self.clusters[index].shard.handle_namespace(self.now, namespace);
         self.open_streams(index);
@@ -171,13 +171,13 @@ impl World {
             self.clusters[index]
                 .shard
                 .sender
-                .announced_mut()
-                .note(stream(peer, StreamRole::Source).cluster, Feature::ALL.into());
+                .peer_features_mut()
+                .set(stream(peer, StreamRole::Source).cluster, Feature::ALL.into());
             for role in [StreamRole::Source, StreamRole::Target] {
                 self.clusters[index].shard.handle_stream(self.now, stream(peer, role), StreamEvent::Opened);
             }
         }
-        self.carry_out(index);
+        self.run_outputs(index);
     }
 
     fn count(&self) -> usize {
@@ -200,7 +200,7 @@ impl World {
     }
 
     /// Restarts the process; it learns of its namespaces before its record is loaded.
-    pub(super) fn restart_before_it_has_read(&mut self, index: usize) {
+    pub(super) fn restart_before_load(&mut self, index: usize) {
         self.replace(index);
         let namespace = self.namespace.clone();
         self.clusters[index].shard.handle_namespace(self.now, namespace);
@@ -217,7 +217,7 @@ impl World {
         self.replace(index);
         self.clusters[index].shard.handle_namespace(self.now, namespace);
         self.clusters[index].shard.acquire();
-        self.carry_out(index);
+        self.run_outputs(index);
     }
 
     /// Takes a backup of a cluster.
@@ -240,18 +240,18 @@ impl World {
             let key = stream(index, StreamRole::Target);
             self.clusters[peer].shard.handle_stream(self.now, key, StreamEvent::Closed);
             self.clusters[peer].shard.handle_stream(self.now, key, StreamEvent::Opened);
-            self.carry_out(peer);
+            self.run_outputs(peer);
         }
         self.tick(300);
     }
 
     /// Executes a cluster's outputs until none is left.
-    pub(super) fn carry_out(&mut self, index: usize) {
+    pub(super) fn run_outputs(&mut self, index: usize) {
         for _ in 0..100_000 {
             let cluster = &mut self.clusters[index];
             let Some(output) = cluster.shard.poll_output() else {
                 let Some((id, load)) = cluster.loads.pop_front() else { return };
-                let loaded = self.answer(index, load);
+                let loaded = self.serve_load(index, load);
                 let now = self.now;
                 self.clusters[index].shard.handle_loaded(now, id, loaded);
                 continue;
@@ -278,25 +278,25 @@ impl World {
                     cluster.shard.handle_request(self.now, id, *request);
                 }
                 Output::Reply(id, reply) => match cluster.calls.remove(&id) {
-                    Some(_) if cluster.loses_answers => {}
-                    Some(call) => cluster.shard.handle_called(self.now, call, Answer::of(&reply)),
+                    Some(_) if cluster.drops_responses => {}
+                    Some(call) => cluster.shard.handle_call_outcome(self.now, call, CallOutcome::from_reply(&reply)),
                     None => drop(cluster.replies.insert(id, *reply)),
                 },
-                Output::Frame(key, frame) => self.carry(index, key, *frame),
+                Output::Frame(key, frame) => self.route_frame(index, key, *frame),
                 Output::Report(report) => cluster.reports.push(*report),
-                Output::Dispatch(offer) => cluster.offers.push(offer),
+                Output::Dispatch(offer) => cluster.dispatches.push(offer),
                 Output::Outbound(id, request) => cluster.outbound.push((id, *request)),
                 Output::Archive(key, _) => cluster.archiving.push(key),
-                Output::RefreshNamespace { from, .. } => cluster.asked.push(from),
+                Output::RefreshNamespace { from, .. } => cluster.refreshed_from.push(from),
                 Output::Withdraw(..) | Output::Notify(_) => {}
             }
         }
         panic!("the shard never rests");
     }
 
-    fn carry(&mut self, from: usize, key: StreamKey, frame: Frame) {
+    fn route_frame(&mut self, from: usize, key: StreamKey, frame: Frame) {
         let to = usize::try_from(key.cluster.0).unwrap() - 1;
-        if self.is_wired {
+        if self.is_streaming {
             return self.frames.push_back((from, to, frame));
         }
         match frame {
@@ -307,11 +307,11 @@ impl World {
         }
     }
 
-    fn answer(&mut self, index: usize, load: Load) -> Loaded {
+    fn serve_load(&mut self, index: usize, load: Load) -> Loaded {
         let Load::PeerHistory { from, run, after, before } = load else { return self.clusters[index].store.load(load) };
         let show = |item: Option<VersionHistoryItem>| item.map_or("-".to_string(), |item| item.to_string());
         self.fetches.push(format!("{}..{}", show(after), show(before)));
-        if !self.peers_answer {
+        if !self.peers_respond {
             return Loaded::Failed("the peer is not connected".into());
         }
         let peer = &self.clusters[usize::try_from(from.0).unwrap() - 1].store;
@@ -324,7 +324,7 @@ impl World {
         Loaded::PeerHistory(std::boxed::Box::new(GetWorkflowExecutionRawHistoryV2Response {
             history_batches: peer.history(&branch.branch, first, end).into_iter().map(blob).collect(),
             version_history: Some(history::VersionHistory {
-                items: items(&branch.versions),
+                items: versions_to_wire(&branch.versions),
                 ..history::VersionHistory::default()
             }),
             meridian: Some(HistoryExtension {
@@ -336,18 +336,18 @@ impl World {
     }
 
     /// Commits the writes that were held.
-    pub(super) fn release(&mut self, index: usize) {
+    pub(super) fn commit_held(&mut self, index: usize) {
         for transaction in self.clusters[index].held.take().unwrap_or_default() {
             let id = transaction.id;
             let outcome = self.clusters[index].store.commit(transaction);
             self.clusters[index].shard.handle_commit(self.now, id, outcome);
-            self.carry_out(index);
+            self.run_outputs(index);
         }
     }
 
     /// Delivers whole frames in order from here on, including acknowledgements, when [`World::exchange`] is called.
-    pub(super) fn stream(&mut self) {
-        self.is_wired = true;
+    pub(super) fn enable_streaming(&mut self) {
+        self.is_streaming = true;
     }
 
     /// Delivers frames until none is in transit.
@@ -368,21 +368,21 @@ impl World {
         let role = if matches!(frame, Frame::Ack(_)) { StreamRole::Source } else { StreamRole::Target };
         let event = StreamEvent::Frame(std::boxed::Box::new(frame));
         self.clusters[to].shard.handle_stream(self.now, stream(from, role), event);
-        self.carry_out(to);
+        self.run_outputs(to);
         true
     }
 
     /// The number of frames in transit that announce a namespace as quiesced.
-    pub(super) fn settled_on_the_way(&self) -> usize {
-        let says_so = |frame: &Frame| match frame {
+    pub(super) fn quiesced_frames(&self) -> usize {
+        let is_quiesced = |frame: &Frame| match frame {
             Frame::Tasks(messages) => messages.meridian.as_ref().is_some_and(|ours| !ours.settled.is_empty()),
             Frame::Ack(_) => false,
         };
-        self.frames.iter().filter(|(_, _, frame)| says_so(frame)).count()
+        self.frames.iter().filter(|(_, _, frame)| is_quiesced(frame)).count()
     }
 
     /// Breaks or restores the links between all clusters.
-    pub(super) fn link(&mut self, is_up: bool) {
+    pub(super) fn set_link(&mut self, is_up: bool) {
         self.frames.clear();
         let count = self.count();
         for (index, peer) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
@@ -390,14 +390,14 @@ impl World {
                 if index != peer {
                     let event = if is_up { StreamEvent::Opened } else { StreamEvent::Closed };
                     self.clusters[index].shard.handle_stream(self.now, stream(peer, role), event);
-                    self.carry_out(index);
+                    self.run_outputs(index);
                 }
             }
         }
     }
 
-    /// Sets whether a cluster's writes are delayed until [`World::written`] is called.
-    pub(super) fn slow(&mut self, cluster: usize, is_slow: bool) {
+    /// Sets whether a cluster's writes are delayed until [`World::commit_delayed`] is called.
+    pub(super) fn delay_writes(&mut self, cluster: usize, is_slow: bool) {
         self.clusters[cluster].slow.0 = is_slow;
     }
 
@@ -406,17 +406,17 @@ impl World {
         let cluster = &mut self.clusters[index];
         let (_, waited) = std::mem::replace(&mut cluster.slow_fetches, (run, Vec::new()));
         cluster.loads.extend(waited);
-        self.carry_out(index);
+        self.run_outputs(index);
     }
 
     /// Commits the delayed writes, in reverse order.
-    pub(super) fn written(&mut self, cluster: usize) {
-        self.slow(cluster, false);
+    pub(super) fn commit_delayed(&mut self, cluster: usize) {
+        self.delay_writes(cluster, false);
         for transaction in core::mem::take(&mut self.clusters[cluster].slow.1).into_iter().rev() {
             let id = transaction.id;
             let outcome = self.clusters[cluster].store.commit(transaction);
             self.clusters[cluster].shard.handle_commit(self.now, id, outcome);
-            self.carry_out(cluster);
+            self.run_outputs(cluster);
         }
     }
 
@@ -426,7 +426,7 @@ impl World {
             self.now = self.now + Duration::from_millis(20);
             for index in 0..self.clusters.len() {
                 self.clusters[index].shard.handle_timeout(self.now);
-                self.carry_out(index);
+                self.run_outputs(index);
             }
         }
     }
@@ -440,9 +440,9 @@ impl World {
     /// Retries a quarantined run, as an operator would.
     pub(super) fn retry(&mut self, cluster: usize, run: &RunKey) -> bool {
         let (now, shard) = (self.now, &mut self.clusters[cluster].shard);
-        let first = shard.quarantined().find(|kept| kept.run == *run).map(|kept| kept.task);
+        let first = shard.quarantined().find(|entry| entry.run == *run).map(|entry| entry.task);
         let found = first.is_some_and(|first| shard.retry_quarantined(now, first));
-        self.carry_out(cluster);
+        self.run_outputs(cluster);
         found
     }
 
@@ -451,7 +451,7 @@ impl World {
         self.requests += 1;
         let id = RequestId(self.requests);
         self.clusters[cluster].shard.skip_quarantined(id, tasks);
-        self.carry_out(cluster);
+        self.run_outputs(cluster);
         match self.clusters[cluster].replies.remove(&id) {
             Some(Ok(Response::Skipped(tasks))) => tasks,
             reply => panic!("{reply:?}"),
@@ -473,7 +473,7 @@ impl World {
         };
         let event = StreamEvent::Frame(std::boxed::Box::new(Frame::Tasks(messages)));
         self.clusters[*to].shard.handle_stream(self.now, stream(*from, StreamRole::Target), event);
-        self.carry_out(*to);
+        self.run_outputs(*to);
     }
 
     /// Advances the clock so that replication tasks are sent.
@@ -523,16 +523,16 @@ impl World {
     // Callers and workers
 
     pub(super) fn call(&mut self, cluster: usize, run: Option<RunId>, call: Call) -> Reply {
-        let id = self.ask(cluster, Request { workflow: workflow(), run, call });
+        let id = self.send(cluster, Request { workflow: workflow(), run, call });
         self.reply(cluster, id).expect("every request is answered")
     }
 
     /// Sends a request without waiting for the reply.
-    pub(super) fn ask(&mut self, cluster: usize, request: Request) -> RequestId {
+    pub(super) fn send(&mut self, cluster: usize, request: Request) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
         self.clusters[cluster].shard.handle_request(self.now, id, request);
-        self.carry_out(cluster);
+        self.run_outputs(cluster);
         id
     }
 
@@ -584,10 +584,10 @@ impl World {
     pub(super) fn write_another(&mut self, cluster: usize) {
         let other = WorkflowKey { namespace: workflow().namespace, workflow: "another".into() };
         let call = self.start_call(0);
-        let id = self.ask(cluster, Request { workflow: other.clone(), run: None, call });
+        let id = self.send(cluster, Request { workflow: other.clone(), run: None, call });
         self.reply(cluster, id).expect("it is answered").expect("it is started");
         let call = Call::Terminate(api::TerminateWorkflowExecutionRequest::default().into());
-        let id = self.ask(cluster, Request { workflow: other, run: None, call });
+        let id = self.send(cluster, Request { workflow: other, run: None, call });
         self.reply(cluster, id).expect("it is answered").expect("it is ended");
         self.tick(5_000);
     }
@@ -648,7 +648,7 @@ impl World {
             .workflows
             .get(&workflow())
             .and_then(|slot| slot.runs().find(|run| run.state.run == stored.run));
-        let run = run.filter(|run| !run.unwritten.is_empty()).map_or(stored, |run| run.state.clone());
+        let run = run.filter(|run| !run.speculative_tasks.is_empty()).map_or(stored, |run| run.state.clone());
         let scheduled = run.workflow_task.pending.as_ref()?.scheduled;
         let poll = api::PollWorkflowTaskQueueRequest {
             task_queue: Some(TaskQueue { name: "orders".to_string(), ..TaskQueue::default() }),
@@ -680,12 +680,12 @@ impl World {
 
     /// The worker completes its task with these commands.
     pub(super) fn complete(&mut self, cluster: usize, task: &StartedWorkflowTask, commands: Vec<Command>) -> Reply {
-        let id = self.ask_to_complete(cluster, task, commands);
+        let id = self.send_completion(cluster, task, commands);
         self.reply(cluster, id).expect("the shard answers")
     }
 
     /// A worker completes a workflow task, without waiting for the reply.
-    pub(super) fn ask_to_complete(
+    pub(super) fn send_completion(
         &mut self,
         cluster: usize,
         task: &StartedWorkflowTask,
@@ -697,7 +697,7 @@ impl World {
             ..api::RespondWorkflowTaskCompletedRequest::default()
         };
         let call = Call::CompleteWorkflowTask(task.claim.clone(), completion.into());
-        self.ask(cluster, Request { workflow: workflow(), run: Some(task.view.run.run), call })
+        self.send(cluster, Request { workflow: workflow(), run: Some(task.view.run.run), call })
     }
 
     /// A worker starts the workflow task and completes it.
@@ -707,7 +707,7 @@ impl World {
     }
 
     /// A worker reports on the current run's first started activity, if there is one: a heartbeat, success, or failure.
-    pub(super) fn try_end_activity(&mut self, cluster: usize, how: u8) -> Option<Reply> {
+    pub(super) fn try_end_activity(&mut self, cluster: usize, outcome: u8) -> Option<Reply> {
         let state = self.current(cluster)?;
         let (scheduled, activity) = state.activities.table.iter().find(|(_, activity)| activity.started.is_some())?;
         let activity = ActivityClaim::Task {
@@ -717,7 +717,7 @@ impl World {
             started_time: activity.started.as_ref().map(|start| start.time),
         };
         let identity = "worker".to_string();
-        let call = match how % 3 {
+        let call = match outcome % 3 {
             0 => Call::HeartbeatActivity { activity, details: None, identity },
             1 => Call::CompleteActivity { activity, result: None, identity },
             _ => Call::FailActivity { activity, failure: None, last_heartbeat: None, identity },
@@ -748,7 +748,7 @@ pub(super) fn done() -> Command {
 }
 
 /// The command that continues the workflow as new.
-pub(super) fn go_on() -> Command {
+pub(super) fn continue_as_new() -> Command {
     let attributes = command::Attributes::ContinueAsNewWorkflowExecutionCommandAttributes(Default::default());
     command(CommandType::ContinueAsNewWorkflowExecution, attributes)
 }
@@ -805,10 +805,10 @@ pub(super) fn stream(peer: usize, role: StreamRole) -> StreamKey {
     StreamKey { cluster: ClusterId(i32::try_from(peer).unwrap() + 1), shard: ShardId(1), role }
 }
 
-fn tell(event: &HistoryEvent) -> String {
-    let what = match event.attributes.as_ref().expect("attributes") {
+fn format_event(event: &HistoryEvent) -> String {
+    let label = match event.attributes.as_ref().expect("attributes") {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
-            let again = if Origin::named_by(event).is_some() { "~" } else { "" };
+            let again = if Origin::from_links(event).is_some() { "~" } else { "" };
             format!("!{}{again}", signal.signal_name)
         }
         other => {
@@ -816,7 +816,7 @@ fn tell(event: &HistoryEvent) -> String {
             kind.trim_start_matches("WorkflowExecution").replace("WorkflowTask", "Task")
         }
     };
-    format!("{}@{}:{what}", event.event_id, event.version)
+    format!("{}@{}:{label}", event.event_id, event.version)
 }
 
 pub(super) fn topology(current: usize, count: usize) -> Topology {

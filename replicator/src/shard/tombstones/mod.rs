@@ -24,7 +24,7 @@ use core::ops::Bound;
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     ndc::RunClock,
-    stream::{Incoming, seeds::Place},
+    stream::{Incoming, resync::ResyncCursor},
     task::{HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
@@ -34,11 +34,11 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Tombstones {
     by_run: BTreeMap<WorkflowKey, BTreeMap<RunId, (TaskKey, Box<Tombstone>)>>,
-    due: BTreeMap<TaskKey, RunKey>,
+    by_expiry: BTreeMap<TaskKey, RunKey>,
     /// Tombstones that are being removed, or have expired and wait for a cluster to receive the removal.
-    leaving: BTreeSet<TaskKey>,
+    expiring: BTreeSet<TaskKey>,
     /// When the waiting tombstones are rechecked.
-    again: Option<Timestamp>,
+    recheck_at: Option<Timestamp>,
 }
 
 impl Tombstones {
@@ -47,16 +47,16 @@ impl Tombstones {
         let TaskKind::Tombstone(tombstone) = &task.kind else { return };
         let runs = self.by_run.entry(task.run.workflow.clone()).or_default();
         let known = runs.get(&task.run.run);
-        if known.is_none_or(|(_, known)| !known.removal.is_over && tombstone.removal.covers(known.removal.last())) {
+        if known.is_none_or(|(_, known)| !known.removal.is_expired && tombstone.removal.covers(known.removal.last())) {
             runs.insert(task.run.run, (task.key, tombstone.clone()));
         }
-        self.due.insert(task.key, task.run.clone());
+        self.by_expiry.insert(task.key, task.run.clone());
     }
 
     /// Removes a tombstone that was deleted from the store.
     pub(crate) fn remove(&mut self, key: TaskKey) {
-        self.leaving.remove(&key);
-        let Some(run) = self.due.remove(&key) else { return };
+        self.expiring.remove(&key);
+        let Some(run) = self.by_expiry.remove(&key) else { return };
         let Some(runs) = self.by_run.get_mut(&run.workflow) else { return };
         if runs.get(&run.run).is_some_and(|(known, _)| *known == key) {
             runs.remove(&run.run);
@@ -67,53 +67,53 @@ impl Tombstones {
     }
 
     /// The highest version among the workflow's removed runs.
-    pub(crate) fn highest(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
+    pub(crate) fn highest_version(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
         self.by_run.get(key)?.values().map(|(_, tombstone)| tombstone.removal.last().version).max()
     }
 
     /// The clock of the workflow's newest run that a caller deleted while it was current.
-    pub(crate) fn deleted(&self, key: &WorkflowKey) -> Option<RunClock> {
-        self.by_run.get(key)?.values().filter_map(|(_, tombstone)| RunClock::of_deleted(&tombstone.removal)).max()
+    pub(crate) fn deleted_current_clock(&self, key: &WorkflowKey) -> Option<RunClock> {
+        self.by_run.get(key)?.values().filter_map(|(_, tombstone)| RunClock::from_removal(&tombstone.removal)).max()
     }
 
     /// Whether a peer's task repeats a deletion that is known here, and adds that the run was the current one.
-    pub(crate) fn learns_from(&self, incoming: &Incoming) -> bool {
-        let Some(told) = incoming.removal() else { return false };
+    pub(crate) fn is_extended_by(&self, incoming: &Incoming) -> bool {
+        let Some(received) = incoming.removal() else { return false };
         self.removal(&incoming.run).is_some_and(|known| {
-            !known.is_over && known.last() == told.last() && known.current_task_id < told.current_task_id
+            !known.is_expired && known.last() == received.last() && known.current_task_id < received.current_task_id
         })
     }
 
     /// Whether a task of a run is stale: the run had progressed at least as far when it was removed.
     pub(crate) fn covers(&self, workflow: &WorkflowKey, run: RunId, last: VersionHistoryItem) -> bool {
-        self.of(workflow, run).is_some_and(|tombstone| tombstone.removal.covers(last))
+        self.get(workflow, run).is_some_and(|tombstone| tombstone.removal.covers(last))
     }
 
     /// Whether a run that was removed after it closed had no successor in the same chain.
-    pub(crate) fn was_last(&self, workflow: &WorkflowKey, run: RunId) -> bool {
-        self.of(workflow, run)
-            .is_some_and(|tombstone| tombstone.removal.is_over && tombstone.removal.successor.is_none())
+    pub(crate) fn ended_chain(&self, workflow: &WorkflowKey, run: RunId) -> bool {
+        self.get(workflow, run)
+            .is_some_and(|tombstone| tombstone.removal.is_expired && tombstone.removal.successor.is_none())
     }
 
     /// The removal that is sent to a cluster in place of a run's deleted events.
-    pub(crate) fn instead(&self, run: &RunKey, cluster: ClusterId) -> Option<&Removal> {
-        let tombstone = self.of(&run.workflow, run.run)?;
+    pub(crate) fn removal_to_send(&self, run: &RunKey, cluster: ClusterId) -> Option<&Removal> {
+        let tombstone = self.get(&run.workflow, run.run)?;
         tombstone.awaits.contains(&cluster).then_some(&tombstone.removal)
     }
 
     /// What is known of a removed run.
     pub(crate) fn removal(&self, run: &RunKey) -> Option<&Removal> {
-        self.of(&run.workflow, run.run).map(|tombstone| &tombstone.removal)
+        self.get(&run.workflow, run.run).map(|tombstone| &tombstone.removal)
     }
 
     /// Follows the chain of successors from a run, and returns the first run that was not removed here or has no
     /// successor.
-    pub(crate) fn follower(&self, workflow: &WorkflowKey, run: RunId) -> RunId {
-        let next = |run: &RunId| self.of(workflow, *run)?.removal.successor;
-        core::iter::successors(Some(run), next).take(LONGEST_CHAIN).last().unwrap_or(run)
+    pub(crate) fn surviving_successor(&self, workflow: &WorkflowKey, run: RunId) -> RunId {
+        let next = |run: &RunId| self.get(workflow, *run)?.removal.successor;
+        core::iter::successors(Some(run), next).take(MAX_CHAIN_LENGTH).last().unwrap_or(run)
     }
 
-    fn of(&self, workflow: &WorkflowKey, run: RunId) -> Option<&Tombstone> {
+    fn get(&self, workflow: &WorkflowKey, run: RunId) -> Option<&Tombstone> {
         self.by_run.get(workflow)?.get(&run).map(|(_, tombstone)| &**tombstone)
     }
 
@@ -121,32 +121,33 @@ impl Tombstones {
     pub(crate) fn of_namespace(
         &self,
         namespace: NamespaceId,
-        after: Option<&Place>,
+        after: Option<&ResyncCursor>,
     ) -> impl Iterator<Item = (RunKey, &Removal)> {
         let first = after.map_or(WorkflowId::from(""), |(workflow, _)| workflow.clone());
         let first = WorkflowKey { namespace, workflow: first };
-        let is_behind = move |workflow: &WorkflowKey, run: RunId| {
+        let is_after_cursor = move |workflow: &WorkflowKey, run: RunId| {
             after.is_none_or(|(last, last_run)| (&workflow.workflow, run) > (last, *last_run))
         };
         let workflows = self.by_run.range((Bound::Included(first), Bound::Unbounded));
         let workflows = workflows.take_while(move |(workflow, _)| workflow.namespace == namespace);
         workflows.flat_map(move |(workflow, runs)| {
-            let runs = runs.iter().filter(move |(run, _)| is_behind(workflow, **run));
-            runs.map(|(run, (_, stone))| (RunKey { workflow: workflow.clone(), run: *run }, &stone.removal))
+            let runs = runs.iter().filter(move |(run, _)| is_after_cursor(workflow, **run));
+            runs.map(|(run, (_, tombstone))| (RunKey { workflow: workflow.clone(), run: *run }, &tombstone.removal))
         })
     }
 
     /// When the next tombstone expires, or the waiting ones are rechecked.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
-        let next = self.due.keys().find(|key| !self.leaving.contains(key)).map(|key| key.fire_time);
-        next.into_iter().chain(self.again).min()
+        let next = self.by_expiry.keys().find(|key| !self.expiring.contains(key)).map(|key| key.fire_time);
+        next.into_iter().chain(self.recheck_at).min()
     }
 
     /// Takes the expired tombstones. They are not returned again unless `keep_tombstones` puts them back.
     fn take_due(&mut self, now: Timestamp) -> Vec<TaskKey> {
-        let due = self.due.keys().take_while(|key| key.fire_time <= now).filter(|key| !self.leaving.contains(key));
-        let due: Vec<TaskKey> = due.take(AT_ONCE).copied().collect();
-        self.leaving.extend(&due);
+        let due =
+            self.by_expiry.keys().take_while(|key| key.fire_time <= now).filter(|key| !self.expiring.contains(key));
+        let due: Vec<TaskKey> = due.take(REMOVAL_BATCH_SIZE).copied().collect();
+        self.expiring.extend(&due);
         due
     }
 
@@ -157,6 +158,6 @@ impl Tombstones {
 }
 
 /// The maximum number of consecutive removed runs that are skipped. Successors come from peers, and might form a cycle.
-const LONGEST_CHAIN: usize = 1000;
+const MAX_CHAIN_LENGTH: usize = 1000;
 /// The maximum number of tombstones that one write removes.
-const AT_ONCE: usize = 256;
+const REMOVAL_BATCH_SIZE: usize = 256;

@@ -4,7 +4,7 @@ use crate::{
     ids::{RunId, RunKey},
     shard::{
         tombstones::Tombstones,
-        work::{Arrival, How},
+        work::{InboundOrigin, InboundTask},
     },
 };
 
@@ -15,57 +15,57 @@ pub(super) enum Admission {
     /// An operator skipped the task while it was being retried. Nothing is left to do.
     Skipped,
     /// The run was removed, and the task adds nothing to it. The task is acknowledged.
-    Late,
+    Stale,
     /// The task waits, because the tasks of a run are applied in order.
-    Wait(Earlier),
+    Wait(Blocker),
 }
 
 /// What blocks the earlier tasks of a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Earlier {
+pub(super) enum Blocker {
     /// A fetch of this run's events.
     Fetch(RunId),
     Quarantine,
 }
 
 /// The shard's state that is relevant to admitting a task.
-pub(super) struct Facts<'a> {
+pub(super) struct AdmissionFacts<'a> {
     /// The task is a retry from quarantine, and has been removed from there meanwhile.
     pub(super) was_skipped: bool,
     /// The task was already acknowledged, and the peer has sent it again.
-    pub(super) is_repeated: bool,
+    pub(super) is_redelivered: bool,
     /// The task's run exists here.
     pub(super) is_loaded: bool,
     pub(super) tombstones: &'a Tombstones,
     /// Returns what blocks the earlier tasks of a run, if anything.
-    pub(super) earlier: &'a dyn Fn(&RunKey) -> Option<Earlier>,
+    pub(super) blocker: &'a dyn Fn(&RunKey) -> Option<Blocker>,
 }
 
 /// Decides whether a task is admitted. Its parts that concern removed runs are stripped: a task that closes a removed
 /// run and starts the next one becomes a task of the next run.
-pub(super) fn admit(arrival: &mut Arrival, facts: &Facts<'_>) -> Admission {
+pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Admission {
     if facts.was_skipped {
         return Admission::Skipped;
     }
-    let (incoming, tombstones) = (&mut arrival.incoming, facts.tombstones);
+    let (incoming, tombstones) = (&mut inbound.incoming, facts.tombstones);
     let workflow = incoming.run.workflow.clone();
-    let adds = tombstones.learns_from(incoming);
-    let is_late = |run, last| facts.is_repeated || !adds && tombstones.covers(&workflow, run, last);
+    let extends_tombstone = tombstones.is_extended_by(incoming);
+    let is_stale = |run, last| facts.is_redelivered || !extends_tombstone && tombstones.covers(&workflow, run, last);
     // A deletion does not wait for quarantined tasks: it makes them obsolete.
-    let keeps_order = matches!(arrival.how, How::Streamed(_)) && !incoming.is_deletion();
+    let keeps_order = matches!(inbound.origin, InboundOrigin::Streamed(_)) && !incoming.is_deletion();
     // An earlier task may resurrect the run. This task is then not stale, and waits behind it.
-    let may_return = keeps_order
-        && !facts.is_repeated
-        && tombstones.removal(&incoming.run).is_some_and(|removal| !removal.is_over)
-        && (facts.earlier)(&incoming.run).is_some();
+    let may_resurrect = keeps_order
+        && !facts.is_redelivered
+        && tombstones.removal(&incoming.run).is_some_and(|removal| !removal.is_expired)
+        && (facts.blocker)(&incoming.run).is_some();
     // Fetched events are needed by a task that is not stale.
-    let is_fetched = matches!(arrival.how, How::Fetched(_));
-    if !is_fetched && incoming.forget_deleted(may_return || facts.is_loaded, is_late) {
-        return Admission::Late;
+    let is_fetched = matches!(inbound.origin, InboundOrigin::Fetched(_));
+    if !is_fetched && incoming.strip_deleted_runs(may_resurrect || facts.is_loaded, is_stale) {
+        return Admission::Stale;
     }
-    match (facts.earlier)(&incoming.run) {
-        Some(Earlier::Quarantine) if !keeps_order => Admission::Apply,
-        Some(earlier) => Admission::Wait(earlier),
+    match (facts.blocker)(&incoming.run) {
+        Some(Blocker::Quarantine) if !keeps_order => Admission::Apply,
+        Some(blocker) => Admission::Wait(blocker),
         None => Admission::Apply,
     }
 }
@@ -90,66 +90,67 @@ mod tests {
     /// decision. A removed run had five events.
     #[test]
     fn a_task_is_applied_dropped_or_waits() {
-        let fetch = Earlier::Fetch(run().run);
+        let fetch = Blocker::Fetch(run().run);
         let table = [
             ("streamed", 5, "", None, Apply),
             ("streamed", 5, "loaded", None, Apply),
             ("streamed", 5, "loaded", Some(fetch), Wait(fetch)),
-            ("streamed", 5, "loaded", Some(Earlier::Quarantine), Wait(Earlier::Quarantine)),
-            ("streamed", 5, "repeated", None, Late),
+            ("streamed", 5, "loaded", Some(Blocker::Quarantine), Wait(Blocker::Quarantine)),
+            ("streamed", 5, "repeated", None, Stale),
             ("streamed", 5, "repeated loaded", None, Apply),
-            ("streamed", 5, "deleted", None, Late),
+            ("streamed", 5, "deleted", None, Stale),
             ("streamed", 6, "deleted", None, Apply),
             ("streamed", 5, "deleted loaded", None, Apply),
             ("streamed", 5, "deleted", Some(fetch), Wait(fetch)),
-            ("streamed", 5, "deleted", Some(Earlier::Quarantine), Wait(Earlier::Quarantine)),
-            ("streamed", 5, "deleted repeated", Some(fetch), Late),
-            ("streamed", 6, "expired", None, Late),
-            ("streamed", 5, "expired", Some(fetch), Late),
-            ("deletion", 5, "loaded", Some(Earlier::Quarantine), Apply),
+            ("streamed", 5, "deleted", Some(Blocker::Quarantine), Wait(Blocker::Quarantine)),
+            ("streamed", 5, "deleted repeated", Some(fetch), Stale),
+            ("streamed", 6, "expired", None, Stale),
+            ("streamed", 5, "expired", Some(fetch), Stale),
+            ("deletion", 5, "loaded", Some(Blocker::Quarantine), Apply),
             ("deletion", 5, "loaded", Some(fetch), Wait(fetch)),
-            ("deletion", 5, "deleted", Some(Earlier::Quarantine), Late),
-            ("retried", 5, "loaded", Some(Earlier::Quarantine), Apply),
+            ("deletion", 5, "deleted", Some(Blocker::Quarantine), Stale),
+            ("retried", 5, "loaded", Some(Blocker::Quarantine), Apply),
             ("retried", 5, "loaded skipped", None, Skipped),
-            ("retried", 5, "deleted", Some(Earlier::Quarantine), Late),
+            ("retried", 5, "deleted", Some(Blocker::Quarantine), Stale),
             ("fetched", 5, "deleted", None, Apply),
         ];
-        for (task, last, known, earlier, expected) in table {
+        for (task, last, known, blocker, expected) in table {
             let mut tombstones = Tombstones::default();
             if known.contains("deleted") || known.contains("expired") {
                 let tombstone = Tombstone { removal: removal(5, known.contains("expired")), awaits: Vec::new() };
                 let kind = TaskKind::Tombstone(Box::new(tombstone));
                 tombstones.add(&HistoryTask { key: KEY, run: run(), version: FailoverVersion(1), kind });
             }
-            let facts = Facts {
+            let facts = AdmissionFacts {
                 was_skipped: known.contains("skipped"),
-                is_repeated: known.contains("repeated"),
+                is_redelivered: known.contains("repeated"),
                 is_loaded: known.contains("loaded"),
                 tombstones: &tombstones,
-                earlier: &|_| earlier,
+                blocker: &|_| blocker,
             };
-            assert_eq!(admit(&mut arrival(task, last), &facts), expected, "{task} {last} {known} {earlier:?}");
+            assert_eq!(admit(&mut inbound_task(task, last), &facts), expected, "{task} {last} {known} {blocker:?}");
         }
     }
 
-    fn arrival(task: &str, last: i64) -> Arrival {
+    fn inbound_task(task: &str, last: i64) -> InboundTask {
         let (versions, removal) = (VersionHistory::new(item(last)), Some(Box::new(removal(last, false))));
         let kind = match task {
-            "deletion" => IncomingKind::Deletion { removal, is_gone: false },
+            "deletion" => IncomingKind::Deletion { removal, events_missing: false },
             _ => IncomingKind::Reference { versions, last: item(last), new_run: None },
         };
-        let how = match task {
-            "retried" => How::Quarantined(KEY),
-            "fetched" => How::Fetched(run().run),
-            _ => How::Streamed(Box::default()),
+        let origin = match task {
+            "retried" => InboundOrigin::Quarantined(KEY),
+            "fetched" => InboundOrigin::Fetched(run().run),
+            _ => InboundOrigin::Streamed(Box::default()),
         };
         let stream = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Target };
-        let incoming = Incoming { task: TaskId(9), written: Timestamp::ZERO, run: run(), kind, removed: None };
-        Arrival { stream, incoming, how }
+        let incoming =
+            Incoming { task: TaskId(9), written_at: Timestamp::ZERO, run: run(), kind, earlier_removal: None };
+        InboundTask { stream, incoming, origin }
     }
 
-    fn removal(last: i64, is_over: bool) -> Removal {
-        Removal { versions: VersionHistory::new(item(last)), is_over, successor: None, current_task_id: None }
+    fn removal(last: i64, is_expired: bool) -> Removal {
+        Removal { versions: VersionHistory::new(item(last)), is_expired, successor: None, current_task_id: None }
     }
 
     fn item(event: i64) -> VersionHistoryItem {

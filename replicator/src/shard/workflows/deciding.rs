@@ -8,7 +8,7 @@ use alloc::{
 };
 
 use super::{
-    admission::{Admission, Earlier, Facts, admit},
+    admission::{Admission, AdmissionFacts, Blocker, admit},
     slot::Fetch,
 };
 use crate::{
@@ -17,29 +17,29 @@ use crate::{
     io::{BacklogTask, CallId, Dispatch, OutboundId, Output, Reply, Report, RequestId, Response, StreamKey},
     ndc::{
         RunClock, placement,
-        reapplication::{self, Reapplied},
+        reapplication::{self, ReapplyOutcome},
     },
     shard::{
         quarantine::Quarantine,
         receiver::Receiver,
         tombstones::Tombstones,
-        work::{Arrival, How, Work},
+        work::{InboundOrigin, InboundTask, Work},
     },
     stream::{
-        receive::{self, Conflict, Received},
+        receive::{self, BranchSwitch, ReceiveOutcome},
         survivor,
-        whole_run::{self, Seed},
+        whole_run::{self, WholeRunTasks},
     },
     task::{Category, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
     version::{Gap, VersionHistoryItem},
     workflow::{
         conflicts::failover,
-        external::errand,
+        external::external_request,
         nexus,
         request::{self, Handled},
         tasks::{
             dispatch,
-            due::{self, Fired},
+            due::{self, TimerOutcome},
         },
         transaction::draft::{Draft, Need},
     },
@@ -50,41 +50,41 @@ use crate::{
 pub(super) enum Mode {
     /// None yet.
     #[default]
-    Open,
+    Unset,
     /// This cluster's own decisions.
-    Own,
+    Active,
     /// Changes replicated from a peer.
-    Following,
+    Passive,
 }
 
 /// Why a turn stops early.
-pub(super) enum Stop {
+pub(super) enum StopReason {
     /// This turn must be written before the work can be decided.
-    AfterWrite(Work),
+    NeedsWrite(Work),
     /// The work needs data that must be read first.
-    Needs(Work, Need),
+    NeedsRead(Work, Need),
     /// The missing events between the two ends of the gap must be fetched first.
-    Missing(Box<Arrival>, Gap),
+    MissingEvents(Box<InboundTask>, Gap),
     /// The end of another run of the workflow, following this event, must be fetched first.
-    Unheard(Box<Arrival>, RunId, VersionHistoryItem),
+    MissingRunEnd(Box<InboundTask>, RunId, VersionHistoryItem),
     /// A peer's task left the draft inconsistent. All other work is decided again without it.
-    Refused(Box<Arrival>, String),
+    Rejected(Box<InboundTask>, String),
 }
 
 /// A run that is to be removed.
 pub(super) struct Deletion {
     pub(super) run: RunId,
     /// The task that triggered the removal and completes with it, unless the run tracks that task itself.
-    pub(super) done: Option<(Category, TaskKey)>,
+    pub(super) completed_task: Option<(Category, TaskKey)>,
     /// The removal to record; `None` derives it from the run's current state.
     pub(super) removal: Option<Removal>,
     /// Why the run is removed.
-    pub(super) why: Why,
+    pub(super) reason: RemovalReason,
 }
 
 /// Why a run is removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Why {
+pub(super) enum RemovalReason {
     /// A caller of this cluster deleted the run.
     Deleted,
     /// A peer replicated the deletion.
@@ -92,11 +92,11 @@ pub(super) enum Why {
     /// The run's retention has expired. It had closed when this task id was allocated.
     Retention(TaskId),
     /// The run's namespace was removed. No peer can resurrect the run.
-    Removed,
+    NamespaceRemoved,
 }
 
 /// The components that are consulted to admit a peer's task.
-pub(super) struct Inbound<'a> {
+pub(super) struct AdmissionContext<'a> {
     pub(super) receiver: &'a Receiver,
     pub(super) quarantine: &'a Quarantine,
     pub(super) tombstones: &'a Tombstones,
@@ -114,30 +114,30 @@ pub(super) struct Turn {
     /// Reports for operators.
     pub(super) reports: Vec<Report>,
     /// The work to decide again if the write fails. Requests are not included.
-    pub(super) works: Vec<Work>,
+    pub(super) work_to_retry: Vec<Work>,
     /// Timers that fired. They are removed from their queue in the same transaction as their effects.
-    pub(super) fired: Vec<TaskKey>,
+    pub(super) fired_timers: Vec<TaskKey>,
     /// Runs to be removed.
-    pub(super) deleted: Vec<Deletion>,
+    pub(super) deletions: Vec<Deletion>,
     /// Whether the draft holds local decisions or replicated changes; it never holds both. So a peer's writes are not
     /// forwarded to other peers, and no reply is lost when a peer's task invalidates the draft.
     mode: Mode,
     /// Tasks that leave quarantine.
     pub(super) released: Vec<TaskKey>,
     /// Peers' tasks whose run has quarantined tasks. They are quarantined, too.
-    pub(super) behind: Vec<Arrival>,
+    pub(super) to_quarantine: Vec<InboundTask>,
     /// Replication tasks that resend events, with those events.
-    pub(super) seeds: Vec<BacklogTask>,
+    pub(super) resync_tasks: Vec<BacklogTask>,
     /// Runs whose resync tasks this turn writes, or that need none.
-    pub(super) seeded: Vec<(StreamKey, RunKey)>,
+    pub(super) resynced_runs: Vec<(StreamKey, RunKey)>,
     /// Calls of the workflow's runs that have completed.
-    pub(super) called: Vec<CallId>,
+    pub(super) completed_calls: Vec<CallId>,
     /// Requests to Nexus handlers and callback receivers that have completed.
-    pub(super) delivered: Vec<OutboundId>,
+    pub(super) completed_deliveries: Vec<OutboundId>,
     /// New outbound calls and requests of both kinds.
-    pub(super) calls: Vec<Output>,
+    pub(super) outbound: Vec<Output>,
     /// Why the turn stopped early, if it did.
-    pub(super) stop: Option<Stop>,
+    pub(super) stop: Option<StopReason>,
 }
 
 impl Turn {
@@ -147,66 +147,68 @@ impl Turn {
         draft: &mut Draft<'_>,
         parked: &mut VecDeque<Work>,
         fetching: &mut BTreeMap<RunId, Fetch>,
-        inbound: &Inbound<'_>,
-        passes: fn(&Work) -> bool,
+        context: &AdmissionContext<'_>,
+        is_allowed: fn(&Work) -> bool,
     ) {
         while let Some(mut work) = parked.pop_front() {
-            if let Work::Incoming(arrival) = &mut work {
-                arrival.incoming.pass_removed(|run| inbound.tombstones.follower(draft.key, run));
+            if let Work::Incoming(inbound) = &mut work {
+                inbound.incoming.skip_removed_successors(|run| context.tombstones.surviving_successor(draft.key, run));
             }
-            let is_here = |run: &RunId| draft.runs.contains_key(run) || draft.absent.contains(run);
-            if !work.runs().iter().all(is_here) || !passes(&work) || ids_run_low(draft) {
+            let is_resolved = |run: &RunId| draft.runs.contains_key(run) || draft.absent.contains(run);
+            if !work.required_runs().iter().all(is_resolved) || !is_allowed(&work) || ids_run_low(draft) {
                 return parked.push_front(work);
             }
             match (work, fetching.values_mut().next()) {
-                (Work::Incoming(arrival), _) => self.receive(draft, arrival, fetching, inbound),
+                (Work::Incoming(inbound), _) => self.admit_inbound(draft, inbound, fetching, context),
                 (Work::Task(task), Some(fetch)) if task.kind == TaskKind::Transfer(TransferTask::Reapply) => {
                     fetch.reapplications.push(*task);
                 }
                 (work, _) => self.decide(draft, work),
             }
             // The remaining work is decided after the removal has been written.
-            if self.stop.is_some() || !self.deleted.is_empty() {
+            if self.stop.is_some() || !self.deletions.is_empty() {
                 return;
             }
         }
     }
 
     /// Acts on the decision of [`admit`] for a peer's task.
-    fn receive(
+    fn admit_inbound(
         &mut self,
         draft: &mut Draft<'_>,
-        mut arrival: Box<Arrival>,
+        mut inbound: Box<InboundTask>,
         fetching: &mut BTreeMap<RunId, Fetch>,
-        inbound: &Inbound<'_>,
+        context: &AdmissionContext<'_>,
     ) {
-        let facts = Facts {
-            was_skipped: inbound.quarantine.was_let_go(&arrival.how),
-            is_repeated: inbound.receiver.is_repeated(&arrival),
-            is_loaded: draft.runs.contains_key(&arrival.incoming.run.run),
-            tombstones: inbound.tombstones,
-            earlier: &|run| match fetch_for(fetching, run) {
-                Some(fetched) => Some(Earlier::Fetch(fetched)),
-                None => inbound.quarantine.holds(run).then_some(Earlier::Quarantine),
+        let facts = AdmissionFacts {
+            was_skipped: context.quarantine.was_removed(&inbound.origin),
+            is_redelivered: context.receiver.is_redelivered(&inbound),
+            is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
+            tombstones: context.tombstones,
+            blocker: &|run| match blocking_fetch(fetching, run) {
+                Some(fetched) => Some(Blocker::Fetch(fetched)),
+                None => context.quarantine.contains_run(run).then_some(Blocker::Quarantine),
             },
         };
-        match admit(&mut arrival, &facts) {
-            Admission::Apply => self.decide(draft, Work::Incoming(arrival)),
+        match admit(&mut inbound, &facts) {
+            Admission::Apply => self.decide(draft, Work::Incoming(inbound)),
             Admission::Skipped => {}
-            Admission::Wait(Earlier::Fetch(run)) => {
-                fetching.get_mut(&run).expect("the fetch is in flight").waiting.push_back(*arrival);
+            Admission::Wait(Blocker::Fetch(run)) => {
+                fetching.get_mut(&run).expect("the fetch is in flight").waiting.push_back(*inbound);
             }
-            Admission::Wait(Earlier::Quarantine) => self.behind.push(*arrival),
-            Admission::Late => {
-                let (incoming, is_own) = (&arrival.incoming, self.mode == Mode::Own);
+            Admission::Wait(Blocker::Quarantine) => self.to_quarantine.push(*inbound),
+            Admission::Stale => {
+                let (incoming, is_active) = (&inbound.incoming, self.mode == Mode::Active);
                 // A successor of the run continues, whether it was started here or at the peer.
-                let was_last = inbound.tombstones.was_last(draft.key, incoming.run.run);
-                if was_last && (is_own || receive::outlives(draft, incoming))
-                    || incoming.successor().is_some_and(|next| is_own || receive::follow(draft, next).is_some())
+                let ended_chain = context.tombstones.ended_chain(draft.key, incoming.run.run);
+                if ended_chain && (is_active || receive::supersede_by_removed_run(draft, incoming))
+                    || incoming
+                        .successor()
+                        .is_some_and(|next| is_active || receive::follow_successor(draft, next).is_some())
                 {
-                    self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival)));
+                    self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
                 } else {
-                    self.finish_incoming(arrival);
+                    self.finish_incoming(inbound);
                 }
             }
         }
@@ -214,24 +216,31 @@ impl Turn {
 
     /// Decides one item of work, or records what must happen first.
     fn decide(&mut self, draft: &mut Draft<'_>, work: Work) {
-        let mode = if matches!(work, Work::Incoming(_)) { Mode::Following } else { Mode::Own };
-        if self.mode != Mode::Open && self.mode != mode {
-            self.stop = Some(Stop::AfterWrite(work));
+        let mode = if matches!(work, Work::Incoming(_)) { Mode::Passive } else { Mode::Active };
+        if self.mode != Mode::Unset && self.mode != mode {
+            self.stop = Some(StopReason::NeedsWrite(work));
             return;
         }
         match work {
             Work::Request(id, request) => {
                 self.mode = mode;
                 if let Some(run) = request::quietly_deleted(draft, &request) {
-                    self.deleted.push(Deletion { run, done: None, removal: None, why: Why::Removed });
+                    self.deletions.push(Deletion {
+                        run,
+                        completed_task: None,
+                        removal: None,
+                        reason: RemovalReason::NamespaceRemoved,
+                    });
                     self.replies.push((id, Ok(Response::Done)));
                     return;
                 }
                 match request::handle(draft, id, &request) {
-                    Ok(Handled::Answered(response)) => self.replies.push((id, Ok(response))),
-                    Ok(Handled::Later) => {}
-                    Ok(Handled::Needs(need)) => self.stop = Some(Stop::Needs(Work::Request(id, request), need)),
-                    Ok(Handled::AfterWrite) => self.stop = Some(Stop::AfterWrite(Work::Request(id, request))),
+                    Ok(Handled::Replied(response)) => self.replies.push((id, Ok(response))),
+                    Ok(Handled::Deferred) => {}
+                    Ok(Handled::Needs(need)) => {
+                        self.stop = Some(StopReason::NeedsRead(Work::Request(id, request), need))
+                    }
+                    Ok(Handled::AfterWrite) => self.stop = Some(StopReason::NeedsWrite(Work::Request(id, request))),
                     Err(failure) => self.replies.push((id, Err(failure))),
                 }
             }
@@ -239,47 +248,49 @@ impl Turn {
                 self.mode = mode;
                 self.decide_task(draft, task);
             }
-            Work::Incoming(arrival) => self.decide_incoming(draft, arrival),
-            Work::Moved(run) => {
+            Work::Incoming(inbound) => self.decide_incoming(draft, inbound),
+            Work::FlushBuffer(run) => {
                 self.mode = mode;
-                decide_moved(draft, run.run);
-                self.works.push(Work::Moved(run));
+                flush_buffered_events(draft, run.run);
+                self.work_to_retry.push(Work::FlushBuffer(run));
             }
-            Work::Called(id, answer) => {
+            Work::CallCompleted(id, answer) => {
                 self.mode = mode;
-                errand::conclude(draft, id.run.run, id.event, id.is_left, answer);
-                self.called.push(id.clone());
-                self.works.push(Work::Called(id, answer));
+                external_request::handle_response(draft, id.run.run, id.event, id.is_after_close, answer);
+                self.completed_calls.push(id.clone());
+                self.work_to_retry.push(Work::CallCompleted(id, answer));
             }
-            Work::Delivered(id, delivery) => {
+            Work::DeliveryCompleted(id, delivery) => {
                 self.mode = mode;
                 nexus::conclude(draft, &id, delivery.as_ref().clone());
-                self.delivered.push(id.clone());
-                self.works.push(Work::Delivered(id, delivery));
+                self.completed_deliveries.push(id.clone());
+                self.work_to_retry.push(Work::DeliveryCompleted(id, delivery));
             }
             // Outbound requests are checked after every turn.
-            Work::Call(_) | Work::Look => {}
-            Work::Seed(run, to) => {
-                placement::end_forgotten(draft, run.run);
-                self.seed(draft, run, to, mode);
+            Work::CheckOutbound(_) | Work::CheckBuffer => {}
+            Work::Resync(run, to) => {
+                placement::terminate_own_zombie(draft, run.run);
+                self.resync_run(draft, run, to, mode);
             }
         }
     }
 
     /// Generates the tasks that send a whole run to a peer.
-    fn seed(&mut self, draft: &mut Draft<'_>, run: RunKey, to: StreamKey, mode: Mode) {
-        match whole_run::seed(draft, run.run, to.cluster) {
-            Seed::Tasks(tasks) => {
+    fn resync_run(&mut self, draft: &mut Draft<'_>, run: RunKey, to: StreamKey, mode: Mode) {
+        match whole_run::build_tasks(draft, run.run, to.cluster) {
+            WholeRunTasks::Tasks(tasks) => {
                 self.mode = mode;
-                self.seeds.extend(tasks);
-                self.seeded.push((to, run.clone()));
-                self.works.push(Work::Seed(run, to));
+                self.resync_tasks.extend(tasks);
+                self.resynced_runs.push((to, run.clone()));
+                self.work_to_retry.push(Work::Resync(run, to));
             }
-            Seed::Later => {
+            WholeRunTasks::AfterWrite => {
                 self.mode = mode;
-                self.stop = Some(Stop::AfterWrite(Work::Seed(run, to)));
+                self.stop = Some(StopReason::NeedsWrite(Work::Resync(run, to)));
             }
-            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Seed(run, to), Need::Stretch(stretch))),
+            WholeRunTasks::NeedsEvents(range) => {
+                self.stop = Some(StopReason::NeedsRead(Work::Resync(run, to), Need::Events(range)))
+            }
         }
     }
 
@@ -296,30 +307,35 @@ impl Turn {
         match task.kind {
             TaskKind::Transfer(TransferTask::Delete) => {
                 let run = draft.runs.get(&task.run.run).filter(|run| run.state.local.is_deleted);
-                let done = Some((Category::Transfer, task.key)).filter(|_| run.is_none());
+                let completed_task = Some((Category::Transfer, task.key)).filter(|_| run.is_none());
                 if run.is_some() || !draft.runs.contains_key(&task.run.run) {
-                    self.deleted.push(Deletion { run: task.run.run, done, removal: None, why: Why::Deleted });
+                    self.deletions.push(Deletion {
+                        run: task.run.run,
+                        completed_task,
+                        removal: None,
+                        reason: RemovalReason::Deleted,
+                    });
                 }
-                self.works.push(Work::Task(task));
+                self.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Transfer(TransferTask::Reapply) => self.reapply(draft, task),
             TaskKind::Transfer(_) => {
                 let run = draft.runs.get(&task.run.run);
                 self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
                 // If this turn's write fails, the task must be dispatched again.
-                self.works.push(Work::Task(task));
+                self.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Timer(_) => {
                 match due::fire(draft, &task) {
-                    Fired::Delete => self.deleted.push(Deletion {
+                    TimerOutcome::Delete => self.deletions.push(Deletion {
                         run: task.run.run,
-                        done: Some((Category::Timer, task.key)),
+                        completed_task: Some((Category::Timer, task.key)),
                         removal: None,
-                        why: Why::Retention(task.key.id),
+                        reason: RemovalReason::Retention(task.key.id),
                     }),
-                    Fired::Changed | Fired::Stale => self.fired.push(task.key),
+                    TimerOutcome::Changed | TimerOutcome::Stale => self.fired_timers.push(task.key),
                 }
-                self.works.push(Work::Task(task));
+                self.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Replication(_)
             | TaskKind::Quarantined(_)
@@ -330,91 +346,102 @@ impl Turn {
     }
 
     fn reapply(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
-        match reapplication::pay(draft, task.run.run) {
-            Reapplied::Nothing => {
+        match reapplication::reapply(draft, task.run.run) {
+            ReapplyOutcome::NothingPending => {
                 let run = draft.runs.get_mut(&task.run.run);
                 if let Some(run) = run.filter(|run| run.state.local.outstanding.reapply == Some(task.key)) {
                     run.changes.changed = true;
                 }
             }
-            Reapplied::NotActive => {}
-            Reapplied::Needs(need) => self.stop = Some(Stop::Needs(Work::Task(task), need)),
-            Reapplied::AfterWrite => self.stop = Some(Stop::AfterWrite(Work::Task(task))),
-            Reapplied::Done { into, given, known, lost } => {
+            ReapplyOutcome::NotActive => {}
+            ReapplyOutcome::Needs(need) => self.stop = Some(StopReason::NeedsRead(Work::Task(task), need)),
+            ReapplyOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
+            ReapplyOutcome::Done { target: into, reapplied: given, duplicates: known, discarded: lost } => {
                 let from = task.run.clone();
                 self.reports.push(Report::Reapplied { from, into, given, known, lost });
-                self.works.push(Work::Task(task));
+                self.work_to_retry.push(Work::Task(task));
             }
         }
     }
 
-    fn decide_incoming(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>) {
+    fn decide_incoming(&mut self, draft: &mut Draft<'_>, inbound: Box<InboundTask>) {
         if draft.namespace.is_removed() && !planted(Defect::RemovedNamespaceTakesTasks) {
-            return self.finish_incoming(arrival);
+            return self.finish_incoming(inbound);
         }
-        let from = arrival.stream.cluster;
-        match receive::receive(draft, &arrival.incoming) {
-            Received::Applied { digest_differs, conflict, lost } => {
-                self.mode = Mode::Following;
-                let run = || arrival.incoming.run.clone();
+        let from = inbound.stream.cluster;
+        match receive::receive(draft, &inbound.incoming) {
+            ReceiveOutcome::Applied { digest_differs, conflict, lost } => {
+                self.mode = Mode::Passive;
+                let run = || inbound.incoming.run.clone();
                 // Tasks that leave quarantine may be applied in a different order than they arrived, so an activity's
                 // state may still be missing.
-                if digest_differs && !matches!(arrival.how, How::Quarantined(_)) {
+                if digest_differs && !matches!(inbound.origin, InboundOrigin::Quarantined(_)) {
                     self.reports.push(Report::DigestDiffers { run: run(), from });
                 }
-                if let Some(Conflict { won, lost }) = conflict {
+                if let Some(BranchSwitch { winner: won, loser: lost }) = conflict {
                     self.reports.push(Report::Conflict { run: run(), won, lost });
                 }
                 if lost.events > 0 {
-                    self.reports.push(Report::Lost { run: run(), events: lost.events, bytes: lost.bytes });
+                    self.reports.push(Report::EventsLost { run: run(), events: lost.events, bytes: lost.bytes });
                 }
-                if let How::Streamed(_) = arrival.how {
-                    self.reports.push(Report::Applied { from, written: arrival.incoming.written });
+                if let InboundOrigin::Streamed(_) = inbound.origin {
+                    self.reports.push(Report::Applied { from, written: inbound.incoming.written_at });
                 }
-                self.finish_incoming(arrival);
+                self.finish_incoming(inbound);
             }
-            Received::Duplicate => self.finish_incoming(arrival),
-            Received::Deleted(removal) => {
-                self.mode = Mode::Following;
-                draft.deleted = draft.deleted.max(RunClock::of_deleted(&removal));
-                let run = arrival.incoming.run.run;
-                self.deleted.push(Deletion { run, done: None, removal: Some(removal), why: Why::Peer(from) });
-                if let How::Streamed(_) = arrival.how {
-                    self.reports.push(Report::Applied { from, written: arrival.incoming.written });
+            ReceiveOutcome::Duplicate => self.finish_incoming(inbound),
+            ReceiveOutcome::Deleted(removal) => {
+                self.mode = Mode::Passive;
+                draft.deleted_clock = draft.deleted_clock.max(RunClock::from_removal(&removal));
+                let run = inbound.incoming.run.run;
+                self.deletions.push(Deletion {
+                    run,
+                    completed_task: None,
+                    removal: Some(removal),
+                    reason: RemovalReason::Peer(from),
+                });
+                if let InboundOrigin::Streamed(_) = inbound.origin {
+                    self.reports.push(Report::Applied { from, written: inbound.incoming.written_at });
                 }
-                self.finish_incoming(arrival);
+                self.finish_incoming(inbound);
             }
-            Received::Survives(last) => self.send_back(draft, arrival, last),
-            Received::Missing { after, before } => self.stop = Some(Stop::Missing(arrival, (after, before))),
-            Received::Unheard { run, after } => self.stop = Some(Stop::Unheard(arrival, run, after)),
-            Received::Needs(stretch) => {
-                self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch)));
+            ReceiveOutcome::Survives(last) => self.resend_surviving_run(draft, inbound, last),
+            ReceiveOutcome::MissingEvents { after, before } => {
+                self.stop = Some(StopReason::MissingEvents(inbound, (after, before)))
             }
-            Received::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
-            Received::Refused(reason) => self.stop = Some(Stop::Refused(arrival, reason)),
+            ReceiveOutcome::FetchBeforeTerminate { run, after } => {
+                self.stop = Some(StopReason::MissingRunEnd(inbound, run, after))
+            }
+            ReceiveOutcome::NeedsEvents(range) => {
+                self.stop = Some(StopReason::NeedsRead(Work::Incoming(inbound), Need::Events(range)));
+            }
+            ReceiveOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
+            ReceiveOutcome::Refused(reason) => self.stop = Some(StopReason::Rejected(inbound, reason)),
         }
     }
 
     /// Sends a run that survives a peer's deletion back to the peers. The deletion is acknowledged with that write.
-    fn send_back(&mut self, draft: &mut Draft<'_>, arrival: Box<Arrival>, last: VersionHistoryItem) {
-        match survivor::send_back(draft, arrival.incoming.run.run, last) {
-            Seed::Tasks(tasks) => {
-                self.mode = Mode::Following;
-                self.seeds.extend(tasks);
-                self.finish_incoming(arrival);
+    fn resend_surviving_run(&mut self, draft: &mut Draft<'_>, inbound: Box<InboundTask>, last: VersionHistoryItem) {
+        match survivor::resend_to_peers(draft, inbound.incoming.run.run, last) {
+            WholeRunTasks::Tasks(tasks) => {
+                self.mode = Mode::Passive;
+                self.resync_tasks.extend(tasks);
+                self.finish_incoming(inbound);
             }
-            Seed::Later => self.stop = Some(Stop::AfterWrite(Work::Incoming(arrival))),
-            Seed::Needs(stretch) => self.stop = Some(Stop::Needs(Work::Incoming(arrival), Need::Stretch(stretch))),
+            WholeRunTasks::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
+            WholeRunTasks::NeedsEvents(range) => {
+                self.stop = Some(StopReason::NeedsRead(Work::Incoming(inbound), Need::Events(range)))
+            }
         }
     }
 
-    fn finish_incoming(&mut self, arrival: Box<Arrival>) {
-        self.applied.extend(arrival.acknowledges());
-        if let How::Quarantined(key) = arrival.how {
+    fn finish_incoming(&mut self, inbound: Box<InboundTask>) {
+        self.applied.extend(inbound.task_to_ack());
+        if let InboundOrigin::Quarantined(key) = inbound.origin {
             self.released.push(key);
         }
         // A duplicate may repeat what this same turn applied. If the write fails, it must be decided again.
-        self.works.push(Work::Incoming(arrival));
+        self.work_to_retry.push(Work::Incoming(inbound));
     }
 }
 
@@ -422,26 +449,26 @@ impl Turn {
 /// buffered behind that task under the version that the namespace had then, so that the new active cluster receives
 /// them. If the run has since received events of a later version, the events stay buffered until this cluster is active
 /// again.
-fn decide_moved(draft: &mut Draft<'_>, run: RunId) {
-    let stays = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
-    let Some(mut transition) = draft.transition(run).filter(|_| !stays) else { return };
-    let Some(buffered_under) = failover::version_of_buffered(&transition.run.state) else { return };
+fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) {
+    let is_still_active = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
+    let Some(mut transition) = draft.transition(run).filter(|_| !is_still_active) else { return };
+    let Some(buffered_under) = failover::buffered_version(&transition.run.state) else { return };
     if buffered_under < transition.run.state.last_write_version() {
         return;
     }
     if transition.run.state.execution.is_zombie() {
-        return placement::end_forgotten(draft, run);
+        return placement::terminate_own_zombie(draft, run);
     }
     transition.version = buffered_under;
-    failover::demote(&mut transition);
+    failover::flush_on_demotion(&mut transition);
 }
 
 /// The run of the fetch that blocks a run's tasks, if any.
-fn fetch_for(fetching: &BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<RunId> {
-    let holds = |fetch: &Fetch| fetch.waiting.iter().any(|arrival| arrival.incoming.run == *run);
-    fetching.iter().find(|(fetched, fetch)| **fetched == run.run || holds(fetch)).map(|(fetched, _)| *fetched)
+fn blocking_fetch(fetching: &BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<RunId> {
+    let blocks_run = |fetch: &Fetch| fetch.waiting.iter().any(|inbound| inbound.incoming.run == *run);
+    fetching.iter().find(|(fetched, fetch)| **fetched == run.run || blocks_run(fetch)).map(|(fetched, _)| *fetched)
 }
 
 fn ids_run_low(draft: &Draft<'_>) -> bool {
-    draft.task_ids.left() < 1 << 15
+    draft.task_ids.remaining() < 1 << 15
 }

@@ -8,15 +8,15 @@ use crate::{
     io::{Failure, Load, LoadId, Loaded, StoredRun},
     shard::{
         Shard,
-        storage::Wanted,
-        timers::{REAPPLY_AFTER, Timer},
+        storage::ReadPurpose,
+        timers::{REAPPLY_RETRY_DELAY, Timer},
         work::Work,
     },
     time::Timestamp,
     workflow::{
         MutableState,
         messages::updates_in_memory::UpdatesInMemory,
-        state::{execution::Phase as RunPhase, weight::Stored},
+        state::{execution::Phase as RunPhase, size::RowSizes},
         transaction::draft::{Changes, Run},
     },
 };
@@ -24,7 +24,7 @@ use crate::{
 impl Shard {
     /// Starts a read for a slot.
     pub(super) fn load_slot(&mut self, key: &WorkflowKey, load: Load) {
-        let id = self.storage.read(Wanted::Slot(key.clone()), load);
+        let id = self.storage.begin_read(ReadPurpose::Slot(key.clone()), load);
         if let Some(slot) = self.workflows.get_mut(key) {
             slot.phase = Phase::Loading(id);
         }
@@ -40,10 +40,10 @@ impl Shard {
                     slot.runs.extend(run.map(|run| (run.state.run.run, Box::new(run))));
                     None
                 }
-                Err(problem) => return self.on_slot_damaged(now, key, &problem),
+                Err(problem) => return self.on_slot_corrupt(now, key, &problem),
             },
             Loaded::NoRuns => {
-                slot.absent.extend(slot.parked.iter().flat_map(Work::runs));
+                slot.absent.extend(slot.parked.iter().flat_map(Work::required_runs));
                 None
             }
             Loaded::Run(Some(stored)) => match decode(stored) {
@@ -57,18 +57,20 @@ impl Shard {
                     slot.runs.insert(run.state.run.run, Box::new(run));
                     None
                 }
-                Err(problem) => return self.on_slot_damaged(now, key, &problem),
+                Err(problem) => return self.on_slot_corrupt(now, key, &problem),
             },
             Loaded::Run(None) => {
                 slot.absent.extend(slot.missing_run());
                 None
             }
-            Loaded::Branch { batches, next } => match slot.read_on(&batches, next) {
+            Loaded::Branch { batches, next } => match slot.continue_range_read(&batches, next) {
                 Ok(None) => None,
                 Ok(Some(load)) => return self.load_slot(key, load),
-                Err(problem) => return self.on_stretch_unreadable(now, key, problem),
+                Err(problem) => return self.on_event_range_unreadable(now, key, problem),
             },
-            Loaded::Failed(problem) if slot.reading.is_some() => return self.on_stretch_unreadable(now, key, problem),
+            Loaded::Failed(problem) if slot.range_read.is_some() => {
+                return self.on_event_range_unreadable(now, key, problem);
+            }
             Loaded::Failed(problem) => Some(problem),
             Loaded::Shard { .. }
             | Loaded::Tasks(_)
@@ -87,22 +89,22 @@ impl Shard {
     }
 
     /// Handles an event range that cannot be read. Only the work that needs it is affected.
-    fn on_stretch_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: String) {
+    fn on_event_range_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: String) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
         slot.phase = Phase::Ready;
-        slot.reading = None;
+        slot.range_read = None;
         match slot.parked.pop_front() {
-            Some(Work::Incoming(arrival)) => {
+            Some(Work::Incoming(inbound)) => {
                 let reason = alloc::format!("the branch that it belongs to cannot be read: {problem}");
-                self.give_up(now, *arrival, reason);
+                self.reject_inbound(now, *inbound, reason);
             }
             Some(Work::Request(id, _)) => {
                 let failure = Failure::Unavailable(alloc::format!("the history could not be read: {problem}"));
-                self.storage.refuse(id, failure);
+                self.storage.fail_request(id, failure);
             }
-            Some(Work::Seed(run, to)) => self.on_seed_unreadable(now, run, to, problem),
+            Some(Work::Resync(run, to)) => self.on_resync_run_unreadable(now, run, to, problem),
             // The task is still in its queue.
-            Some(Work::Task(_)) => self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_AFTER),
+            Some(Work::Task(_)) => self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_RETRY_DELAY),
             other => slot.parked.extend(other),
         }
         self.advance(now, key);
@@ -110,24 +112,24 @@ impl Shard {
 
     /// Handles a workflow whose stored state is corrupt, so that retrying does not help. Peers' tasks for it are
     /// quarantined, so that they block nothing else.
-    fn on_slot_damaged(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
+    fn on_slot_corrupt(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
-        let (arrivals, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_incoming);
+        let (replication_work, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_replication_work);
         slot.parked = rest;
-        for work in Vec::<Work>::from(arrivals) {
+        for work in Vec::<Work>::from(replication_work) {
             match work {
-                Work::Incoming(arrival) => {
+                Work::Incoming(inbound) => {
                     let reason = alloc::format!("what is stored of its workflow cannot be read: {problem}");
-                    self.give_up(now, *arrival, reason);
+                    self.reject_inbound(now, *inbound, reason);
                 }
-                Work::Seed(run, to) => self.on_seed_unreadable(now, run, to, problem.into()),
+                Work::Resync(run, to) => self.on_resync_run_unreadable(now, run, to, problem.into()),
                 Work::Request(..)
                 | Work::Task(_)
-                | Work::Moved(..)
-                | Work::Called(..)
-                | Work::Delivered(..)
-                | Work::Call(_)
-                | Work::Look => {}
+                | Work::FlushBuffer(..)
+                | Work::CallCompleted(..)
+                | Work::DeliveryCompleted(..)
+                | Work::CheckOutbound(_)
+                | Work::CheckBuffer => {}
             }
         }
         self.on_slot_unreadable(now, key, problem);
@@ -139,19 +141,19 @@ impl Shard {
         slot.unload();
         let (requests, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_request);
         slot.parked = rest;
-        self.queue_unwritten(key);
+        self.sync_speculative_tasks(key);
         for work in Vec::<Work>::from(requests) {
             if let Work::Request(id, _) = work {
                 let failure = Failure::Unavailable(alloc::format!("the workflow could not be read: {problem}"));
-                self.storage.refuse(id, failure);
+                self.storage.fail_request(id, failure);
             }
         }
         if self.workflows.get(key).is_some_and(Slot::is_idle) {
             return self.workflows.remove(key);
         }
-        self.workflows.weigh(key);
+        self.workflows.update_size(key);
         if self.workflows.get(key).is_some_and(|slot| !slot.parked.is_empty()) {
-            self.try_again(now, key);
+            self.schedule_retry(now, key);
         }
     }
 }
@@ -160,20 +162,20 @@ fn is_request(work: &Work) -> bool {
     matches!(work, Work::Request(..))
 }
 
-fn is_incoming(work: &Work) -> bool {
-    matches!(work, Work::Incoming(_) | Work::Seed(..))
+fn is_replication_work(work: &Work) -> bool {
+    matches!(work, Work::Incoming(_) | Work::Resync(..))
 }
 
 fn decode(stored: StoredRun) -> Result<Run, alloc::string::String> {
     let key: RunKey = stored.run.clone();
-    let rows = Stored::of(&stored.state, &stored.items);
+    let rows = RowSizes::from_rows(&stored.state, &stored.items);
     let state = MutableState::decode(stored).map_err(|error| alloc::format!("run {}: {error}", key.run))?;
     Ok(Run {
         state,
         changes: Changes::default(),
-        stored: rows,
+        row_sizes: rows,
         queries: BTreeMap::new(),
         updates: UpdatesInMemory::default(),
-        unwritten: Vec::new(),
+        speculative_tasks: Vec::new(),
     })
 }

@@ -32,13 +32,13 @@ pub(crate) use self::slot::Slot;
 pub(crate) struct Workflows {
     slots: BTreeMap<WorkflowKey, Slot>,
     /// All workflows, least recently used first.
-    by_use: BTreeMap<u64, WorkflowKey>,
+    lru: BTreeMap<u64, WorkflowKey>,
     /// The most recently closed workflows, oldest first.
-    finished: VecDeque<WorkflowKey>,
+    recently_closed: VecDeque<WorkflowKey>,
     /// The access counter that orders the slots.
-    uses: u64,
+    access_count: u64,
     /// The sum of the slots' last estimated sizes, in bytes.
-    weight: usize,
+    estimated_size: usize,
     /// The limit on that sum.
     limit: usize,
     /// The number of evicted slots.
@@ -52,11 +52,11 @@ impl Workflows {
     pub(crate) fn new() -> Self {
         Self {
             slots: BTreeMap::new(),
-            by_use: BTreeMap::new(),
-            finished: VecDeque::new(),
-            uses: 0,
-            weight: 0,
-            limit: LIMIT,
+            lru: BTreeMap::new(),
+            recently_closed: VecDeque::new(),
+            access_count: 0,
+            estimated_size: 0,
+            limit: DEFAULT_SIZE_LIMIT,
             evicted: 0,
             retries: BTreeSet::new(),
         }
@@ -73,12 +73,12 @@ impl Workflows {
     }
 
     /// Returns a workflow's slot, creating it if necessary, and marks it as most recently used.
-    fn at(&mut self, key: &WorkflowKey) -> &mut Slot {
-        self.uses += 1;
+    fn touch(&mut self, key: &WorkflowKey) -> &mut Slot {
+        self.access_count += 1;
         let slot = self.slots.entry(key.clone()).or_default();
-        self.by_use.remove(&slot.used);
-        self.by_use.insert(self.uses, key.clone());
-        slot.used = self.uses;
+        self.lru.remove(&slot.last_access);
+        self.lru.insert(self.access_count, key.clone());
+        slot.last_access = self.access_count;
         slot
     }
 
@@ -99,8 +99,8 @@ impl Workflows {
     }
 
     /// The estimated size of all slots, in bytes.
-    pub(crate) fn weight(&self) -> usize {
-        self.weight
+    pub(crate) fn estimated_size(&self) -> usize {
+        self.estimated_size
     }
 
     /// The number of evicted slots.
@@ -109,63 +109,63 @@ impl Workflows {
     }
 
     /// Sets the size limit, in bytes.
-    pub(crate) fn limit(&mut self, limit: usize) {
+    pub(crate) fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
     /// Updates a slot's estimated size after its loaded state has changed.
-    fn weigh(&mut self, key: &WorkflowKey) {
+    fn update_size(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.slots.get_mut(key) {
-            let weight = slot.weight(key);
-            self.weight = self.weight - slot.weighed + weight;
-            slot.weighed = weight;
+            let estimated_size = slot.estimated_size(key);
+            self.estimated_size = self.estimated_size - slot.accounted_size + estimated_size;
+            slot.accounted_size = estimated_size;
         }
     }
 
     /// Evicts the least recently used slots until the cache is within its limit, and returns their keys. The number of
     /// slots that are examined is bounded. Those that are busy or pinned move to the end, so the next call examines
     /// others.
-    fn evict(&mut self, looks: usize, stays: impl Fn(&WorkflowKey, &Slot) -> bool) -> Vec<WorkflowKey> {
-        let mut dropped = Vec::new();
-        for _ in 0..looks.min(self.slots.len()) {
-            if self.weight <= self.limit {
+    fn evict(&mut self, max_examined: usize, is_pinned: impl Fn(&WorkflowKey, &Slot) -> bool) -> Vec<WorkflowKey> {
+        let mut evicted_keys = Vec::new();
+        for _ in 0..max_examined.min(self.slots.len()) {
+            if self.estimated_size <= self.limit {
                 break;
             }
-            let Some((_, key)) = self.by_use.pop_first() else { break };
+            let Some((_, key)) = self.lru.pop_first() else { break };
             let Some(slot) = self.slots.get(&key) else { continue };
-            if slot.is_idle() && !stays(&key, slot) {
-                self.weight -= slot.weighed;
+            if slot.is_idle() && !is_pinned(&key, slot) {
+                self.estimated_size -= slot.accounted_size;
                 self.slots.remove(&key);
                 self.evicted += 1;
-                dropped.push(key);
+                evicted_keys.push(key);
             } else {
                 // Touching the slot moves it to the end.
-                self.at(&key);
+                self.touch(&key);
             }
         }
-        dropped
+        evicted_keys
     }
 
     /// Handles a write of a workflow. Callers fetch a closed workflow's result soon and then rarely access it again, so
     /// only the last few closed workflows stay cached, regardless of free capacity.
     pub(crate) fn on_written(&mut self, key: &WorkflowKey) {
-        let is_over = |slot: &Slot| slot.runs.values().all(|run| !run.state.is_open());
-        if !self.slots.get(key).is_some_and(is_over) {
+        let is_closed = |slot: &Slot| slot.runs.values().all(|run| !run.state.is_open());
+        if !self.slots.get(key).is_some_and(is_closed) {
             return;
         }
-        self.finished.push_back(key.clone());
-        if FINISHED < self.finished.len()
-            && let Some(oldest) = self.finished.pop_front()
-            && self.slots.get(&oldest).is_some_and(|slot| slot.is_idle() && is_over(slot))
+        self.recently_closed.push_back(key.clone());
+        if MAX_RECENTLY_CLOSED < self.recently_closed.len()
+            && let Some(oldest) = self.recently_closed.pop_front()
+            && self.slots.get(&oldest).is_some_and(|slot| slot.is_idle() && is_closed(slot))
         {
             self.remove(&oldest);
         }
     }
 
     /// Drops the loaded state of all slots. Parked work stays.
-    pub(crate) fn unload(&mut self) {
+    pub(crate) fn unload_all(&mut self) {
         for slot in self.slots.values_mut() {
-            slot.forget_fetches();
+            slot.abandon_fetches();
             slot.unload();
         }
         let idle: Vec<_> = self.slots.iter().filter(|(_, slot)| slot.is_idle()).map(|(key, _)| key.clone()).collect();
@@ -173,22 +173,22 @@ impl Workflows {
             self.remove(&key);
         }
         let rest: Vec<_> = self.slots.keys().cloned().collect();
-        rest.iter().for_each(|key| self.weigh(key));
+        rest.iter().for_each(|key| self.update_size(key));
     }
 
     /// Removes a slot from the cache.
     fn remove(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.slots.remove(key) {
-            self.weight -= slot.weighed;
-            self.by_use.remove(&slot.used);
+            self.estimated_size -= slot.accounted_size;
+            self.lru.remove(&slot.last_access);
         }
     }
 }
 
 /// The number of closed workflows that stay in memory.
-const FINISHED: usize = 128;
+const MAX_RECENTLY_CLOSED: usize = 128;
 /// The default size limit of a shard's workflow cache, in bytes.
-const LIMIT: usize = 64 << 20;
+const DEFAULT_SIZE_LIMIT: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -197,54 +197,54 @@ mod tests {
     use std::{format, vec};
 
     #[test]
-    fn what_was_not_of_use_for_longest_is_forgotten_first() {
-        let mut slots = of(4);
-        slots.at(&key(0));
-        slots.limit(2 * slots.weight() / 4);
+    fn the_least_recently_used_slot_is_evicted_first() {
+        let mut slots = cache_with(4);
+        slots.touch(&key(0));
+        slots.set_limit(2 * slots.estimated_size() / 4);
         slots.evict(usize::MAX, |_, _| false);
         assert_eq!(names(&slots), ["0", "3"]);
         assert_eq!(slots.evicted(), 2);
     }
 
     #[test]
-    fn what_waits_is_not_forgotten_and_does_not_keep_others() {
-        let mut slots = of(4);
-        slots.at(&key(1)).phase = Phase::Committing(crate::io::TransactionId(7));
+    fn busy_slots_are_not_evicted_and_do_not_block_eviction() {
+        let mut slots = cache_with(4);
+        slots.touch(&key(1)).phase = Phase::Committing(crate::io::TransactionId(7));
         let run = crate::ids::RunKey { workflow: key(0), run: crate::ids::RunId::from_bytes([0; 16]) };
-        slots.at(&key(0)).parked.push_back(Work::Moved(run));
-        slots.at(&key(2));
-        slots.at(&key(3));
-        slots.limit(0);
+        slots.touch(&key(0)).parked.push_back(Work::FlushBuffer(run));
+        slots.touch(&key(2));
+        slots.touch(&key(3));
+        slots.set_limit(0);
         slots.evict(2, |_, _| false);
         assert_eq!(slots.evicted(), 0, "the two that were looked at wait");
         slots.evict(2, |_, _| false);
         assert_eq!(names(&slots), ["0", "1"]);
         slots.evict(usize::MAX, |_, _| false);
         assert_eq!(names(&slots), ["0", "1"]);
-        assert_eq!(slots.by_use.len(), 2);
+        assert_eq!(slots.lru.len(), 2);
     }
 
     #[test]
-    fn nothing_weighs_when_nothing_is_there() {
-        let mut slots = of(3);
-        slots.at(&key(1)).phase = Phase::Ready;
-        slots.weigh(&key(1));
-        slots.unload();
-        assert_eq!((slots.len(), slots.weight(), slots.by_use.len()), (0, 0, 0));
+    fn an_empty_cache_has_size_zero() {
+        let mut slots = cache_with(3);
+        slots.touch(&key(1)).phase = Phase::Ready;
+        slots.update_size(&key(1));
+        slots.unload_all();
+        assert_eq!((slots.len(), slots.estimated_size(), slots.lru.len()), (0, 0, 0));
     }
 
     #[test]
-    fn only_the_last_workflows_that_are_over_stay() {
-        let mut slots = of(FINISHED + 2);
-        (0..FINISHED + 2).for_each(|number| slots.on_written(&key(number)));
-        assert_eq!((slots.len(), slots.get(&key(1)).is_some()), (FINISHED, false));
+    fn only_recently_closed_workflows_stay_cached() {
+        let mut slots = cache_with(MAX_RECENTLY_CLOSED + 2);
+        (0..MAX_RECENTLY_CLOSED + 2).for_each(|number| slots.on_written(&key(number)));
+        assert_eq!((slots.len(), slots.get(&key(1)).is_some()), (MAX_RECENTLY_CLOSED, false));
     }
 
-    fn of(count: usize) -> Workflows {
+    fn cache_with(count: usize) -> Workflows {
         let mut slots = Workflows::new();
         for number in 0..count {
-            slots.at(&key(number)).phase = Phase::Ready;
-            slots.weigh(&key(number));
+            slots.touch(&key(number)).phase = Phase::Ready;
+            slots.update_size(&key(number));
         }
         slots
     }

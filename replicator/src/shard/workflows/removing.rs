@@ -4,40 +4,53 @@ use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    deciding::{Deletion, Why},
+    deciding::{Deletion, RemovalReason},
     slot::Slot,
 };
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, RunId, RunKey, WorkflowKey},
     io::{CurrentWrite, RunChange, RunWrite, VisibilityWrite},
-    shard::{Shard, sender::Spread},
+    shard::{Shard, sender::RunFootprint},
     task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
-    workflow::transaction::close::Closed,
+    workflow::transaction::close::ClosedDraft,
 };
 
 impl Shard {
     /// Adds the removal of a run to the transaction of a closed draft.
-    pub(super) fn remove_run(&mut self, now: Timestamp, key: &WorkflowKey, deletion: Deletion, closed: &mut Closed) {
-        closed.completed.extend(deletion.done);
+    pub(super) fn remove_run(
+        &mut self,
+        now: Timestamp,
+        key: &WorkflowKey,
+        deletion: Deletion,
+        closed: &mut ClosedDraft,
+    ) {
+        closed.completed.extend(deletion.completed_task);
         let run = self.workflows.get(key).and_then(|slot| slot.runs.get(&deletion.run)).map(|run| &run.state);
-        let spread = run.map(|state| Spread::of(state, &self.topology));
-        let is_over = matches!(deletion.why, Why::Retention(_));
+        let footprint = run.map(|state| RunFootprint::from_state(state, &self.topology));
+        let is_expired = matches!(deletion.reason, RemovalReason::Retention(_));
         let current = self.workflows.get(key).and_then(|slot| slot.current);
-        let successor = current.filter(|current| is_over && *current != deletion.run);
-        let was_current = deletion.why == Why::Deleted && current == Some(deletion.run);
-        let current_task_id = run.filter(|_| was_current).map(|state| state.clock);
+        let successor = current.filter(|current| is_expired && *current != deletion.run);
+        let was_current = deletion.reason == RemovalReason::Deleted && current == Some(deletion.run);
+        let current_task_id = run.filter(|_| was_current).map(|state| state.last_event_task_id);
         let versions = run.map(|state| state.histories.current().versions.clone());
-        let as_it_is = versions.map(|versions| Removal { versions, is_over, successor, current_task_id });
-        self.delete(key, deletion.run, closed);
-        if let Some(removal) = deletion.removal.or(as_it_is) {
-            self.bury(now, RunKey { workflow: key.clone(), run: deletion.run }, spread, removal, deletion.why, closed);
+        let from_state = versions.map(|versions| Removal { versions, is_expired, successor, current_task_id });
+        self.delete_run_state(key, deletion.run, closed);
+        if let Some(removal) = deletion.removal.or(from_state) {
+            self.add_tombstone(
+                now,
+                RunKey { workflow: key.clone(), run: deletion.run },
+                footprint,
+                removal,
+                deletion.reason,
+                closed,
+            );
         }
     }
 
     /// Deletes a run, and discards all other changes that the turn made to it.
-    fn delete(&mut self, key: &WorkflowKey, id: RunId, closed: &mut Closed) {
+    fn delete_run_state(&mut self, key: &WorkflowKey, id: RunId, closed: &mut ClosedDraft) {
         let slot = self.workflows.get_mut(key).expect("a run is deleted during its slot's turn");
         let Some(run) = slot.runs.remove(&id) else { return };
         // Earlier fetches are irrelevant to tasks that arrive for the run later.
@@ -46,14 +59,14 @@ impl Shard {
         let written = closed.runs.iter().position(|write| write.run.run == id);
         let expected = match written {
             Some(index) => closed.runs.remove(index).expected,
-            None => Some(run.state.local.record),
+            None => Some(run.state.local.record_version),
         };
         let is_stored = expected.is_some();
         let added: Vec<_> = closed.tasks.iter().filter(|task| task.run.run == id).map(|task| task.key).collect();
         closed.tasks.retain(|task| task.run.run != id);
         closed.visibility.retain(|VisibilityWrite::Put(record)| record.run.run != id);
-        let own: Vec<_> = run.state.histories.all().iter().map(|history| history.branch.id).collect();
-        closed.history.retain(|batch| !own.contains(&batch.branch));
+        let own_branches: Vec<_> = run.state.histories.all().iter().map(|history| history.branch.id).collect();
+        closed.history.retain(|batch| !own_branches.contains(&batch.branch));
         closed.completed.extend(run.state.outstanding().filter(|(_, key)| !added.contains(key)));
         if is_stored {
             closed.runs.push(RunWrite { run: run.state.run.clone(), expected, change: RunChange::Delete { branches } });
@@ -67,53 +80,60 @@ impl Shard {
 
     /// Leaves a tombstone if the removed run could be resurrected, and replicates the removal to peers that may not
     /// know of it.
-    fn bury(
+    fn add_tombstone(
         &mut self,
         now: Timestamp,
         run: RunKey,
-        spread: Option<Spread>,
+        footprint: Option<RunFootprint>,
         removal: Removal,
-        why: Why,
-        closed: &mut Closed,
+        reason: RemovalReason,
+        closed: &mut ClosedDraft,
     ) {
-        if why == Why::Removed {
+        if reason == RemovalReason::NamespaceRemoved {
             return;
         }
-        let ended = if let Why::Retention(ended) = why { ended } else { self.storage.drawn_end() };
-        let has_moved = spread.as_ref().is_some_and(Spread::has_moved);
-        let awaits = spread.map(|spread| self.holders(&run.workflow, &spread, ended)).unwrap_or_default();
+        let ended = if let RemovalReason::Retention(ended) = reason { ended } else { self.storage.next_task_id() };
+        let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
+        let awaits = footprint
+            .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
+            .unwrap_or_default();
         let namespace = self.namespaces.get(&run.workflow.namespace).expect("a turn waits for its namespace");
-        let is_told = namespace.has_others_than(self.topology.current());
-        let is_wanted = is_told && !matches!(why, Why::Retention(_));
-        let waits_here = self.workflows.get(&run.workflow).is_some_and(Slot::holds_arrivals);
+        let has_peers = namespace.has_members_other_than(self.topology.current());
+        let is_required = has_peers && !matches!(reason, RemovalReason::Retention(_));
+        let has_inbound_tasks = self.workflows.get(&run.workflow).is_some_and(Slot::has_inbound_tasks);
         // A resync page in flight may have been read before the run closed. A disconnected cluster reads its pages
         // later.
-        let is_resent = self.is_being_seeded(run.workflow.namespace);
-        let comes_late = has_moved || waits_here || is_resent || self.quarantine.holds_of(&run.workflow);
-        let may_come_back = !awaits.is_empty() || comes_late;
-        if !is_wanted && (!may_come_back || planted(Defect::EndIsForgotten)) {
+        let is_resyncing = self.is_receiving_resync(run.workflow.namespace);
+        let may_get_late_tasks = has_several_writers
+            || has_inbound_tasks
+            || is_resyncing
+            || self.quarantine.contains_workflow(&run.workflow);
+        let may_resurrect = !awaits.is_empty() || may_get_late_tasks;
+        if !is_required && (!may_resurrect || planted(Defect::EndIsForgotten)) {
             return;
         }
         // If every cluster knows that the run closed, any cluster that continues it has a winning branch.
-        let is_over = removal.is_over && !(awaits.is_empty() && matches!(why, Why::Retention(_)));
-        let removal = Removal { is_over, ..removal };
+        let is_expired = removal.is_expired && !(awaits.is_empty() && matches!(reason, RemovalReason::Retention(_)));
+        let removal = Removal { is_expired, ..removal };
         // As long as the run would have been retained.
-        let until = now + namespace.retention.max(SHORTEST_REST);
+        let expires_at = now + namespace.retention.max(MIN_TOMBSTONE_RETENTION);
         let members = awaits.iter().filter(|cluster| self.is_member(**cluster, run.workflow.namespace));
-        let recipients: Vec<Option<ClusterId>> = match why {
-            Why::Deleted if is_told => [None].into(),
+        let recipients: Vec<Option<ClusterId>> = match reason {
+            RemovalReason::Deleted if has_peers => [None].into(),
             // Other clusters may have received the run from this one.
-            Why::Peer(from) if removal.is_over => members.filter(|to| **to != from).map(|to| Some(*to)).collect(),
-            Why::Deleted | Why::Peer(_) | Why::Removed => Vec::new(),
-            Why::Retention(_) => members.map(|cluster| Some(*cluster)).collect(),
+            RemovalReason::Peer(from) if removal.is_expired => {
+                members.filter(|to| **to != from).map(|to| Some(*to)).collect()
+            }
+            RemovalReason::Deleted | RemovalReason::Peer(_) | RemovalReason::NamespaceRemoved => Vec::new(),
+            RemovalReason::Retention(_) => members.map(|cluster| Some(*cluster)).collect(),
         };
-        let ids = self.storage.ids().expect("only an owner decides");
+        let ids = self.storage.task_ids().expect("only an owner decides");
         let version = removal.last().version;
         let mut add = |fire_time, kind| {
             let key = TaskKey { fire_time, id: ids.next() };
             closed.tasks.push(HistoryTask { key, run: run.clone(), version, kind });
         };
-        add(until, TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));
+        add(expires_at, TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));
         for to in recipients {
             let removal = Box::new(removal.clone());
             add(Timestamp::ZERO, TaskKind::Replication(ReplicationTask::Deletion { written: now, removal, to }));
@@ -122,4 +142,4 @@ impl Shard {
 }
 
 /// The minimum time for which the tombstone of a deleted run is kept.
-const SHORTEST_REST: Duration = Duration::from_secs(86_400);
+const MIN_TOMBSTONE_RETENTION: Duration = Duration::from_secs(86_400);

@@ -11,10 +11,10 @@ use alloc::{
 use bytes::Bytes;
 
 use crate::{
-    history::{HistoryBatch, Stretch, Stretches},
+    history::{EventRange, HistoryBatch, LoadedRanges},
     ids::{EventId, RunId, WorkflowKey},
     io::{Load, LoadId, TransactionId},
-    shard::work::{Arrival, Work},
+    shard::work::{InboundTask, Work},
     task::HistoryTask,
     version::Gap,
     workflow::transaction::draft::Run,
@@ -33,7 +33,7 @@ pub(crate) struct Slot {
     /// Runs that were looked up and do not exist. Remembered until the parked work is done.
     pub(super) absent: BTreeSet<RunId>,
     /// A run that the next work item turned out to need.
-    pub(super) wanted: Option<RunId>,
+    pub(super) needed_run: Option<RunId>,
     /// The parked work, oldest first.
     pub(super) parked: VecDeque<Work>,
     /// Events that are being fetched from a peer, by run.
@@ -41,15 +41,15 @@ pub(crate) struct Slot {
     /// For each run, the gap of the last completed fetch, until its events have filled it.
     pub(super) fetched: BTreeMap<RunId, Gap>,
     /// The event range that is being read, with the batches read so far.
-    pub(super) reading: Option<Reading>,
+    pub(super) range_read: Option<RangeRead>,
     /// The event ranges that were read for the next work item.
-    pub(super) read: Stretches,
+    pub(super) loaded_ranges: LoadedRanges,
     /// Whether a read or write failed, and the parked work waits for its time in the shard's retry list.
-    pub(super) rests: bool,
+    pub(super) is_backing_off: bool,
     /// The value of the access counter when the slot was last used.
-    pub(super) used: u64,
+    pub(super) last_access: u64,
     /// The slot's last estimated size, in bytes.
-    pub(super) weighed: usize,
+    pub(super) accounted_size: usize,
 }
 
 impl Slot {
@@ -68,28 +68,28 @@ impl Slot {
         self.phase = Phase::Empty;
         self.runs.clear();
         self.absent.clear();
-        self.wanted = None;
+        self.needed_run = None;
         self.current = None;
-        self.reading = None;
-        self.read.clear();
+        self.range_read = None;
+        self.loaded_ranges.clear();
     }
 
     /// The slot's estimated size in bytes, including its cache entry. Parked work and fetched events are not counted:
     /// they are bounded elsewhere.
-    pub(crate) fn weight(&self, key: &WorkflowKey) -> usize {
-        let runs: usize = self.runs.values().map(|run| run.weight()).sum();
+    pub(crate) fn estimated_size(&self, key: &WorkflowKey) -> usize {
+        let runs: usize = self.runs.values().map(|run| run.estimated_size()).sum();
         2 * (size_of::<WorkflowKey>() + size_of::<Self>()) + key.workflow.0.len() + runs
     }
 
     /// Drops closed predecessor runs when there are many, because a workflow that keeps continuing as new would
     /// accumulate them without bound. They are reloaded on demand.
-    pub(super) fn forget_predecessors(&mut self) {
+    pub(super) fn evict_predecessors(&mut self) {
         if self.runs.len() <= MAX_RUNS {
             return;
         }
         let current = self.current;
-        let goes_on = |run: &Run| run.state.is_open() || run.callers().next().is_some();
-        self.runs.retain(|id, run| Some(*id) == current || goes_on(run));
+        let is_in_use = |run: &Run| run.state.is_open() || run.callers().next().is_some();
+        self.runs.retain(|id, run| Some(*id) == current || is_in_use(run));
     }
 
     /// Whether the slot can be dropped without losing anything.
@@ -101,63 +101,67 @@ impl Slot {
     }
 
     /// Whether peers' tasks are pending here. Each task may also carry its run's successor.
-    pub(super) fn holds_arrivals(&self) -> bool {
+    pub(super) fn has_inbound_tasks(&self) -> bool {
         !self.fetching.is_empty() || self.parked.iter().any(|work| matches!(work, Work::Incoming(_)))
     }
 
     /// A run that must be loaded before the next work item can be decided.
     pub(super) fn missing_run(&self) -> Option<RunId> {
-        self.missing_for(self.parked.front()?)
+        self.missing_run_for(self.parked.front()?)
     }
 
     /// A run that must be loaded before `work` can be decided.
-    fn missing_for(&self, work: &Work) -> Option<RunId> {
-        work.runs()
+    fn missing_run_for(&self, work: &Work) -> Option<RunId> {
+        work.required_runs()
             .into_iter()
-            .chain(self.wanted)
+            .chain(self.needed_run)
             .find(|run| !self.runs.contains_key(run) && !self.absent.contains(run))
     }
 
     /// Starts reading an event range, and returns its first read.
-    pub(crate) fn begin_read(&mut self, workflow: &WorkflowKey, stretch: Stretch) -> Load {
-        let load = load(workflow, &stretch, stretch.first);
-        self.reading = Some(Reading { workflow: workflow.clone(), stretch, batches: Vec::new() });
+    pub(crate) fn begin_range_read(&mut self, workflow: &WorkflowKey, range: EventRange) -> Load {
+        let load = range_load(workflow, &range, range.first);
+        self.range_read = Some(RangeRead { workflow: workflow.clone(), range, batches: Vec::new() });
         load
     }
 
     /// Appends batches of the range that is being read. Returns the next read if the range is incomplete.
-    pub(super) fn read_on(&mut self, batches: &[Bytes], next: Option<EventId>) -> Result<Option<Load>, String> {
-        let reading = self.reading.as_mut().ok_or("an answer to another question")?;
+    pub(super) fn continue_range_read(
+        &mut self,
+        batches: &[Bytes],
+        next: Option<EventId>,
+    ) -> Result<Option<Load>, String> {
+        let reading = self.range_read.as_mut().ok_or("an answer to another question")?;
         for bytes in batches {
-            let batch = HistoryBatch::received(bytes.clone()).map_err(|_| "events are no batch")?;
-            let expected = reading.batches.last().map_or(reading.stretch.first, |last| last.last().next());
+            let batch = HistoryBatch::from_bytes(bytes.clone()).map_err(|_| "events are no batch")?;
+            let expected = reading.batches.last().map_or(reading.range.first, |last| last.last().next());
             if batch.first() != expected {
                 return Err(format!("events from {expected} are missing"));
             }
             reading.batches.push(batch);
         }
-        let end = reading.batches.last().map_or(reading.stretch.first, |last| last.last().next());
+        let end = reading.batches.last().map_or(reading.range.first, |last| last.last().next());
         match next {
-            Some(next) if next == end && !batches.is_empty() && end < reading.stretch.end => {
-                Ok(Some(load(&reading.workflow, &reading.stretch, next)))
+            Some(next) if next == end && !batches.is_empty() && end < reading.range.end => {
+                Ok(Some(range_load(&reading.workflow, &reading.range, next)))
             }
-            _ if end != reading.stretch.end => Err(format!("events from {end} are missing")),
+            _ if end != reading.range.end => Err(format!("events from {end} are missing")),
             _ => {
-                let Reading { stretch, batches, .. } = self.reading.take().expect("checked above");
-                self.read.insert(stretch, batches);
+                let RangeRead { range, batches, .. } = self.range_read.take().expect("checked above");
+                self.loaded_ranges.insert(range, batches);
                 Ok(None)
             }
         }
     }
 
     /// Requeues work whose write failed. Later tasks of the same run that wait for a fetch stay behind it.
-    pub(super) fn take_back(&mut self, work: Work) {
+    pub(super) fn requeue(&mut self, work: Work) {
         match work {
-            Work::Incoming(arrival) => {
-                let is_later = |waiting: &Arrival| waiting.incoming.run == arrival.incoming.run;
+            Work::Incoming(inbound) => {
+                let is_later = |waiting: &InboundTask| waiting.incoming.run == inbound.incoming.run;
                 match self.fetching.values_mut().find(|fetch| fetch.waiting.iter().any(is_later)) {
-                    Some(fetch) => fetch.waiting.push_front(*arrival),
-                    None => self.parked.push_front(Work::Incoming(arrival)),
+                    Some(fetch) => fetch.waiting.push_front(*inbound),
+                    None => self.parked.push_front(Work::Incoming(inbound)),
                 }
             }
             work => self.parked.push_front(work),
@@ -165,9 +169,9 @@ impl Slot {
     }
 
     /// Rolls back an aborted turn: parks its work again, in order, and drops the runs that it changed.
-    pub(super) fn undo(&mut self, decided: Vec<Work>, behind: Vec<Arrival>) {
-        let behind = behind.into_iter().map(|arrival| Work::Incoming(Box::new(arrival)));
-        for work in decided.into_iter().chain(behind).rev() {
+    pub(super) fn roll_back(&mut self, decided: Vec<Work>, to_quarantine: Vec<InboundTask>) {
+        let to_quarantine = to_quarantine.into_iter().map(|inbound| Work::Incoming(Box::new(inbound)));
+        for work in decided.into_iter().chain(to_quarantine).rev() {
             self.parked.push_front(work);
         }
         self.unload();
@@ -175,11 +179,11 @@ impl Slot {
 
     /// Abandons the fetches in flight, and parks the tasks that waited for them so that they fetch again.
     /// Reapplications stay in their queue, which the shard reloads.
-    pub(super) fn forget_fetches(&mut self) {
+    pub(super) fn abandon_fetches(&mut self) {
         self.fetched.clear();
         for fetch in core::mem::take(&mut self.fetching).into_values() {
-            for arrival in fetch.waiting.into_iter().rev() {
-                self.parked.push_front(Work::Incoming(Box::new(arrival)));
+            for inbound in fetch.waiting.into_iter().rev() {
+                self.parked.push_front(Work::Incoming(Box::new(inbound)));
             }
         }
     }
@@ -191,7 +195,7 @@ pub(super) struct Fetch {
     /// The events to fetch.
     pub(super) gap: Gap,
     /// The tasks that wait for the events, oldest first.
-    pub(super) waiting: VecDeque<Arrival>,
+    pub(super) waiting: VecDeque<InboundTask>,
     /// Tasks that reapply inputs of losing branches. The fetched events may show that the winner already has those
     /// inputs.
     pub(super) reapplications: Vec<HistoryTask>,
@@ -199,11 +203,11 @@ pub(super) struct Fetch {
 
 /// An event range that is being read.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct RangeRead {
     /// The workflow that the range belongs to.
     pub(super) workflow: WorkflowKey,
     /// The whole range.
-    stretch: Stretch,
+    range: EventRange,
     /// The batches read so far.
     pub(super) batches: Vec<HistoryBatch>,
 }
@@ -225,6 +229,6 @@ pub(super) enum Phase {
 /// The number of a workflow's runs in memory above which predecessors are dropped.
 const MAX_RUNS: usize = 4;
 
-fn load(workflow: &WorkflowKey, stretch: &Stretch, first: EventId) -> Load {
-    Load::Branch { workflow: workflow.clone(), branch: stretch.branch.clone(), first, end: stretch.end }
+fn range_load(workflow: &WorkflowKey, range: &EventRange, first: EventId) -> Load {
+    Load::Branch { workflow: workflow.clone(), branch: range.branch.clone(), first, end: range.end }
 }

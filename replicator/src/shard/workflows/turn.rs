@@ -8,8 +8,8 @@ use alloc::{
 };
 
 use super::{
-    deciding::{Inbound, Stop, Turn},
-    redirections::Told,
+    deciding::{AdmissionContext, StopReason, Turn},
+    redirections::DirectiveSnapshot,
     slot::Phase,
 };
 use crate::{
@@ -17,14 +17,14 @@ use crate::{
     ids::{RunId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
     routing::Routing,
-    shard::{Shard, in_flight::InFlight, work::Work},
+    shard::{Shard, in_flight::InFlightWrite, work::Work},
     stream::{survivor, tail},
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
     workflow::{
         tasks::dispatch,
         transaction::{
-            close::Closed,
+            close::ClosedDraft,
             draft::{Draft, Need, Run},
         },
     },
@@ -34,23 +34,23 @@ impl Shard {
     /// Makes as much progress on the workflow's parked work as possible.
     pub(in crate::shard) fn advance(&mut self, now: Timestamp, key: &WorkflowKey) {
         loop {
-            self.queue_unwritten(key);
+            self.sync_speculative_tasks(key);
             if !self.is_ready() {
                 return;
             }
-            let passes = self.failover.passage(key.namespace);
+            let is_allowed = self.failover.work_filter(key.namespace);
             let Some(slot) = self.workflows.get_mut(key) else { return };
-            if !slot.parked.iter().all(passes) {
+            if !slot.parked.iter().all(is_allowed) {
                 // Held work keeps its order, behind the work that may proceed.
                 let parked = core::mem::take(&mut slot.parked);
-                let (next, rest): (VecDeque<_>, VecDeque<_>) = parked.into_iter().partition(passes);
+                let (next, rest): (VecDeque<_>, VecDeque<_>) = parked.into_iter().partition(is_allowed);
                 slot.parked = next.into_iter().chain(rest).collect();
             }
-            if !slot.parked.front().is_some_and(passes) {
+            if !slot.parked.front().is_some_and(is_allowed) {
                 return;
             }
             // Requests do not wait for the backoff: their callers get a reply without delay.
-            if slot.rests && !matches!(slot.parked.front(), Some(Work::Request(..))) {
+            if slot.is_backing_off && !matches!(slot.parked.front(), Some(Work::Request(..))) {
                 return;
             }
             let load = match slot.phase {
@@ -65,87 +65,89 @@ impl Shard {
                 Some(load) => return self.load_slot(key, load),
                 // Work waits for its namespace: a retention timer may be due before the shard knows it.
                 None if !self.namespaces.contains_key(&key.namespace) => return,
-                None => self.take_turn(now, key, passes),
+                None => self.take_turn(now, key, is_allowed),
             }
         }
     }
 
     /// Decides the work that is parked at a ready slot.
-    fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, passes: fn(&Work) -> bool) {
+    fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
         let namespace = &self.namespaces[&key.namespace];
-        let ids = self.storage.ids().expect("only an owner decides");
+        let ids = self.storage.task_ids().expect("only an owner decides");
         let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
         assert_eq!(slot.phase, Phase::Ready, "a workflow has at most one read or write in flight");
-        let lowest = ids.peek();
-        let was_current = slot.current;
+        let min_task_id = ids.peek();
+        let stored_current = slot.current;
         let mut current = slot.current;
         let mut runs = core::mem::take(&mut slot.runs);
-        let (read, absent) = (core::mem::take(&mut slot.read), core::mem::take(&mut slot.absent));
-        slot.wanted = None;
-        let quarantined = self.quarantine.recent(key);
+        let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
+        slot.needed_run = None;
+        let quarantined = self.quarantine.recent_runs(key);
         let mut turn = Turn::default();
-        let mut told = Told::of(&runs);
+        let mut directives = DirectiveSnapshot::capture(&runs);
         let mut draft = Draft {
             key,
             namespace,
             namespaces: &self.namespaces,
             topology: &self.topology,
-            announced: self.sender.announced(),
-            limits: self.limits.of(&namespace.name),
+            peer_features: self.sender.peer_features(),
+            limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),
-            read: &read,
+            loaded_ranges: &loaded_ranges,
             absent: &absent,
-            recovers: self.failover.is_recovering(key.namespace),
-            answered: &slot.fetched,
+            is_recovering: self.failover.is_recovering(key.namespace),
+            fetched_gaps: &slot.fetched,
             quarantined: &quarantined,
-            buried: self.tombstones.highest(key),
-            deleted: self.tombstones.deleted(key),
+            tombstoned_version: self.tombstones.highest_version(key),
+            deleted_clock: self.tombstones.deleted_current_clock(key),
             now,
             entropy: &mut self.entropy,
             task_ids: ids,
             runs: &mut runs,
             current: &mut current,
-            was_current,
+            stored_current,
             replies: Vec::new(),
             reports: Vec::new(),
         };
-        let inbound = Inbound { receiver: &self.receiver, quarantine: &self.quarantine, tombstones: &self.tombstones };
-        turn.decide_parked(&mut draft, &mut slot.parked, &mut slot.fetching, &inbound, passes);
+        let context =
+            AdmissionContext { receiver: &self.receiver, quarantine: &self.quarantine, tombstones: &self.tombstones };
+        turn.decide_parked(&mut draft, &mut slot.parked, &mut slot.fetching, &context, is_allowed);
         let stop = turn.stop.take();
-        if let Some(Stop::Refused(arrival, reason)) = stop {
+        if let Some(StopReason::Rejected(inbound, reason)) = stop {
             // The draft is partially modified: discard it, and decide the remaining work again from the stored state.
-            slot.undo(turn.works, turn.behind);
-            return self.give_up(now, *arrival, reason);
+            slot.roll_back(turn.work_to_retry, turn.to_quarantine);
+            return self.reject_inbound(now, *inbound, reason);
         }
-        turn.seeds.extend(survivor::pass_on(&mut draft));
-        told.doubt(draft.runs);
+        turn.resync_tasks.extend(survivor::forward_backfills(&mut draft));
+        directives.invalidate_misdirected(draft.runs);
         let closed = draft.close();
         // Later work in the turn may have made an earlier dispatch obsolete.
-        let is_wanted =
-            |offer: &Dispatch| runs.get(&offer.run.run).is_some_and(|run| dispatch::is_wanted(&run.state, offer));
-        turn.dispatches.retain(is_wanted);
-        let dispatches = dispatches_of(&closed, &runs, namespace.is_active_in(self.topology.current()));
+        let is_still_needed = |dispatched: &Dispatch| {
+            runs.get(&dispatched.run.run).is_some_and(|run| dispatch::is_needed(&run.state, dispatched))
+        };
+        turn.dispatches.retain(is_still_needed);
+        let dispatches = new_dispatches(&closed, &runs, namespace.is_active_in(self.topology.current()));
         turn.dispatches.extend(dispatches);
-        turn.called.drain(..).for_each(|id| self.outbound.end_call(&id));
-        turn.delivered.drain(..).for_each(|id| self.outbound.end_request(&id));
+        turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
+        turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
         if namespace.is_active_in(self.topology.current()) {
-            told.correct(&runs, &mut turn.dispatches);
-            turn.calls = self.outbound.begin(now, runs.values().map(|run| &run.state), namespace);
+            directives.redispatch_changed(&runs, &mut turn.dispatches);
+            turn.outbound = self.outbound.begin(now, runs.values().map(|run| &run.state), namespace);
         }
         slot.runs = runs;
         slot.current = current;
-        if matches!(stop, Some(Stop::Needs(..))) {
+        if matches!(stop, Some(StopReason::NeedsRead(..))) {
             slot.absent = absent;
         }
-        if !matches!(stop, None | Some(Stop::Missing(..) | Stop::Unheard(..))) {
-            slot.read = read;
+        if !matches!(stop, None | Some(StopReason::MissingEvents(..) | StopReason::MissingRunEnd(..))) {
+            slot.loaded_ranges = loaded_ranges;
         }
-        let transaction = self.transaction(now, key, closed, &mut turn);
-        let behind = core::mem::take(&mut turn.behind);
-        self.finish_turn(now, key, lowest, transaction, turn, stop);
-        for arrival in behind {
-            self.quarantine_arrival(now, arrival, String::new());
+        let transaction = self.build_transaction(now, key, closed, &mut turn);
+        let to_quarantine = core::mem::take(&mut turn.to_quarantine);
+        self.finish_turn(now, key, min_task_id, transaction, turn, stop);
+        for inbound in to_quarantine {
+            self.quarantine_inbound(now, inbound, String::new());
         }
     }
 
@@ -154,46 +156,46 @@ impl Shard {
         &mut self,
         now: Timestamp,
         key: &WorkflowKey,
-        lowest: TaskId,
+        min_task_id: TaskId,
         closed: Option<(Transaction, Vec<Output>)>,
         turn: Turn,
-        stop: Option<Stop>,
+        stop: Option<StopReason>,
     ) {
-        let says = turn.replies.into_iter().map(|(id, reply)| Output::Reply(id, Box::new(reply)));
-        let says = says.chain(turn.dispatches.into_iter().map(Output::Dispatch)).chain(turn.calls);
-        let says = says.chain(turn.reports.into_iter().map(|report| Output::Report(Box::new(report))));
+        let outputs = turn.replies.into_iter().map(|(id, reply)| Output::Reply(id, Box::new(reply)));
+        let outputs = outputs.chain(turn.dispatches.into_iter().map(Output::Dispatch)).chain(turn.outbound);
+        let outputs = outputs.chain(turn.reports.into_iter().map(|report| Output::Report(Box::new(report))));
         match closed {
             None => {
-                says.for_each(|output| self.storage.say(output));
+                outputs.for_each(|output| self.storage.emit(output));
                 self.on_applied(now, &turn.applied);
-                self.on_seeded(now, &turn.seeded);
-                self.look_at_buffer_again(now, key);
+                self.on_runs_resynced(now, &turn.resynced_runs);
+                self.recheck_buffer_flushed(now, key);
                 // Peers confirm every allocated id, including those of memory-only tasks.
-                if lowest < self.storage.drawn_end() {
-                    self.pump_soon(now);
+                if min_task_id < self.storage.next_task_id() {
+                    self.schedule_send(now);
                 }
             }
-            Some((transaction, after)) => {
-                let flight = InFlight {
+            Some((transaction, after_commit)) => {
+                let in_flight = InFlightWrite {
                     workflow: Some(key.clone()),
-                    lowest,
+                    min_task_id,
                     tasks: transaction.tasks.clone(),
-                    is_unoffered: !self.is_active(key.namespace),
+                    is_undispatched: !self.is_active(key.namespace),
                     completed: transaction.completed.clone(),
-                    rows: rows(&transaction, turn.seeds),
+                    replication_tasks: replication_tasks(&transaction, turn.resync_tasks),
                     applied: turn.applied,
-                    works: turn.works,
-                    seeded: turn.seeded,
-                    record: transaction.shard_state.is_some().then(|| self.receiver.take_gaps()),
-                    refused: None,
-                    removed: None,
+                    work_to_retry: turn.work_to_retry,
+                    resynced_runs: turn.resynced_runs,
+                    record_gaps: transaction.shard_state.is_some().then(|| self.receiver.take_gaps()),
+                    quarantined: None,
+                    last_removal: None,
                     drained: Vec::new(),
                 };
-                let id = self.storage.write(transaction, flight);
-                for output in after.into_iter().chain(says) {
-                    match planted(Defect::UpdateIsAnsweredEarly) && is_of_update(&output) {
-                        false => self.storage.say_after(id, output),
-                        true => self.storage.say(output),
+                let id = self.storage.begin_write(transaction, in_flight);
+                for output in after_commit.into_iter().chain(outputs) {
+                    match planted(Defect::UpdateIsAnsweredEarly) && is_update_reply(&output) {
+                        false => self.storage.emit_after_commit(id, output),
+                        true => self.storage.emit(output),
                     }
                 }
                 self.workflows.get_mut(key).expect("a slot is not evicted during its turn").phase =
@@ -203,63 +205,65 @@ impl Shard {
         if stop.is_none()
             && let Some(slot) = self.workflows.get_mut(key)
         {
-            slot.forget_predecessors();
+            slot.evict_predecessors();
         }
-        self.stop_turn(now, key, stop);
-        self.workflows.weigh(key);
+        self.handle_turn_stop(now, key, stop);
+        self.workflows.update_size(key);
         self.evict_some();
     }
 
     /// Starts the read or fetch that the turn stopped for, and requeues the work that needs it.
-    fn stop_turn(&mut self, now: Timestamp, key: &WorkflowKey, stop: Option<Stop>) {
+    fn handle_turn_stop(&mut self, now: Timestamp, key: &WorkflowKey, stop: Option<StopReason>) {
         let Some(slot) = self.workflows.get_mut(key) else { return };
         match stop {
-            None | Some(Stop::Refused(..)) => {}
-            Some(Stop::AfterWrite(work)) => slot.parked.push_front(work),
-            Some(Stop::Needs(work, need)) => {
+            None | Some(StopReason::Rejected(..)) => {}
+            Some(StopReason::NeedsWrite(work)) => slot.parked.push_front(work),
+            Some(StopReason::NeedsRead(work, need)) => {
                 slot.parked.push_front(work);
                 // If a write is in flight, the work is decided again after it, and repeats its request.
                 if slot.phase == Phase::Ready {
                     match need {
-                        Need::Run(run) => slot.wanted = Some(run),
-                        Need::Stretch(stretch) => {
-                            let load = slot.begin_read(key, stretch);
+                        Need::Run(run) => slot.needed_run = Some(run),
+                        Need::Events(range) => {
+                            let load = slot.begin_range_read(key, range);
                             self.load_slot(key, load);
                         }
                     }
                 }
             }
-            Some(Stop::Missing(arrival, gap)) => self.fetch(now, key, *arrival, gap),
-            Some(Stop::Unheard(arrival, run, after)) => self.fetch_end(key, *arrival, run, after),
+            Some(StopReason::MissingEvents(inbound, gap)) => self.fetch_missing_events(now, key, *inbound, gap),
+            Some(StopReason::MissingRunEnd(inbound, run, last_event)) => {
+                self.fetch_run_end(key, *inbound, run, last_event)
+            }
         }
     }
 
     /// Builds the transaction of a closed draft, with the outputs to emit once it is durable. Returns `None` if there
     /// is nothing to write.
-    fn transaction(
+    fn build_transaction(
         &mut self,
         now: Timestamp,
         key: &WorkflowKey,
-        mut closed: Closed,
+        mut closed: ClosedDraft,
         turn: &mut Turn,
     ) -> Option<(Transaction, Vec<Output>)> {
         turn.replies.append(&mut closed.replies);
         turn.reports.append(&mut closed.reports);
-        closed.completed.extend(turn.fired.drain(..).map(|key| (Category::Timer, key)));
-        for deletion in core::mem::take(&mut turn.deleted) {
-            turn.dispatches.retain(|offer| offer.run.run != deletion.run);
+        closed.completed.extend(turn.fired_timers.drain(..).map(|key| (Category::Timer, key)));
+        for deletion in core::mem::take(&mut turn.deletions) {
+            turn.dispatches.retain(|dispatched| dispatched.run.run != deletion.run);
             self.remove_run(now, key, deletion, &mut closed);
         }
         closed.completed.extend(turn.released.drain(..).map(|key| (Category::Quarantine, key)));
-        let is_same = closed.runs.is_empty() && closed.current.is_none();
-        if is_same && closed.completed.is_empty() && closed.tasks.is_empty() && turn.seeds.is_empty() {
+        let is_unchanged = closed.runs.is_empty() && closed.current.is_none();
+        if is_unchanged && closed.completed.is_empty() && closed.tasks.is_empty() && turn.resync_tasks.is_empty() {
             return None;
         }
-        closed.tasks.extend(turn.seeds.iter().map(|row| row.task.clone()));
+        closed.tasks.extend(turn.resync_tasks.iter().map(|row| row.task.clone()));
         let withdrawn = closed.withdrawn.into_iter().map(|(run, event)| Output::Withdraw(run, event));
-        let after = withdrawn.chain(closed.notifications.into_iter().map(Output::Notify)).collect();
+        let after_commit = withdrawn.chain(closed.notifications.into_iter().map(Output::Notify)).collect();
         // The shard record piggybacks on a write that happens anyway.
-        let (shard_state, replicated) = match self.take_record(now) {
+        let (shard_state, replicated) = match self.take_dirty_record(now) {
             Some((state, replicated)) => (Some(state), replicated),
             None => (None, None),
         };
@@ -272,27 +276,27 @@ impl Shard {
             replicated,
             visibility: closed.visibility,
             shard_state,
-            ..self.storage.transaction().expect("only an owner decides")
+            ..self.storage.new_transaction().expect("only an owner decides")
         };
-        Some((transaction, after))
+        Some((transaction, after_commit))
     }
 }
 
 /// The dispatches for the tasks that a turn added.
-fn dispatches_of(closed: &Closed, runs: &BTreeMap<RunId, Box<Run>>, active: bool) -> Vec<Dispatch> {
-    let added = closed.tasks.iter().chain(&closed.unwritten).filter(|_| active);
+fn new_dispatches(closed: &ClosedDraft, runs: &BTreeMap<RunId, Box<Run>>, active: bool) -> Vec<Dispatch> {
+    let added = closed.tasks.iter().chain(&closed.speculative_tasks).filter(|_| active);
     added.filter_map(|task| dispatch::dispatch(&runs.get(&task.run.run)?.state, task)).collect()
 }
 
-fn rows(transaction: &Transaction, seeds: Vec<BacklogTask>) -> Vec<BacklogTask> {
-    let is_seed = |task: &&HistoryTask| seeds.iter().any(|seed| seed.task.key == task.key);
+fn replication_tasks(transaction: &Transaction, resync_tasks: Vec<BacklogTask>) -> Vec<BacklogTask> {
+    let is_resync_task = |task: &&HistoryTask| resync_tasks.iter().any(|resync_task| resync_task.task.key == task.key);
     let written = transaction.tasks.iter().filter(|task| matches!(task.kind, TaskKind::Replication(_)));
     let written =
-        written.filter(|task| !is_seed(task)).map(|task| tail::with_events(task.clone(), &transaction.history));
+        written.filter(|task| !is_resync_task(task)).map(|task| tail::with_events(task.clone(), &transaction.history));
     let written: Vec<BacklogTask> = written.collect();
-    written.into_iter().chain(seeds).collect()
+    written.into_iter().chain(resync_tasks).collect()
 }
 
-fn is_of_update(output: &Output) -> bool {
+fn is_update_reply(output: &Output) -> bool {
     matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
 }

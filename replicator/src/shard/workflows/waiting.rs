@@ -16,24 +16,25 @@ use crate::{
 
 impl Workflows {
     /// The number of work items that are parked at a workflow.
-    pub(crate) fn parked_at(&self, key: &WorkflowKey) -> usize {
+    pub(crate) fn parked_count(&self, key: &WorkflowKey) -> usize {
         self.get(key).map_or(0, |slot| slot.parked.len())
     }
 
     /// The workflows that have parked work.
-    pub(crate) fn parked(&self) -> Vec<WorkflowKey> {
+    pub(crate) fn with_parked_work(&self) -> Vec<WorkflowKey> {
         self.iter().filter(|(_, slot)| !slot.parked.is_empty()).map(|(key, _)| key.clone()).collect()
     }
 
     /// The namespace's workflows that have parked work.
-    pub(super) fn parked_in(&self, namespace: NamespaceId) -> Vec<WorkflowKey> {
+    pub(super) fn with_parked_work_in(&self, namespace: NamespaceId) -> Vec<WorkflowKey> {
         let parked = self.of_namespace(namespace).filter(|(_, slot)| !slot.parked.is_empty());
         parked.map(|(key, _)| key.clone()).collect()
     }
 
     /// Whether the namespace has no write in flight and no pending flush of buffered events.
-    pub(crate) fn is_quiet_in(&self, namespace: NamespaceId) -> bool {
-        let is_busy = |slot: &Slot| slot.is_writing() || slot.parked.iter().any(|work| matches!(work, Work::Moved(..)));
+    pub(crate) fn is_quiescent(&self, namespace: NamespaceId) -> bool {
+        let is_busy =
+            |slot: &Slot| slot.is_writing() || slot.parked.iter().any(|work| matches!(work, Work::FlushBuffer(..)));
         self.of_namespace(namespace).all(|(_, slot)| planted(Defect::SettledTooEarly) || !is_busy(slot))
     }
 
@@ -51,10 +52,10 @@ impl Workflows {
     }
 
     /// Requeues the work of a workflow's failed write. Returns the callers that were waiting on the discarded state.
-    pub(crate) fn on_rejected(&mut self, key: &WorkflowKey, works: Vec<Work>) -> Vec<RequestId> {
+    pub(crate) fn on_write_failed(&mut self, key: &WorkflowKey, work_to_retry: Vec<Work>) -> Vec<RequestId> {
         let Some(slot) = self.get_mut(key) else { return Vec::new() };
-        works.into_iter().rev().for_each(|work| slot.take_back(work));
-        slot.runs.values_mut().flat_map(|run| run.forget_callers()).collect()
+        work_to_retry.into_iter().rev().for_each(|work| slot.requeue(work));
+        slot.runs.values_mut().flat_map(|run| run.take_callers()).collect()
     }
 
     /// Drops a workflow's loaded state. Its parked work stays.
@@ -65,9 +66,9 @@ impl Workflows {
     }
 
     /// Abandons the reads and fetches in flight, whose results will not be delivered.
-    pub(crate) fn forget_reads(&mut self) {
+    pub(crate) fn abandon_reads(&mut self) {
         for slot in self.slots.values_mut() {
-            slot.forget_fetches();
+            slot.abandon_fetches();
             if matches!(slot.phase, Phase::Loading(_)) {
                 slot.unload();
             }
@@ -75,22 +76,22 @@ impl Workflows {
     }
 
     /// Detaches a caller that has stopped waiting. Returns whether its workflow is in memory.
-    pub(crate) fn forget_caller(&mut self, key: &WorkflowKey, id: RequestId) -> bool {
+    pub(crate) fn detach_caller(&mut self, key: &WorkflowKey, id: RequestId) -> bool {
         let Some(slot) = self.get_mut(key) else { return false };
-        slot.parked.retain(|work| !work.is_question(id));
-        slot.parked.iter_mut().for_each(|work| work.forget_caller(id));
+        slot.parked.retain(|work| !work.is_read_only_request(id));
+        slot.parked.iter_mut().for_each(|work| work.detach_caller(id));
         for run in slot.runs.values_mut() {
             run.queries.retain(|_, query| query.request != id);
             run.updates.callers.retain(|caller| caller.request != id);
         }
-        self.weigh(key);
+        self.update_size(key);
         true
     }
 
     /// Drops all queries and updates that exist only in memory, and returns their callers.
-    pub(crate) fn forget_callers(&mut self) -> Vec<RequestId> {
+    pub(crate) fn take_callers(&mut self) -> Vec<RequestId> {
         let runs = self.slots.values_mut().flat_map(|slot| slot.runs.values_mut());
-        runs.flat_map(|run| run.forget_callers()).collect()
+        runs.flat_map(|run| run.take_callers()).collect()
     }
 
     /// Drops the namespace's queries and updates that exist only in memory, and returns their callers.
@@ -106,7 +107,7 @@ impl Workflows {
     /// Takes the namespace's parked requests. All other work stays parked.
     pub(crate) fn take_requests_in(&mut self, namespace: NamespaceId) -> Vec<RequestId> {
         let mut requests = Vec::new();
-        for key in self.parked_in(namespace) {
+        for key in self.with_parked_work_in(namespace) {
             let slot = self.get_mut(&key).expect("work is parked at its slot");
             for work in core::mem::take(&mut slot.parked) {
                 match work {

@@ -30,10 +30,10 @@ use crate::{
         comparison::digest::Digest,
         state::{
             encoding::{self, MalformedRun},
-            event_context::{At, Reason},
-            items::{Compared, Kind},
-            table::{Item, NAME, Table},
-            weight,
+            event_context::{EventContext, Reason},
+            items::{DigestPolicy, ItemCollection},
+            size,
+            table::{Item, NAME_INDEX_OVERHEAD, Table},
         },
     },
 };
@@ -144,10 +144,10 @@ pub struct Heartbeat {
 impl Activities {
     pub(in crate::workflow) fn apply_scheduled(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &ActivityTaskScheduledEventAttributes,
     ) -> Result<(), Reason> {
-        if self.by_id(&attributes.activity_id).is_some_and(|namesake| !namesake.leaves_its_id()) {
+        if self.by_id(&attributes.activity_id).is_some_and(|existing| !existing.allows_id_reuse()) {
             return Err("an activity of this id is pending");
         }
         self.by_id.insert(attributes.activity_id.clone(), at.event);
@@ -158,7 +158,7 @@ impl Activities {
     /// Apply the deferred started event. Peers may already know of the start through SyncActivity.
     pub(in crate::workflow) fn apply_started(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &ActivityTaskStartedEventAttributes,
     ) -> Result<(), Reason> {
         let activity = self.pending(attributes.scheduled_event_id)?;
@@ -175,7 +175,7 @@ impl Activities {
 
     pub(in crate::workflow) fn apply_cancel_requested(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &ActivityTaskCancelRequestedEventAttributes,
     ) -> Result<(), Reason> {
         let activity = self.pending(attributes.scheduled_event_id)?;
@@ -199,12 +199,12 @@ impl Activities {
     }
 
     /// The run was created by a reset: reschedule its pending activities.
-    pub(in crate::workflow) fn apply_reset(&mut self, at: At) {
+    pub(in crate::workflow) fn apply_reset(&mut self, at: EventContext) {
         let all: Vec<EventId> = self.table.keys().copied().collect();
         for scheduled in all {
             if let Some(activity) = self.table.get_mut(&scheduled).filter(|activity| activity.started.is_none()) {
                 let (cancel_requested, task) = (activity.cancel_requested, activity.task);
-                let scheduled_at = At { event: scheduled, batch: activity.scheduled_batch, ..at };
+                let scheduled_at = EventContext { event: scheduled, batch: activity.scheduled_batch, ..at };
                 *activity =
                     Activity { cancel_requested, task, ..Activity::new(scheduled_at, activity.attributes.clone()) };
             }
@@ -213,12 +213,12 @@ impl Activities {
 
     /// Clear the reference to an activity's queued task, which is done.
     pub(in crate::workflow) fn forget_task(&mut self, scheduled: EventId, key: TaskKey) -> bool {
-        let knows =
+        let is_referenced =
             self.table.get(&scheduled).is_some_and(|activity| activity.task.is_some_and(|task| task.key == key));
-        if knows && let Some(activity) = self.table.get_mut(&scheduled) {
+        if is_referenced && let Some(activity) = self.table.get_mut(&scheduled) {
             activity.task = None;
         }
-        knows
+        is_referenced
     }
 
     /// Release queued tasks that belong to another branch.
@@ -257,11 +257,11 @@ impl Activities {
 impl Activity {
     /// Whether another activity may reuse this one's id before its closing event is written: an earlier command
     /// cancelled it before any worker started it. That closing event is written after all commands.
-    pub(in crate::workflow) fn leaves_its_id(&self) -> bool {
+    pub(in crate::workflow) fn allows_id_reuse(&self) -> bool {
         self.started.is_none() && self.cancel_requested.is_some()
     }
 
-    fn new(at: At, attributes: Arc<ActivityTaskScheduledEventAttributes>) -> Self {
+    fn new(at: EventContext, attributes: Arc<ActivityTaskScheduledEventAttributes>) -> Self {
         Self {
             version: at.version,
             scheduled: at.event,
@@ -313,14 +313,14 @@ impl Activity {
     }
 }
 
-impl Kind for Activities {
+impl ItemCollection for Activities {
     type Key = EventId;
     type Item = Activity;
 
-    const ROWS: ItemKind = ItemKind::Activity;
-    const COMPARED: Compared = Compared::Always;
+    const ITEM_KIND: ItemKind = ItemKind::Activity;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::Always;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.activities
     }
 
@@ -332,7 +332,7 @@ impl Kind for Activities {
         &mut self.table
     }
 
-    fn key(scheduled: &EventId) -> Bytes {
+    fn encode_key(scheduled: &EventId) -> Bytes {
         encoding::event_key(*scheduled)
     }
 
@@ -375,7 +375,7 @@ impl Kind for Activities {
     }
 
     fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Activity), MalformedRun> {
-        let scheduled = encoding::event_of(key)?;
+        let scheduled = encoding::event_from_key(key)?;
         let activity = wire::Activity::decode(value).map_err(|_| MalformedRun("activity"))?;
         let mut item = Activity {
             version: FailoverVersion(activity.version),
@@ -394,7 +394,7 @@ impl Kind for Activities {
             heartbeat: activity
                 .heartbeat
                 .map(|heartbeat| Heartbeat { time: Timestamp(heartbeat.time), details: heartbeat.details }),
-            cancel_requested: encoding::event(activity.cancel_requested),
+            cancel_requested: encoding::optional_event(activity.cancel_requested),
             last_failure: activity.last_failure.map(Arc::new),
             last_worker_identity: activity.last_worker_identity,
             last_started_time: activity.last_started_time.map(Timestamp),
@@ -407,7 +407,7 @@ impl Kind for Activities {
                 changes: task.changes,
                 key: encoding::key_from_wire(task.key.unwrap_or_default()),
             }),
-            changed_at: encoding::event(activity.told_event)
+            changed_at: encoding::optional_event(activity.told_event)
                 .map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(activity.told_version) }),
             control: Control::default(),
             is_closing: false,
@@ -423,19 +423,19 @@ impl Kind for Activities {
         self.table.restore(scheduled, activity);
     }
 
-    fn set_over(&mut self, event: &Attributes, is_over: bool) {
+    fn set_end_buffered(&mut self, event: &Attributes, is_closing: bool) {
         let activity = event::closes_activity(event).and_then(|scheduled| self.table.get_mut(&scheduled));
         if let Some(activity) = activity {
-            activity.is_closing = is_over;
+            activity.is_closing = is_closing;
         }
     }
 
     /// The started event is written together with the closing event.
-    fn events_to_come(&self) -> usize {
+    fn max_future_events(&self) -> usize {
         2 * self.table.len()
     }
 
-    fn abandon(&mut self) {
+    fn on_run_closed(&mut self) {
         let all: Vec<_> = self.table.keys().map(|scheduled| scheduled.0).collect();
         for scheduled in all {
             self.apply_closed(scheduled).expect("a key of the table");
@@ -454,14 +454,14 @@ impl Item<EventId> for Activity {
             .time(self.first_scheduled_time)
             .time(self.scheduled_time)
             .number(i64::from(self.attempt))
-            .maybe(self.started.as_ref(), |digest, start| digest.time(start.time).number(start.version.0))
-            .maybe(self.heartbeat.as_ref(), |digest, heartbeat| {
-                digest.time(heartbeat.time).maybe(heartbeat.details.as_ref(), Digest::message)
+            .optional(self.started.as_ref(), |digest, start| digest.time(start.time).number(start.version.0))
+            .optional(self.heartbeat.as_ref(), |digest, heartbeat| {
+                digest.time(heartbeat.time).optional(heartbeat.details.as_ref(), Digest::message)
             })
-            .maybe(self.cancel_requested, Digest::event)
-            .maybe(self.last_failure.as_deref(), Digest::message)
+            .optional(self.cancel_requested, Digest::event)
+            .optional(self.last_failure.as_deref(), Digest::message)
             .text(&self.last_worker_identity)
-            .maybe(self.last_attempt_complete_time, Digest::time);
+            .optional(self.last_attempt_complete_time, Digest::time);
         // Earlier releases do not support operator changes. Without any, the digest must equal theirs.
         match self.control_to_wire() {
             Some(control) => digest.message(&control).finish(),
@@ -480,18 +480,18 @@ impl Item<EventId> for Activity {
         Some(self.version)
     }
 
-    fn weight(&self, _: &EventId) -> usize {
+    fn estimated_size(&self, _: &EventId) -> usize {
         let attributes = &self.attributes;
         let details = self.heartbeat.as_ref().and_then(|heartbeat| heartbeat.details.as_ref());
-        let payloads = weight::count(attributes.input.as_ref()) + weight::count(details);
-        let payloads = payloads + weight::count_headers(attributes.header.as_ref());
+        let payloads = size::count_payloads(attributes.input.as_ref()) + size::count_payloads(details);
+        let payloads = payloads + size::count_headers(attributes.header.as_ref());
         let texts = attributes.encoded_len() + details.map_or(0, Message::encoded_len) + attributes.activity_id.len();
         let start = self.started.as_ref().map_or(0, |start| start.request_id.len() + start.identity.len());
         // A failure consists of many small parts.
         let failure =
             self.last_failure.as_deref().map_or(0, |failure| size_of::<Failure>() + 2 * failure.encoded_len());
-        let fixed = size_of::<ActivityTaskScheduledEventAttributes>() + NAME;
-        fixed + texts + start + self.last_worker_identity.len() + failure + payloads * weight::PAYLOAD
+        let fixed = size_of::<ActivityTaskScheduledEventAttributes>() + NAME_INDEX_OVERHEAD;
+        fixed + texts + start + self.last_worker_identity.len() + failure + payloads * size::PAYLOAD_OVERHEAD
     }
 }
 

@@ -16,8 +16,8 @@ impl Activity {
     /// The schedule-to-close deadline, if any.
     #[must_use]
     pub fn expiration(&self) -> Option<Timestamp> {
-        let whole = crate::time::duration(self.attributes.schedule_to_close_timeout.as_ref());
-        (whole > Duration::ZERO).then(|| self.first_scheduled_time + whole)
+        let timeout = crate::time::duration(self.attributes.schedule_to_close_timeout.as_ref());
+        (timeout > Duration::ZERO).then(|| self.first_scheduled_time + timeout)
     }
 
     /// The name of the activity's task queue.
@@ -66,11 +66,11 @@ impl Transition<'_> {
                 activity.scheduled_time = now + delay;
             }
             activity.started = None;
-            activity.last_failure = Some(Arc::new(failure::truncated(failure, KEPT_FAILURE)));
+            activity.last_failure = Some(Arc::new(failure::truncated(failure, MAX_RETAINED_FAILURE_SIZE)));
             activity.last_attempt_complete_time = Some(now);
             activity.end_reset();
         });
-        self.follow_rules(scheduled);
+        self.apply_rules(scheduled);
     }
 
     /// Change an activity without an event; the change is replicated by SyncActivity. A heartbeat counts as a change,
@@ -93,4 +93,4 @@ impl Transition<'_> {
 }
 
 /// Maximum size in bytes of the failure that is kept for the next attempt.
-const KEPT_FAILURE: usize = 4096;
+const MAX_RETAINED_FAILURE_SIZE: usize = 4096;

@@ -34,8 +34,8 @@ impl Transition<'_> {
                 ..ActivityTaskStartedEventAttributes::default()
             };
             let attributes = Attributes::ActivityTaskStartedEventAttributes(attributes);
-            self.receive_at(time, attributes, EventMeta::default());
+            self.record_or_buffer_at(time, attributes, EventMeta::default());
         }
-        self.receive(closing, EventMeta::default());
+        self.record_or_buffer(closing, EventMeta::default());
     }
 }

@@ -23,18 +23,18 @@ use crate::{
 
 /// How an activity restarts after a reset or an unpause.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::workflow) struct Anew {
+pub(in crate::workflow) struct RestartOptions {
     /// Delay before the next attempt may start.
     pub(in crate::workflow) delay: Duration,
     /// Whether to clear the heartbeat details of earlier attempts.
-    pub(in crate::workflow) forgets_progress: bool,
+    pub(in crate::workflow) resets_heartbeat: bool,
 }
 
 impl Activity {
     /// The number of the current attempt as callers see it. Task tokens carry a different number, which never repeats.
     #[must_use]
     pub fn attempt_number(&self) -> i32 {
-        self.attempt - self.control.passed
+        self.attempt - self.control.attempt_offset
     }
 
     /// Whether a worker may start an attempt.
@@ -47,8 +47,8 @@ impl Activity {
     /// The original attributes of the scheduled event.
     pub(in crate::workflow) fn as_scheduled(&self) -> ActivityTaskScheduledEventAttributes {
         let mut attributes = self.attributes.as_ref().clone();
-        if let Some(given) = &self.control.given {
-            set_options(&mut attributes, given);
+        if let Some(original) = &self.control.original_options {
+            set_options(&mut attributes, original);
         }
         attributes
     }
@@ -56,8 +56,8 @@ impl Activity {
     /// Replace the activity's options. `None` restores those of the scheduled event.
     fn change_options(&mut self, options: Option<&ActivityOptions>) {
         let scheduled = self.as_scheduled();
-        let given = options_of(&scheduled);
-        self.control.given = options.filter(|options| **options != given).map(|_| Box::new(given));
+        let original = options_of(&scheduled);
+        self.control.original_options = options.filter(|options| **options != original).map(|_| Box::new(original));
         let mut attributes = scheduled;
         if let Some(options) = options {
             set_options(&mut attributes, options);
@@ -71,13 +71,13 @@ impl Activity {
         (control.changes > 0).then(|| wire::ActivityControl {
             changes: control.changes,
             pause: control.pause.as_deref().map(Pause::to_wire),
-            passed: control.passed,
-            reset: control.reset.map(|Reset { is_told, forgets_progress, is_deferred }| wire::ActivityReset {
-                is_told,
-                forgets_progress,
+            passed: control.attempt_offset,
+            reset: control.reset.map(|Reset { notifies_worker, resets_heartbeat, is_deferred }| wire::ActivityReset {
+                is_told: notifies_worker,
+                forgets_progress: resets_heartbeat,
                 is_deferred,
             }),
-            options: control.given.as_ref().map(|_| options_of(&self.attributes)),
+            options: control.original_options.as_ref().map(|_| options_of(&self.attributes)),
         })
     }
 
@@ -89,29 +89,33 @@ impl Activity {
         self.change_options(control.options.as_ref());
         self.control.changes = control.changes;
         self.control.pause = control.pause.map(|pause| Box::new(Pause::from_wire(pause)));
-        self.control.passed = control.passed;
-        self.control.reset = control.reset.map(|wire::ActivityReset { is_told, forgets_progress, is_deferred }| {
-            Reset { is_told, forgets_progress, is_deferred }
-        });
+        self.control.attempt_offset = control.passed;
+        self.control.reset =
+            control.reset.map(
+                |wire::ActivityReset { is_told: notifies_worker, forgets_progress: resets_heartbeat, is_deferred }| {
+                    Reset { notifies_worker, resets_heartbeat, is_deferred }
+                },
+            );
     }
 
     /// Reset the attempt count. The running attempt, or else the next one, becomes the first.
-    fn begin_anew(&mut self, now: Timestamp, is_told: bool, anew: Anew) {
+    fn reset_attempts(&mut self, now: Timestamp, notifies_worker: bool, restart: RestartOptions) {
         if self.started.is_some() {
-            self.control.reset = Some(Reset { is_told, forgets_progress: anew.forgets_progress, is_deferred: false });
+            self.control.reset =
+                Some(Reset { notifies_worker, resets_heartbeat: restart.resets_heartbeat, is_deferred: false });
         } else {
             self.attempt = self.attempt.saturating_add(1);
-            self.make_ready(now, anew);
+            self.make_ready(now, restart);
         }
-        self.control.passed = self.attempt - 1;
+        self.control.attempt_offset = self.attempt - 1;
     }
 
     /// Skip the remaining backoff of the next attempt. A paused activity keeps waiting.
-    fn make_ready(&mut self, now: Timestamp, anew: Anew) {
-        self.heartbeat = self.heartbeat.take().filter(|_| !anew.forgets_progress);
+    fn make_ready(&mut self, now: Timestamp, restart: RestartOptions) {
+        self.heartbeat = self.heartbeat.take().filter(|_| !restart.resets_heartbeat);
         if self.control.pause.is_none() {
             self.last_failure = None;
-            self.scheduled_time = self.first_scheduled_time.max(now + anew.delay);
+            self.scheduled_time = self.first_scheduled_time.max(now + restart.delay);
         }
     }
 
@@ -120,9 +124,9 @@ impl Activity {
         let Some(reset) = self.control.reset.take() else { return };
         self.control.changes += 1;
         if reset.is_deferred {
-            (self.control.passed, self.last_failure) = (self.attempt - 1, None);
+            (self.control.attempt_offset, self.last_failure) = (self.attempt - 1, None);
         }
-        self.heartbeat = self.heartbeat.take().filter(|_| !reset.forgets_progress);
+        self.heartbeat = self.heartbeat.take().filter(|_| !reset.resets_heartbeat);
     }
 }
 
@@ -133,14 +137,19 @@ impl Transition<'_> {
     }
 
     /// Unpause the activity. With `resets_attempts`, the attempt count is reset too.
-    pub(in crate::workflow) fn unpause_activity(&mut self, scheduled: EventId, is_anew: bool, anew: Anew) {
+    pub(in crate::workflow) fn unpause_activity(
+        &mut self,
+        scheduled: EventId,
+        resets_attempts: bool,
+        restart: RestartOptions,
+    ) {
         let now = self.now;
         self.control_activity(scheduled, |activity| {
             activity.control.pause = None;
-            if is_anew {
-                activity.begin_anew(now, false, anew);
+            if resets_attempts {
+                activity.reset_attempts(now, false, restart);
             } else if activity.started.is_none() {
-                activity.make_ready(now, anew);
+                activity.make_ready(now, restart);
             }
         });
     }
@@ -150,22 +159,22 @@ impl Transition<'_> {
         &mut self,
         scheduled: EventId,
         keeps_paused: bool,
-        restores: bool,
-        anew: Anew,
+        restores_options: bool,
+        restart: RestartOptions,
     ) {
         let (now, is_standalone) = (self.now, self.run.state.is_activity());
         self.control_activity(scheduled, |activity| {
-            if restores {
+            if restores_options {
                 activity.change_options(None);
             }
             if !keeps_paused {
                 activity.control.pause = None;
             }
             if is_standalone && activity.started.is_some() {
-                let forgets_progress = anew.forgets_progress;
-                activity.control.reset = Some(Reset { is_told: true, forgets_progress, is_deferred: true });
+                let resets_heartbeat = restart.resets_heartbeat;
+                activity.control.reset = Some(Reset { notifies_worker: true, resets_heartbeat, is_deferred: true });
             } else {
-                activity.begin_anew(now, true, anew);
+                activity.reset_attempts(now, true, restart);
             }
         });
     }

@@ -14,11 +14,11 @@ pub struct Control {
     /// Set while no attempt may start.
     pub pause: Option<Box<Pause>>,
     /// Attempts made before the last reset, which do not count.
-    pub passed: i32,
+    pub attempt_offset: i32,
     /// Set when the activity was reset while an attempt was running.
     pub reset: Option<Reset>,
     /// The options of the scheduled event, if they have been updated since.
-    pub given: Option<Box<ActivityOptions>>,
+    pub original_options: Option<Box<ActivityOptions>>,
 }
 
 /// Details of the pause of an activity or a run.
@@ -66,9 +66,9 @@ impl Pause {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Reset {
     /// Whether heartbeat responses report the reset to the worker.
-    pub is_told: bool,
+    pub notifies_worker: bool,
     /// Whether its heartbeat details are cleared for the next attempt.
-    pub forgets_progress: bool,
+    pub resets_heartbeat: bool,
     /// Whether the running attempt keeps its number and the next one is the first, as in a standalone activity.
     /// Otherwise the running attempt counts as the first.
     pub is_deferred: bool,

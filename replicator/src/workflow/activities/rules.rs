@@ -19,9 +19,9 @@ use crate::{
 impl Transition<'_> {
     /// Pause an activity that is waiting for its next attempt if a rule matches. Returns whether one does. While a peer
     /// does not support activity pauses, the activity only stays in its queue.
-    pub(in crate::workflow) fn follow_rules(&mut self, scheduled: EventId) -> bool {
+    pub(in crate::workflow) fn apply_rules(&mut self, scheduled: EventId) -> bool {
         let Some(pause) = self.pause_by_rule(scheduled) else { return false };
-        if self.lacks(Feature::ActivityControl).is_none() {
+        if self.cluster_lacking(Feature::ActivityControl).is_none() {
             self.pause_activity(scheduled, pause);
         }
         true
@@ -63,7 +63,7 @@ fn holds(test: &Test, state: &MutableState, activity: &Activity) -> bool {
         Fact::Unspecified => test.relation == 0,
         Fact::WorkflowId => text(state.run.workflow.workflow.as_str()),
         Fact::WorkflowType => text(state.execution.start.workflow_type()),
-        Fact::StartTime => number(state.began().0),
+        Fact::StartTime => number(state.start_time().0),
         Fact::ExecutionStatus => number(i32::from(state.status()).into()),
         Fact::ActivityId => text(&activity.attributes.activity_id),
         Fact::ActivityType => text(activity.attributes.activity_type.as_ref().map_or("", |kind| &kind.name)),

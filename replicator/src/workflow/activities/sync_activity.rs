@@ -34,7 +34,7 @@ pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, change
     // request supersedes it.
     let follows = |request| known.changed_at.is_some_and(|at| at.event_id < request) && request <= changed_at.event_id;
     let prevails = known.version <= theirs.version && known.cancel_requested.is_some_and(follows);
-    if theirs.age(known).is_lt() && !prevails || theirs.matches(known) {
+    if theirs.compare_to(known).is_lt() && !prevails || theirs.matches(known) {
         return false;
     }
     let activity = state.activities.table.get_mut(&scheduled).expect("the activity was found above");
@@ -136,7 +136,7 @@ impl Attempt {
 
     /// Compare with the local state; `Greater` means newer. The order is by version, then number of operator changes,
     /// then attempt, then whether it has started, then heartbeat time.
-    fn age(&self, known: &Activity) -> Ordering {
+    fn compare_to(&self, known: &Activity) -> Ordering {
         let heartbeat = |heartbeat: &Option<Heartbeat>| heartbeat.as_ref().map(|heartbeat| heartbeat.time);
         let theirs =
             (self.version, self.control.changes, self.attempt, self.started.is_some(), heartbeat(&self.heartbeat));
@@ -146,7 +146,7 @@ impl Attempt {
 
     fn matches(&self, known: &Activity) -> bool {
         let start = |start: &Option<ActivityStart>| start.as_ref().map(|start| (start.time, start.version));
-        self.age(known).is_eq()
+        self.compare_to(known).is_eq()
             && self.scheduled_time == known.scheduled_time
             && start(&self.started) == start(&known.started)
             && self.heartbeat == known.heartbeat

@@ -32,7 +32,7 @@ struct Field {
     values: u64,
     /// Whether the field is a wildcard. Day of month and day of week must both match if either is a wildcard; otherwise
     /// one is enough.
-    is_star: bool,
+    is_wildcard: bool,
 }
 
 impl Cron {
@@ -42,14 +42,14 @@ impl Cron {
     ///
     /// The message that Temporal's server returns for the invalid schedule.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let cron = Self::read(text).ok_or("invalid CronSchedule.")?;
+        let cron = Self::parse_rule_and_zone(text).ok_or("invalid CronSchedule.")?;
         match cron.next(Timestamp::ZERO) {
             Some(_) => Ok(cron),
             None => Err("invalid CronSchedule, no time can be found to satisfy the schedule"),
         }
     }
 
-    fn read(text: &str) -> Option<Self> {
+    fn parse_rule_and_zone(text: &str) -> Option<Self> {
         let named = text.strip_prefix("CRON_TZ=").or_else(|| text.strip_prefix("TZ="));
         let (zone, text) = match named {
             Some(named) => {
@@ -59,14 +59,14 @@ impl Cron {
             None => (TimeZone::UTC, text),
         };
         let rule = match text {
-            "@yearly" | "@annually" => calendar("0 0 1 1 *"),
-            "@monthly" => calendar("0 0 1 * *"),
-            "@weekly" => calendar("0 0 * * 0"),
-            "@daily" | "@midnight" => calendar("0 0 * * *"),
-            "@hourly" => calendar("0 * * * *"),
+            "@yearly" | "@annually" => parse_calendar("0 0 1 1 *"),
+            "@monthly" => parse_calendar("0 0 1 * *"),
+            "@weekly" => parse_calendar("0 0 * * 0"),
+            "@daily" | "@midnight" => parse_calendar("0 0 * * *"),
+            "@hourly" => parse_calendar("0 * * * *"),
             _ => match text.strip_prefix("@every ") {
                 Some(span) => Some(Rule::Every(parse_duration(span, false)?.as_secs().max(1))),
-                None => calendar(text),
+                None => parse_calendar(text),
             },
         };
         Some(Self { zone, rule: rule? })
@@ -97,11 +97,11 @@ impl Cron {
             Rule::Calendar { minutes, .. } if minutes.values == 0 => return None,
             Rule::Calendar { minutes, hours, days, months, weekdays } => {
                 let mut second = whole + 1;
-                let last_year = self.local(second)?.year() + YEARS;
+                let last_year = self.local(second)?.year() + MAX_SEARCH_YEARS;
                 loop {
                     let time = self.local(second)?;
                     let is_day = match (days.has(time.day()), weekdays.has(time.weekday().to_sunday_zero_offset())) {
-                        (day, weekday) if days.is_star || weekdays.is_star => day && weekday,
+                        (day, weekday) if days.is_wildcard || weekdays.is_wildcard => day && weekday,
                         (day, weekday) => day || weekday,
                     };
                     let into_hour = i64::from(time.minute()) * 60 + i64::from(time.second());
@@ -142,9 +142,9 @@ impl Field {
     }
 }
 
-fn calendar(text: &str) -> Option<Rule> {
+fn parse_calendar(text: &str) -> Option<Rule> {
     let mut fields = text.split_whitespace();
-    let mut next = |values, names| field(fields.next()?, values, names);
+    let mut next = |values, names| parse_field(fields.next()?, values, names);
     let rule = Rule::Calendar {
         minutes: next(0..=59, &[])?,
         hours: next(0..=23, &[])?,
@@ -156,7 +156,7 @@ fn calendar(text: &str) -> Option<Rule> {
 }
 
 /// Parse a list of ranges. `names` are aliases for the values, starting at the lowest.
-fn field(text: &str, values: RangeInclusive<u32>, names: &[&str]) -> Option<Field> {
+fn parse_field(text: &str, values: RangeInclusive<u32>, names: &[&str]) -> Option<Field> {
     let mut field = Field::default();
     for range in text.split(',').filter(|range| !range.is_empty()) {
         let (span, step) = range.split_once('/').map_or((range, None), |(span, step)| (span, Some(step)));
@@ -168,7 +168,7 @@ fn field(text: &str, values: RangeInclusive<u32>, names: &[&str]) -> Option<Fiel
         let (first, last) = match span.split_once('-') {
             Some((first, last)) => (value(first)?, value(last)?),
             None if matches!(span, "*" | "?") => {
-                field.is_star |= step == 1;
+                field.is_wildcard |= step == 1;
                 (*values.start(), *values.end())
             }
             // With a step, a single value starts an open-ended range.
@@ -189,7 +189,7 @@ fn number(text: &str) -> Option<u32> {
 /// One second, in nanoseconds.
 const SECOND: i64 = 1_000_000_000;
 /// How many years ahead to search for a scheduled time.
-const YEARS: i16 = 5;
+const MAX_SEARCH_YEARS: i16 = 5;
 const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
@@ -213,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn days_of_months_and_weeks_add_up_unless_one_is_a_star() {
+    fn either_day_field_matches_unless_one_is_a_wildcard() {
         check("0 0 13 * 5", "2026-11-10T00:00:00", "2026-11-13T00:00:00 2026-11-20T00:00:00");
         check("0 0 13 * *", "2026-11-10T00:00:00", "2026-11-13T00:00:00 2026-12-13T00:00:00");
         check("0 0 */2 * 5", "2026-11-10T00:00:00", "2026-11-11T00:00:00 2026-11-13T00:00:00");
     }
 
     #[test]
-    fn clocks_that_are_set() {
+    fn daylight_saving_time_changes() {
         // In this zone, 02:30 does not exist on 8 March, and 01:30 occurs twice on 1 November.
         check("CRON_TZ=America/New_York 30 2 * * *", "2026-03-07T12:00:00", "2026-03-09T06:30:00");
         check(
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn schedules_that_make_no_sense() {
+    fn invalid_schedules_are_refused() {
         for text in [
             "",
             " ",
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_whole_seconds_and_what_was_missed_is_left_out() {
+    fn delays_are_whole_seconds_and_missed_times_are_skipped() {
         let wait = |text: &str, last, now| {
             Cron::parse(text)
                 .unwrap()

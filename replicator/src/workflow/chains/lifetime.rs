@@ -7,15 +7,17 @@ use crate::{time::Timestamp, workflow::MutableState};
 impl MutableState {
     /// When the run was started, or created by a reset.
     #[must_use]
-    pub fn began(&self) -> Timestamp {
-        self.lineage.begin(self.run.run).map_or(self.execution.start.time, |reset| reset.time)
+    pub fn start_time(&self) -> Timestamp {
+        self.lineage.reset_that_created(self.run.run).map_or(self.execution.start.time, |reset| reset.time)
     }
 
     /// When the run's first workflow task is or was due.
     #[must_use]
     pub fn execution_time(&self) -> Timestamp {
         // The base run's first workflow task backoff does not apply to a reset run.
-        self.lineage.begin(self.run.run).map_or_else(|| self.execution.start.execution_time(), |reset| reset.time)
+        self.lineage
+            .reset_that_created(self.run.run)
+            .map_or_else(|| self.execution.start.execution_time(), |reset| reset.time)
     }
 
     /// When the run times out, if it has a run timeout.
@@ -29,7 +31,7 @@ impl MutableState {
     #[must_use]
     pub fn execution_expiration(&self) -> Option<Timestamp> {
         let expiration = self.execution.start.execution_expiration()?;
-        let reset = self.lineage.begin(self.run.run);
+        let reset = self.lineage.reset_that_created(self.run.run);
         Some(reset.map_or(expiration, |reset| reset.time + self.execution.start.execution_timeout()))
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     ids::{EventId, RunId, TaskId},
     time::Timestamp,
     version::FailoverVersion,
-    workflow::{MutableState, state::event_context::At},
+    workflow::{MutableState, state::event_context::EventContext},
 };
 
 /// The resets on a run's current branch, oldest first. Empty for a run that was not created by a reset.
@@ -34,7 +34,7 @@ pub struct Reset {
     /// Version of the event.
     pub version: FailoverVersion,
     /// Task id of the event. Orders runs of the same version by creation.
-    pub clock: TaskId,
+    pub task_id: TaskId,
     /// The run that wrote the events between the previous reset and this one. The run that was reset may merely share
     /// them.
     pub base: RunId,
@@ -44,21 +44,24 @@ pub struct Reset {
 
 impl Reset {
     /// The reset that an event records, if any.
-    pub(in crate::workflow) fn recorded_by(at: At, attributes: &WorkflowTaskFailedEventAttributes) -> Option<Self> {
+    pub(in crate::workflow) fn from_event(
+        at: EventContext,
+        attributes: &WorkflowTaskFailedEventAttributes,
+    ) -> Option<Self> {
         let is_reset = attributes.cause() == WorkflowTaskFailedCause::ResetWorkflow;
         let [base, run] = [&attributes.base_run_id, &attributes.new_run_id].map(|id| RunId::parse(id).ok());
         let (base, run) = (base.filter(|_| is_reset)?, run?);
-        Some(Self { event: at.event, time: at.time, version: at.version, clock: TaskId(0), base, run })
+        Some(Self { event: at.event, time: at.time, version: at.version, task_id: TaskId(0), base, run })
     }
 }
 
 impl MutableState {
     /// Version and task id of the event that created the run: its first event, or its reset.
     #[must_use]
-    pub fn began_under(&self) -> (FailoverVersion, TaskId) {
+    pub fn start_clock(&self) -> (FailoverVersion, TaskId) {
         let start = &self.execution.start;
-        let reset = self.lineage.begin(self.run.run);
-        reset.map_or((start.version, start.clock), |reset| (reset.version, reset.clock))
+        let reset = self.lineage.reset_that_created(self.run.run);
+        reset.map_or((start.version, start.task_id), |reset| (reset.version, reset.task_id))
     }
 }
 
@@ -77,13 +80,13 @@ impl Lineage {
 
     /// The reset that created `run`, if any.
     #[must_use]
-    pub fn begin(&self, run: RunId) -> Option<&Reset> {
+    pub fn reset_that_created(&self, run: RunId) -> Option<&Reset> {
         self.resets.iter().rfind(|reset| reset.run == run)
     }
 
     /// The run in which an event of `run` was first written.
     #[must_use]
-    pub fn writer(&self, run: RunId, event: EventId) -> RunId {
+    pub fn original_run(&self, run: RunId, event: EventId) -> RunId {
         let next = self.resets.iter().find(|reset| event < reset.event);
         next.map_or(run, |reset| reset.base)
     }
@@ -91,11 +94,11 @@ impl Lineage {
     /// Record the event if it is a reset. `start`: the first event of the history.
     pub(in crate::workflow) fn apply(&mut self, event: &HistoryEvent, start: &WorkflowExecutionStartedEventAttributes) {
         let Some(Attributes::WorkflowTaskFailedEventAttributes(failed)) = &event.attributes else { return };
-        let at = At::of(event, EventId(event.event_id));
-        if let Some(reset) = at.ok().and_then(|at| Reset::recorded_by(at, failed)) {
+        let at = EventContext::from_event(event, EventId(event.event_id));
+        if let Some(reset) = at.ok().and_then(|at| Reset::from_event(at, failed)) {
             let writer =
                 self.resets.last().map(|last| last.run).or(RunId::parse(&start.original_execution_run_id).ok());
-            self.resets.push(Reset { clock: TaskId(event.task_id), base: writer.unwrap_or(reset.base), ..reset });
+            self.resets.push(Reset { task_id: TaskId(event.task_id), base: writer.unwrap_or(reset.base), ..reset });
         }
     }
 }
@@ -105,22 +108,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_stretch_has_its_writer() {
+    fn each_event_range_maps_to_the_run_that_wrote_it() {
         let [first, second, third] = [1, 2, 3].map(|byte| RunId::from_bytes([byte; 16]));
         let reset = |event, base, run| Reset {
             event: EventId(event),
             time: Timestamp(event),
             version: FailoverVersion(1),
-            clock: TaskId(event),
+            task_id: TaskId(event),
             base,
             run,
         };
         let lineage = Lineage::new([reset(4, first, second), reset(9, second, third)].into());
         for (event, writer) in [(1, first), (3, first), (4, second), (8, second), (9, third), (20, third)] {
-            assert_eq!(lineage.writer(third, EventId(event)), writer, "event {event}");
+            assert_eq!(lineage.original_run(third, EventId(event)), writer, "event {event}");
         }
-        assert_eq!(lineage.begin(third).map(|reset| reset.event), Some(EventId(9)));
-        assert_eq!(Lineage::default().writer(first, EventId(7)), first);
-        assert_eq!(Lineage::default().begin(first), None);
+        assert_eq!(lineage.reset_that_created(third).map(|reset| reset.event), Some(EventId(9)));
+        assert_eq!(Lineage::default().original_run(first, EventId(7)), first);
+        assert_eq!(Lineage::default().reset_that_created(first), None);
     }
 }

@@ -20,8 +20,8 @@ use proto::temporal::api::{
 use crate::{
     divergence::Origin,
     history::{
-        HistoryBatch, Stretch,
-        event::{self, Attributes, HistoryEvent, TieNews, event_type},
+        EventRange, HistoryBatch,
+        event::{self, Attributes, ExternalEvent, HistoryEvent, event_type},
     },
     ids::{EventId, RunId, RunKey},
     io::Failure,
@@ -29,25 +29,25 @@ use crate::{
     workflow::{
         EventMeta,
         conflicts::{
-            reapplied::{Knowledge, again},
+            reapplied::{Provenance, reapplied_attributes},
             rebuild,
         },
-        external::ties::What,
+        external::pending::ExternalKind,
         identity::{RESETTER, SERVER},
         messages::updates_in_memory::UpdatesInMemory,
         request::{self, record_transient, start_pending, terminate},
-        state::weight::Stored,
+        state::size::RowSizes,
         transaction::draft::{Changes, Draft, Run, Transition},
     },
 };
 
 /// The parameters of a reset.
 #[derive(Clone, Copy, Debug)]
-pub struct Order<'a> {
+pub struct ResetParams<'a> {
     /// The run whose history is shared.
     pub base: RunId,
     /// The first event that is not shared: the event that finished the workflow task at the reset point.
-    pub finish: EventId,
+    pub finish_event: EventId,
     /// The reason for the reset.
     pub reason: &'a str,
     /// Deduplicates the reset: the same request id gets the same run. Empty for none.
@@ -56,21 +56,21 @@ pub struct Order<'a> {
 
 /// All stored events of a run's current branch, which a reset must read.
 #[must_use]
-pub fn stretch(run: &Run) -> Stretch {
+pub fn required_range(run: &Run) -> EventRange {
     let current = run.state.histories.current();
-    Stretch { branch: current.branch.clone(), first: EventId::FIRST, end: run.state.next_event_id() }
+    EventRange { branch: current.branch.clone(), first: EventId::FIRST, end: run.state.next_event_id() }
 }
 
-/// Reset a run whose [`stretch`] has been read: terminate the workflow's current run, and create a new run at the reset
+/// Reset a run whose [`required_range`] has been read: terminate the workflow's current run, and create a new run at the reset
 /// point. The caller reapplies inputs to the new run and schedules its next workflow task.
 ///
 /// # Errors
 ///
 /// The reason why the run cannot be reset. Nothing is changed in that case.
-pub fn reset(draft: &mut Draft<'_>, order: Order<'_>, id: RunId) -> Result<(), Failure> {
-    let last = order.finish.previous();
-    let base = &draft.runs[&order.base];
-    let batches = draft.read.get(&stretch(base)).map(Vec::as_slice).unwrap_or_default();
+pub fn reset(draft: &mut Draft<'_>, params: ResetParams<'_>, id: RunId) -> Result<(), Failure> {
+    let last = params.finish_event.previous();
+    let base = &draft.runs[&params.base];
+    let batches = draft.loaded_ranges.get(&required_range(base)).map(Vec::as_slice).unwrap_or_default();
     let version = base.state.histories.current().versions.version_of(last).unwrap_or_default();
     let item = VersionHistoryItem { event_id: last, version };
     let mut run = fork(&base.state, base.state.histories.current_index(), item, id, batches, draft.entropy)
@@ -78,18 +78,18 @@ pub fn reset(draft: &mut Draft<'_>, order: Order<'_>, id: RunId) -> Result<(), F
     if run.state.workflow_task.pending.is_none() {
         return Err(Failure::InvalidArgument(format!(
             "Can only reset workflow to event ID in range [WorkflowTaskScheduled +1, WorkflowTaskStarted + 1]: {}",
-            order.finish
+            params.finish_event
         )));
     }
     run.state.reapplied.carry_over(&base.state.reapplied, false);
-    run.state.reset_request_id = order.request_id.to_string();
-    run.changes.base = Some(Base { run: order.base, last: item, request_id: order.request_id.to_string() });
-    end_current(draft, order.reason);
+    run.state.reset_request_id = params.request_id.to_string();
+    run.changes.base = Some(Base { run: params.base, last: item, request_id: params.request_id.to_string() });
+    terminate_current(draft, params.reason);
     draft.runs.insert(id, Box::new(run));
-    draft.carry_over(*draft.current, id, false);
+    draft.carry_over_reapplied(*draft.current, id, false);
     *draft.current = Some(id);
-    note_reset(draft, order.base, id, false);
-    fail_workflow_task(&mut draft.transition(id).expect("it was just created"), order, version);
+    record_reset_run(draft, params.base, id, false);
+    fail_workflow_task(&mut draft.transition(id).expect("it was just created"), params, version);
     Ok(())
 }
 
@@ -120,29 +120,35 @@ pub fn fork(
     let request_id = base.execution.start.request_id.clone();
     let mut state = rebuild::replay(key, forked, request_id, shared).map_err(|error| format!("{error}"))?;
     state.local.history_size = shared.iter().map(HistoryBatch::size).sum();
-    state.local.contents.make(0, shared);
+    state.local.branch_checksums.recompute(0, shared);
     // Temporal's server counts the rebuild as one state transition.
     state.local.state_transitions = 1;
     // Inputs reapplied to the base run after the fork point, or on another branch, do not count: the new run may or may
     // not receive them.
     state.reapplied.carry_over(&base.reapplied, true);
-    let changes = Changes { created: true, changed: true, visibility: true, regenerate: true, ..Changes::default() };
+    let changes = Changes {
+        created: true,
+        changed: true,
+        visibility_changed: true,
+        regenerate_tasks: true,
+        ..Changes::default()
+    };
     Ok(Run {
         state,
         changes,
-        stored: Stored::default(),
+        row_sizes: RowSizes::default(),
         queries: BTreeMap::new(),
         updates: UpdatesInMemory::default(),
-        unwritten: Vec::new(),
+        speculative_tasks: Vec::new(),
     })
 }
 
 /// Record on the base run that a reset created run `id`. `passive`: the reset was replicated from a peer.
-pub fn note_reset(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: bool) {
+pub fn record_reset_run(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: bool) {
     if let Some(base) = draft.runs.get_mut(&base) {
         base.state.local.reset_run = Some(id);
         if !base.changes.is_touched() {
-            base.changes.uncounted = true;
+            base.changes.is_bookkeeping = true;
             base.changes.passive = passive;
         }
         base.changes.changed = true;
@@ -150,43 +156,44 @@ pub fn note_reset(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: bool) 
 }
 
 /// Reapply to the new run the signals and updates that the base run received after the reset point, and those of the
-/// runs that followed it. Covers both the events that were read and those that the draft wrote. `is_wanted` selects
+/// runs that followed it. Covers both the events that were read and those that the draft wrote. `should_reapply` selects
 /// among them.
-pub fn give_messages(
+pub fn reapply_events(
     draft: &mut Draft<'_>,
     id: RunId,
-    chain: &[(RunId, Stretch)],
+    chain: &[(RunId, EventRange)],
     finish: EventId,
-    is_wanted: impl Fn(&HistoryEvent) -> bool,
+    should_reapply: impl Fn(&HistoryEvent) -> bool,
 ) {
     let mut first = finish;
     let mut messages: Vec<(Origin, HistoryEvent)> = Vec::new();
     for (number, (run, stored)) in chain.iter().enumerate() {
         let run = draft.runs.get(run).expect("a chain is made of loaded runs");
-        let read = draft.read.get(stored).into_iter().flatten();
+        let read = draft.loaded_ranges.get(stored).into_iter().flatten();
         let batches = read.chain(&run.changes.batches).flat_map(|batch| batch.events());
         let events = batches.chain(&run.changes.events);
         // The new run inherits the base run's pending externals that were initiated before the reset point.
-        let goes_on = |event: &HistoryEvent| {
-            let of_tie = event.attributes.as_ref().and_then(event::of_tie);
-            number == 0 && of_tie.is_some_and(|(begun, _)| begun < finish)
+        let is_inherited = |event: &HistoryEvent| {
+            let external_event = event.attributes.as_ref().and_then(event::external_event);
+            number == 0 && external_event.is_some_and(|(initiated, _)| initiated < finish)
         };
-        let wanted = events.filter(|event| EventId(event.event_id) >= first && (is_wanted(event) || goes_on(event)));
-        messages.extend(wanted.map(|event| (run.state.origin(event), event.clone())));
+        let selected =
+            events.filter(|event| EventId(event.event_id) >= first && (should_reapply(event) || is_inherited(event)));
+        messages.extend(selected.map(|event| (run.state.origin(event), event.clone())));
         first = EventId::FIRST;
     }
     // A reset writes its own workflow task started event in place of whatever the base run had at that id.
-    let base = chain.first().and_then(|(_, stored)| draft.read.get(stored)).into_iter().flatten();
+    let base = chain.first().and_then(|(_, stored)| draft.loaded_ranges.get(stored)).into_iter().flatten();
     let shared = base.flat_map(|batch| batch.events()).take_while(|event| EventId(event.event_id) < finish);
-    let shared = shared.filter(|event| !event.attributes.as_ref().is_some_and(event::is_of_workflow_task));
+    let shared = shared.filter(|event| !event.attributes.as_ref().is_some_and(event::is_workflow_task_event));
     let shared: BTreeSet<EventId> = shared.map(|event| EventId(event.event_id)).collect();
     // An input of a losing branch or run appears twice: at its origin, and where it was reapplied.
     let mut seen = BTreeSet::new();
     for (origin, event) in messages.into_iter().filter(|(origin, _)| seen.insert(*origin)) {
-        match event.attributes.as_ref().and_then(event::of_tie) {
-            Some((begun, news)) => give_news(draft, id, begun, news, event),
+        match event.attributes.as_ref().and_then(event::external_event) {
+            Some((initiated, kind)) => reapply_external_event(draft, id, initiated, kind, event),
             None if is_shared(draft, id, &shared, origin) => {}
-            None => give_message(draft, id, origin, &event),
+            None => reapply_message(draft, id, origin, &event),
         }
     }
 }
@@ -195,61 +202,72 @@ pub fn give_messages(
 /// later run.
 fn is_shared(draft: &Draft<'_>, id: RunId, shared: &BTreeSet<EventId>, origin: Origin) -> bool {
     let state = &draft.runs[&id].state;
-    shared.contains(&origin.event) && state.is_own(origin)
-        || state.reapplied.table.get(&origin) == Some(&Knowledge::OnBranch)
+    shared.contains(&origin.event) && state.is_on_current_branch(origin)
+        || state.reapplied.table.get(&origin) == Some(&Provenance::OnBranch)
 }
 
 /// Reapply another workflow's response, or the close of a child, to the new run.
-fn give_news(draft: &mut Draft<'_>, id: RunId, begun: EventId, news: TieNews, event: HistoryEvent) {
+fn reapply_external_event(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    initiated: EventId,
+    kind: ExternalEvent,
+    event: HistoryEvent,
+) {
     let mut transition = draft.transition(id).expect("the reset created the run");
-    let Some(tie) = transition.run.state.ties.table.get(&begun) else { return };
-    let started = match &tie.what {
-        What::Child(child) => child.started,
+    let Some(external) = transition.run.state.pending_externals.table.get(&initiated) else { return };
+    let started = match &external.kind {
+        ExternalKind::Child(child) => child.started,
         _ => None,
     };
-    if let Some(mut attributes) = event.attributes.filter(|_| (news == TieNews::ChildClosed) == started.is_some()) {
+    if let Some(mut attributes) = event.attributes.filter(|_| (kind == ExternalEvent::ChildClosed) == started.is_some())
+    {
         // The child's started event may have a different id in the new run.
         event::set_child_started(&mut attributes, started.map_or(EventId::NONE, |(event, _)| event));
-        transition.receive(attributes, EventMeta::default());
+        transition.record_or_buffer(attributes, EventMeta::default());
     }
 }
 
-fn give_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &HistoryEvent) {
+fn reapply_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &HistoryEvent) {
     let Some(attributes) = event.attributes.clone() else { return };
-    if event::of_operation(&attributes).is_some() {
-        draft.transition(id).expect("the reset created the run").hear_again(event);
+    if event::operation_event(&attributes).is_some() {
+        draft.transition(id).expect("the reset created the run").reapply_operation_event(event);
         return;
     }
     let kind = event_type(&attributes).unwrap_or_default();
     let mut links = event.links.clone();
     // Another cluster may reapply the same input, so its origin must be recorded.
-    if draft.namespace.has_others_than(draft.topology.current()) && Origin::named_by(event).is_none() {
+    if draft.namespace.has_members_other_than(draft.topology.current()) && Origin::from_links(event).is_none() {
         links.push(origin.link(&draft.namespace.name, draft.key.workflow.as_str(), kind));
     }
     let meta = EventMeta { user_metadata: event.user_metadata.clone(), links };
     let mut transition = draft.transition(id).expect("the reset created the run");
     // The input may have been accepted before the reset point, or delivered to two runs of the chain.
-    let is_known = match &attributes {
+    let is_duplicate = match &attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
-            transition.signal_request_known(&signal.request_id)
+            transition.has_signal_request(&signal.request_id)
         }
         Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options) => {
             request::is_attached(&transition.run.state, &options.attached_request_id)
         }
-        attributes => event::brings_update(attributes).is_some_and(|id| transition.update_known(id)),
+        attributes => event::delivered_update_id(attributes).is_some_and(|id| transition.has_update(id)),
     };
-    if !is_known {
-        transition.receive(again(attributes), meta);
+    if !is_duplicate {
+        transition.record_or_buffer(reapplied_attributes(attributes), meta);
     }
 }
 
 /// Terminate the current run if it is running.
-fn end_current(draft: &mut Draft<'_>, reason: &str) {
+fn terminate_current(draft: &mut Draft<'_>, reason: &str) {
     let Some(current) = *draft.current else { return };
     let Some(mut transition) = draft.transition(current) else { return };
     if transition.run.state.execution.is_running() {
-        let order =
-            terminate::Order { reason: reason.into(), details: None, identity: RESETTER.into(), links: Vec::new() };
+        let order = terminate::Termination {
+            reason: reason.into(),
+            details: None,
+            identity: RESETTER.into(),
+            links: Vec::new(),
+        };
         terminate::terminate(&mut transition, order);
     }
 }
@@ -257,21 +275,21 @@ fn end_current(draft: &mut Draft<'_>, reason: &str) {
 /// Write the event that creates the new run: the workflow task at the reset point fails with the reset as its cause.
 fn fail_workflow_task(
     transition: &mut Transition<'_>,
-    order: Order<'_>,
+    params: ResetParams<'_>,
     fork_version: crate::version::FailoverVersion,
 ) {
     let is_started = |transition: &Transition<'_>| {
         transition.run.state.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some())
     };
     if !is_started(transition) {
-        start_pending(transition, NO_REQUEST, SERVER);
+        start_pending(transition, EMPTY_REQUEST_ID, SERVER);
     }
     let task =
         transition.run.state.workflow_task.pending.clone().expect("the reset checked that a workflow task is pending");
     record_transient(transition, &task);
     let started = task.started.map_or(EventId::NONE, |start| start.event);
     let failure = FailureMessage {
-        message: order.reason.into(),
+        message: params.reason.into(),
         failure_info: Some(FailureInfo::ResetWorkflowFailureInfo(ResetWorkflowFailureInfo::default())),
         ..FailureMessage::default()
     };
@@ -281,7 +299,7 @@ fn fail_workflow_task(
         cause: WorkflowTaskFailedCause::ResetWorkflow.into(),
         failure: Some(failure),
         identity: SERVER.into(),
-        base_run_id: order.base.to_string(),
+        base_run_id: params.base.to_string(),
         new_run_id: transition.run.state.run.run.to_string(),
         fork_event_version: fork_version.0,
         ..WorkflowTaskFailedEventAttributes::default()
@@ -290,4 +308,4 @@ fn fail_workflow_task(
 }
 
 /// Temporal's request id for a start without a request.
-const NO_REQUEST: &str = "emptyUuid";
+const EMPTY_REQUEST_ID: &str = "emptyUuid";

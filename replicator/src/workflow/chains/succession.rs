@@ -41,12 +41,12 @@ pub(in crate::workflow) fn retry(transition: &mut Transition<'_>, failure: &Fail
         now: transition.now,
         expiration: transition.run.state.execution_expiration(),
     };
-    let delay = match decide(&attempt) {
-        Decision::Again(delay) => delay,
-        Decision::Over(state) => return Err(state),
+    let delay = match decide_retry(&attempt) {
+        Decision::Retry(delay) => delay,
+        Decision::GiveUp(state) => return Err(state),
     };
     let attempt = attempt.number.saturating_add(1);
-    Ok(follow(transition, delay, |next| WorkflowExecutionStartedEventAttributes {
+    Ok(build_successor(transition, delay, |next| WorkflowExecutionStartedEventAttributes {
         initiator: ContinueAsNewInitiator::Retry.into(),
         continued_failure: Some(failure.clone()),
         attempt,
@@ -55,7 +55,7 @@ pub(in crate::workflow) fn retry(transition: &mut Transition<'_>, failure: &Fail
 }
 
 /// The next run of a cron workflow. `outcome` is this run's result or failure.
-pub(in crate::workflow) fn repeat(
+pub(in crate::workflow) fn next_cron_run(
     transition: &mut Transition<'_>,
     outcome: Result<Option<&Payloads>, &Failure>,
 ) -> Option<Successor> {
@@ -69,7 +69,7 @@ pub(in crate::workflow) fn repeat(
         Ok(result) => (result.cloned(), None),
         Err(failure) => (start.last_completion_result.clone(), Some(failure.clone())),
     };
-    Some(follow(transition, delay, |next| WorkflowExecutionStartedEventAttributes {
+    Some(build_successor(transition, delay, |next| WorkflowExecutionStartedEventAttributes {
         initiator: ContinueAsNewInitiator::CronSchedule.into(),
         last_completion_result,
         continued_failure,
@@ -83,22 +83,22 @@ pub(in crate::workflow) fn repeat(
 }
 
 /// A successor with this run's start attributes, whose first workflow task is delayed by `delay`.
-fn follow(
+fn build_successor(
     transition: &mut Transition<'_>,
     delay: Duration,
     change: impl FnOnce(WorkflowExecutionStartedEventAttributes) -> WorkflowExecutionStartedEventAttributes,
 ) -> Successor {
     let run = transition.entropy.run_id_at(transition.now);
-    let removed = transition.now + transition.namespace.retention;
-    let carried = carried_over(&transition.run.state, run, removed);
+    let removal_time = transition.now + transition.namespace.retention;
+    let inherited = inherited_attributes(&transition.run.state, run, removal_time);
     let started = change(WorkflowExecutionStartedEventAttributes {
-        continued_execution_run_id: carried.continued_execution_run_id,
-        original_execution_run_id: carried.original_execution_run_id,
-        first_execution_run_id: carried.first_execution_run_id,
-        priority: carried.priority,
+        continued_execution_run_id: inherited.continued_execution_run_id,
+        original_execution_run_id: inherited.original_execution_run_id,
+        first_execution_run_id: inherited.first_execution_run_id,
+        priority: inherited.priority,
         versioning_override: transition.run.state.versioning_override().cloned(),
-        completion_callbacks: carried.completion_callbacks,
-        prev_auto_reset_points: carried.prev_auto_reset_points,
+        completion_callbacks: inherited.completion_callbacks,
+        prev_auto_reset_points: inherited.prev_auto_reset_points,
         identity: String::new(),
         first_workflow_task_backoff: Some(proto_duration(delay)),
         ..transition.run.state.execution.start.attributes.clone()
@@ -107,18 +107,18 @@ fn follow(
 }
 
 /// The execution timeout ends retries, regardless of the retry policy.
-fn decide(attempt: &Attempt<'_>) -> Decision {
+fn decide_retry(attempt: &Attempt<'_>) -> Decision {
     match attempt.expiration {
-        Some(expiration) if attempt.now >= expiration => Decision::Over(RetryState::Timeout),
+        Some(expiration) if attempt.now >= expiration => Decision::GiveUp(RetryState::Timeout),
         _ => attempt.decide(),
     }
 }
 
-/// The start attributes that the next run of a chain inherits. `removed` is when the previous run will be removed.
-pub(in crate::workflow) fn carried_over(
+/// The start attributes that the next run of a chain inherits. `removal_time` is when the previous run will be removed.
+pub(in crate::workflow) fn inherited_attributes(
     state: &MutableState,
     run: RunId,
-    removed: Timestamp,
+    removal_time: Timestamp,
 ) -> WorkflowExecutionStartedEventAttributes {
     let before = &state.execution.start.attributes;
     WorkflowExecutionStartedEventAttributes {
@@ -140,7 +140,7 @@ pub(in crate::workflow) fn carried_over(
         } else {
             state.waiting_callbacks()
         },
-        prev_auto_reset_points: state.points_to_pass_on(removed),
+        prev_auto_reset_points: state.points_for_next_run(removal_time),
         ..WorkflowExecutionStartedEventAttributes::default()
     }
 }
@@ -149,7 +149,7 @@ pub(in crate::workflow) fn carried_over(
 ///
 /// The successor keeps the id of the request that started the chain: a caller that got no response retries the start,
 /// and by then the successor may be the current run.
-pub(in crate::workflow) fn begin(draft: &mut Draft<'_>, old: RunId, successor: Successor) {
+pub(in crate::workflow) fn start_successor(draft: &mut Draft<'_>, old: RunId, successor: Successor) {
     let request_id = draft.runs[&old].state.execution.start.request_id.clone();
     draft.create_run(successor.run, request_id, successor.started, EventMeta::default());
     draft.runs.get_mut(&old).expect("the run is loaded").changes.new_run = Some(successor.run);
@@ -163,4 +163,4 @@ pub(in crate::workflow) fn run_id(successor: Option<&Successor>) -> String {
 
 /// If a run continues as new sooner than this after its first workflow task was due, the next run is delayed by the
 /// remainder.
-pub(in crate::workflow) const SHORTEST_RUN: Duration = Duration::from_secs(1);
+pub(in crate::workflow) const MIN_CONTINUE_AS_NEW_INTERVAL: Duration = Duration::from_secs(1);

@@ -21,7 +21,7 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     version::Feature,
-    workflow::{EventMeta, api_values::execution, external::ties::What},
+    workflow::{EventMeta, api_values::execution, external::pending::ExternalKind},
 };
 
 impl Completion<'_, '_> {
@@ -36,8 +36,8 @@ impl Completion<'_, '_> {
         let Some(to) = &command.execution else {
             return Err(Refusal::new(BAD, format!("Execution is not set on {NAME}.")));
         };
-        let about = format!("Namespace={} RunId={} SignalName={}", command.namespace, to.run_id, command.signal_name);
-        check_target(BAD, NAME, to, &about)?;
+        let context = format!("Namespace={} RunId={} SignalName={}", command.namespace, to.run_id, command.signal_name);
+        check_target(BAD, NAME, to, &context)?;
         if command.signal_name.is_empty() {
             let detail = format!(
                 "SignalName is not set on {NAME}. WorkflowId={} Namespace={} RunId={}",
@@ -47,10 +47,10 @@ impl Completion<'_, '_> {
         }
         self.require(Feature::OtherWorkflows, BAD)?;
         let limits = self.transition.limits;
-        let what = "SignalExternalWorkflowExecutionCommandAttributes.Input";
-        check_size(BAD, what, command.input.as_ref(), limits.blob)?;
+        let kind = "SignalExternalWorkflowExecutionCommandAttributes.Input";
+        check_size(BAD, kind, command.input.as_ref(), limits.blob_size)?;
         self.check_pending(
-            |what| matches!(what, What::Signal(_)),
+            |kind| matches!(kind, ExternalKind::Signal(_)),
             limits.pending_signals,
             ("signals to external workflows", Cause::PendingSignalsLimitExceeded),
         )?;
@@ -78,11 +78,11 @@ impl Completion<'_, '_> {
         const BAD: Cause = Cause::BadRequestCancelExternalWorkflowExecutionAttributes;
         let target = self.target(BAD, &command.namespace)?;
         let to = execution(&command.workflow_id, &command.run_id);
-        let about = match to.workflow_id.as_str() {
+        let context = match to.workflow_id.as_str() {
             "" => format!("Namespace={} RunId={}", command.namespace, to.run_id),
             _ => format!("RunId={} Namespace={}", to.run_id, command.namespace),
         };
-        check_target(BAD, "RequestCancelExternalWorkflowExecutionCommand", &to, &about)?;
+        check_target(BAD, "RequestCancelExternalWorkflowExecutionCommand", &to, &context)?;
         if self.started_in_this_task(&command.workflow_id) {
             let detail = format!(
                 "Start and RequestCancel for child workflow is not allowed in same workflow task. WorkflowId={} RunId={} \
@@ -93,7 +93,7 @@ impl Completion<'_, '_> {
         }
         self.require(Feature::OtherWorkflows, BAD)?;
         self.check_pending(
-            |what| matches!(what, What::Cancel(_)),
+            |kind| matches!(kind, ExternalKind::Cancel(_)),
             self.transition.limits.pending_cancels,
             ("requests to cancel external workflows", Cause::PendingRequestCancelLimitExceeded),
         )?;
@@ -113,8 +113,8 @@ impl Completion<'_, '_> {
 
     /// Whether an earlier command of this completion starts a child with this workflow id.
     fn started_in_this_task(&self, workflow: &str) -> bool {
-        self.transition.run.state.ties.table.iter().any(|(_, tie)| match &tie.what {
-            What::Child(child) => {
+        self.transition.run.state.pending_externals.table.iter().any(|(_, external)| match &external.kind {
+            ExternalKind::Child(child) => {
                 let attributes = &child.attributes;
                 attributes.workflow_task_completed_event_id == self.event.0 && attributes.workflow_id == workflow
             }
@@ -123,14 +123,14 @@ impl Completion<'_, '_> {
     }
 }
 
-/// Validate the target's ids. `about` lists the other fields for the error message.
-fn check_target(cause: Cause, command: &str, to: &WorkflowExecution, about: &str) -> Result<(), Refusal> {
+/// Validate the target's ids. `context` lists the other fields for the error message.
+fn check_target(cause: Cause, command: &str, to: &WorkflowExecution, context: &str) -> Result<(), Refusal> {
     if to.workflow_id.is_empty() {
-        return Err(Refusal::new(cause, format!("WorkflowId is not set on {command}. {about}")));
+        return Err(Refusal::new(cause, format!("WorkflowId is not set on {command}. {context}")));
     }
     check_length(cause, (command, "WorkflowId"), &to.workflow_id)?;
     if !to.run_id.is_empty() && RunId::parse(&to.run_id).is_err() {
-        let detail = format!("Invalid RunId set on {command}. WorkflowId={} {about}", to.workflow_id);
+        let detail = format!("Invalid RunId set on {command}. WorkflowId={} {context}", to.workflow_id);
         return Err(Refusal::new(cause, detail));
     }
     Ok(())

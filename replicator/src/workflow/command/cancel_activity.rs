@@ -38,7 +38,7 @@ impl Completion<'_, '_> {
             );
             return Err(Refusal::new(BAD, detail));
         };
-        let is_over = activity.started.is_none() && !activity.is_closing;
+        let closes_immediately = activity.started.is_none() && !activity.is_closing;
         self.transition.adopt_activity(scheduled);
         let requested = ActivityTaskCancelRequestedEventAttributes {
             scheduled_event_id: scheduled.0,
@@ -46,7 +46,7 @@ impl Completion<'_, '_> {
         };
         let requested = Attributes::ActivityTaskCancelRequestedEventAttributes(requested);
         let requested = self.transition.record_with(requested, meta);
-        if is_over {
+        if closes_immediately {
             let canceled = ActivityTaskCanceledEventAttributes {
                 details: Some(json_string("ACTIVITY_ID_NOT_STARTED")),
                 latest_cancel_requested_event_id: requested.0,
@@ -54,8 +54,8 @@ impl Completion<'_, '_> {
                 identity: self.identity.into(),
                 ..ActivityTaskCanceledEventAttributes::default()
             };
-            self.transition.receive_after_commands(Attributes::ActivityTaskCanceledEventAttributes(canceled));
-            self.caused += 1;
+            self.transition.buffer_after_commands(Attributes::ActivityTaskCanceledEventAttributes(canceled));
+            self.own_buffered_events += 1;
         }
         Ok(())
     }

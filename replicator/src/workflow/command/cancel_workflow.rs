@@ -16,12 +16,12 @@ impl Completion<'_, '_> {
         command: &CancelWorkflowExecutionCommandAttributes,
         meta: EventMeta,
     ) -> Result<(), Refusal> {
-        self.require_nothing_unseen()?;
+        self.require_no_unhandled_events()?;
         check_size(
             BAD,
             "CancelWorkflowExecutionCommandAttributes.Details",
             command.details.as_ref(),
-            self.transition.limits.blob,
+            self.transition.limits.blob_size,
         )?;
         let attributes = WorkflowExecutionCanceledEventAttributes {
             details: command.details.clone(),

@@ -19,14 +19,14 @@ impl Completion<'_, '_> {
         command: &CompleteWorkflowExecutionCommandAttributes,
         meta: EventMeta,
     ) -> Result<(), Refusal> {
-        self.require_nothing_unseen()?;
+        self.require_no_unhandled_events()?;
         check_size(
             BAD,
             "CompleteWorkflowExecutionCommandAttributes.Result",
             command.result.as_ref(),
-            self.transition.limits.blob,
+            self.transition.limits.blob_size,
         )?;
-        self.successor = succession::repeat(self.transition, Ok(command.result.as_ref()));
+        self.successor = succession::next_cron_run(self.transition, Ok(command.result.as_ref()));
         let attributes = WorkflowExecutionCompletedEventAttributes {
             result: command.result.clone(),
             workflow_task_completed_event_id: self.event.0,

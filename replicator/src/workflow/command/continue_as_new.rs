@@ -35,14 +35,14 @@ impl Completion<'_, '_> {
         command: &ContinueAsNewWorkflowExecutionCommandAttributes,
         meta: EventMeta,
     ) -> Result<(), Refusal> {
-        self.require_nothing_unseen()?;
+        self.require_no_unhandled_events()?;
         check(command, &self.transition.run.state.execution.start, self.transition.limits)?;
         let given = command.search_attributes.as_ref();
         let search_attributes = check_search_attributes(BAD, self.transition.namespace, given)?.map(with_values);
         let run = self.transition.entropy.run_id_at(self.transition.now);
         let mut started =
             WorkflowExecutionStartedEventAttributes { search_attributes, ..self.next_start(command, run) };
-        self.transition.pass_version_on(&mut started, command);
+        self.transition.carry_over_versioning(&mut started, command);
         let attributes = WorkflowExecutionContinuedAsNewEventAttributes {
             new_execution_run_id: started.original_execution_run_id.clone(),
             workflow_type: started.workflow_type.clone(),
@@ -74,16 +74,16 @@ impl Completion<'_, '_> {
         run: RunId,
     ) -> WorkflowExecutionStartedEventAttributes {
         let state = &self.transition.run.state;
-        let before = &state.execution.start;
+        let previous = &state.execution.start;
         let queue = command.task_queue.as_ref().map_or("", |queue| &queue.name);
-        let or_before = |asked: Option<&prost_types::Duration>, before| match duration(asked) {
-            asked if asked.is_zero() => before,
-            asked => asked,
+        let or_previous = |requested: Option<&prost_types::Duration>, previous| match duration(requested) {
+            requested if requested.is_zero() => previous,
+            requested => requested,
         };
         let timeouts = Timeouts::effective(
-            duration(before.attributes.workflow_execution_timeout.as_ref()),
-            or_before(command.workflow_run_timeout.as_ref(), before.run_timeout()),
-            or_before(command.workflow_task_timeout.as_ref(), before.task_timeout()),
+            duration(previous.attributes.workflow_execution_timeout.as_ref()),
+            or_previous(command.workflow_run_timeout.as_ref(), previous.run_timeout()),
+            or_previous(command.workflow_task_timeout.as_ref(), previous.task_timeout()),
             self.transition.limits,
         );
         let mut retry_policy = command.retry_policy.clone();
@@ -95,16 +95,17 @@ impl Completion<'_, '_> {
             initiator => initiator,
         };
         // Throttle runs that do nothing but continue as new. This run's own start backoff does not count as run time.
-        let rest = succession::SHORTEST_RUN.saturating_sub(self.transition.now.since(state.execution_time()));
-        let backoff = duration(command.backoff_start_interval.as_ref()).max(rest);
+        let min_backoff =
+            succession::MIN_CONTINUE_AS_NEW_INTERVAL.saturating_sub(self.transition.now.since(state.execution_time()));
+        let backoff = duration(command.backoff_start_interval.as_ref()).max(min_backoff);
         let removed = self.transition.now + self.transition.namespace.retention;
         WorkflowExecutionStartedEventAttributes {
             workflow_type: command
                 .workflow_type
                 .clone()
                 .filter(|kind| !kind.name.is_empty())
-                .or_else(|| before.attributes.workflow_type.clone()),
-            task_queue: Some(normal_queue(if queue.is_empty() { before.task_queue() } else { queue })),
+                .or_else(|| previous.attributes.workflow_type.clone()),
+            task_queue: Some(normal_queue(if queue.is_empty() { previous.task_queue() } else { queue })),
             input: command.input.clone(),
             workflow_run_timeout: Some(proto_duration(timeouts.run)),
             workflow_task_timeout: Some(proto_duration(timeouts.task)),
@@ -118,19 +119,19 @@ impl Completion<'_, '_> {
             memo: command.memo.clone(),
             header: command.header.clone(),
             cron_schedule: command.cron_schedule.clone(),
-            ..succession::carried_over(state, run, removed)
+            ..succession::inherited_attributes(state, run, removed)
         }
     }
 }
 
 fn check(
     command: &ContinueAsNewWorkflowExecutionCommandAttributes,
-    before: &Start,
+    previous: &Start,
     limits: &RunLimits,
 ) -> Result<(), Refusal> {
     let refuse = |detail: String| Refusal::new(BAD, detail);
     let kind = command.workflow_type.as_ref().map(|kind| kind.name.as_str());
-    let kind = kind.filter(|name| !name.is_empty()).unwrap_or(before.workflow_type());
+    let kind = kind.filter(|name| !name.is_empty()).unwrap_or(previous.workflow_type());
     let queue = command.task_queue.as_ref().map_or("", |queue| &queue.name);
     check_length(BAD, ("ContinueAsNewWorkflowExecutionCommand", "WorkflowType"), kind)?;
     check_queue(queue).map_err(|problem| {
@@ -155,6 +156,6 @@ fn check(
     if let Some(policy) = &command.retry_policy {
         retry::check(policy).map_err(refuse)?;
     }
-    check_size(BAD, "ContinueAsNewWorkflowExecutionCommandAttributes.Input", command.input.as_ref(), limits.blob)?;
-    check_size(BAD, "ContinueAsNewWorkflowExecutionCommandAttributes.Memo", command.memo.as_ref(), limits.memo)
+    check_size(BAD, "ContinueAsNewWorkflowExecutionCommandAttributes.Input", command.input.as_ref(), limits.blob_size)?;
+    check_size(BAD, "ContinueAsNewWorkflowExecutionCommandAttributes.Memo", command.memo.as_ref(), limits.memo_size)
 }

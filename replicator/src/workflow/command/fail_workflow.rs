@@ -20,7 +20,7 @@ impl Completion<'_, '_> {
         command: &FailWorkflowExecutionCommandAttributes,
         meta: EventMeta,
     ) -> Result<(), Refusal> {
-        self.require_nothing_unseen()?;
+        self.require_no_unhandled_events()?;
         let Some(failure) = &command.failure else {
             return Err(Refusal::new(BAD, "Failure is not set on FailWorkflowExecutionCommand."));
         };
@@ -28,11 +28,11 @@ impl Completion<'_, '_> {
             BAD,
             "FailWorkflowExecutionCommandAttributes.Failure",
             command.failure.as_ref(),
-            self.transition.limits.blob,
+            self.transition.limits.blob_size,
         )?;
         let retried = succession::retry(self.transition, failure);
         let retry_state = retried.as_ref().map_or_else(|state| *state, |_| RetryState::InProgress);
-        self.successor = retried.ok().or_else(|| succession::repeat(self.transition, Err(failure)));
+        self.successor = retried.ok().or_else(|| succession::next_cron_run(self.transition, Err(failure)));
         let attributes = WorkflowExecutionFailedEventAttributes {
             failure: Some(failure.clone()),
             retry_state: retry_state.into(),

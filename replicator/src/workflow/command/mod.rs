@@ -31,7 +31,9 @@ use proto::temporal::api::{
     protocol::v1::Message,
 };
 
-use super::{EventMeta, chains::succession::Successor, external::ties::What, transaction::draft::Transition};
+use super::{
+    EventMeta, chains::succession::Successor, external::pending::ExternalKind, transaction::draft::Transition,
+};
 use crate::{
     ids::EventId,
     io::{Failure, Reply, RequestId},
@@ -49,7 +51,7 @@ pub(super) struct Completion<'s, 'd> {
     /// Identity of the worker.
     pub(super) identity: &'s str,
     /// Number of buffered events that commands of this completion caused.
-    pub(super) caused: usize,
+    pub(super) own_buffered_events: usize,
     /// The next run, if a command closed this one with a successor.
     pub(super) successor: Option<Successor>,
     /// The completion's update protocol messages that have not been processed yet.
@@ -190,7 +192,7 @@ impl<'d> Completion<'_, 'd> {
 
     /// Reject the command if a cluster of the namespace does not support `feature`.
     fn require(&self, feature: Feature, cause: Cause) -> Result<(), Refusal> {
-        match self.transition.lacks(feature) {
+        match self.transition.cluster_lacking(feature) {
             None => Ok(()),
             Some(cluster) => {
                 let detail = format!("cluster {cluster} of the namespace does not know {feature} yet: upgrade it");
@@ -206,12 +208,12 @@ impl<'d> Completion<'_, 'd> {
             return Ok(own);
         }
         let refuse = |detail: String| Err(Refusal::new(cause, detail));
-        if !self.transition.limits.other_namespaces {
+        if !self.transition.limits.cross_namespace_commands {
             let own = &own.name;
             return refuse(format!("cannot process cross namespace commands: source namespace {own}, target {name}"));
         }
-        let is_meant = |other: &&Namespace| other.name == name && other.state != NamespaceState::Deleted;
-        let Some(target) = self.transition.namespaces.values().find(is_meant) else {
+        let is_target = |other: &&Namespace| other.name == name && other.state != NamespaceState::Deleted;
+        let Some(target) = self.transition.namespaces.values().find(is_target) else {
             return refuse(format!("Namespace {name} is not found."));
         };
         // Each namespace must be able to reach the other, whichever cluster either one fails over to.
@@ -232,22 +234,28 @@ impl<'d> Completion<'_, 'd> {
 
     /// Reject the command if the pending externals of one kind have reached their limit. `of`: their name for the
     /// message, and the failure cause.
-    fn check_pending(&self, is_meant: fn(&What) -> bool, most: usize, of: (&str, Cause)) -> Result<(), Refusal> {
-        if most == 0 || self.transition.run.state.ties.table.len() < most {
+    fn check_pending(
+        &self,
+        matches_kind: fn(&ExternalKind) -> bool,
+        limit: usize,
+        of: (&str, Cause),
+    ) -> Result<(), Refusal> {
+        if limit == 0 || self.transition.run.state.pending_externals.table.len() < limit {
             return Ok(());
         }
-        let pending = self.transition.run.state.ties.count(is_meant);
-        if pending < most {
+        let pending = self.transition.run.state.pending_externals.count(matches_kind);
+        if pending < limit {
             return Ok(());
         }
-        let detail = format!("the number of pending {}, {pending}, has reached the per-workflow limit of {most}", of.0);
+        let detail =
+            format!("the number of pending {}, {pending}, has reached the per-workflow limit of {limit}", of.0);
         Err(Refusal::new(of.1, detail))
     }
 
     /// A closing command requires that the workflow has seen every event. It has not seen buffered events, unless
     /// earlier commands of the same completion caused them.
-    fn require_nothing_unseen(&self) -> Result<(), Refusal> {
-        if self.transition.run.state.local.buffered.len() == self.caused {
+    fn require_no_unhandled_events(&self) -> Result<(), Refusal> {
+        if self.transition.run.state.local.buffered.len() == self.own_buffered_events {
             Ok(())
         } else {
             Err(Refusal::new(Cause::UnhandledCommand, ""))
@@ -293,17 +301,19 @@ fn closes(kind: CommandType) -> bool {
 
 /// Reject a name that is too long. `command` and `field` are for the message.
 fn check_length(cause: Cause, (command, field): (&str, &str), name: &str) -> Result<(), Refusal> {
-    if name.len() <= LONGEST_NAME {
+    if name.len() <= MAX_NAME_LENGTH {
         return Ok(());
     }
-    let detail =
-        format!("{field} on {command} exceeds length limit. {field}={name} Length={} Limit={LONGEST_NAME}", name.len());
+    let detail = format!(
+        "{field} on {command} exceeds length limit. {field}={name} Length={} Limit={MAX_NAME_LENGTH}",
+        name.len()
+    );
     Err(Refusal::new(cause, detail))
 }
 
 /// Validate a task queue name, which may be empty.
 fn check_queue(name: &str) -> Result<(), &'static str> {
-    if name.len() > LONGEST_NAME {
+    if name.len() > MAX_NAME_LENGTH {
         Err("taskQueue length exceeds limit")
     } else if name.starts_with("/_sys/") {
         Err("task queue name cannot start with reserved prefix /_sys/")
@@ -320,33 +330,33 @@ fn check_search_attributes(
     given: Option<&SearchAttributes>,
 ) -> Result<Option<SearchAttributes>, Refusal> {
     let Some(given) = given else { return Ok(None) };
-    let names = Names::new(&namespace.carried.search_attribute_aliases);
+    let names = Names::new(&namespace.extra_config.search_attribute_aliases);
     search::check(&namespace.name, names, given).map(Some).map_err(|problem| bad_search_attributes(command, problem))
 }
 
 /// A run whose search attributes are too large is terminated.
 fn bad_search_attributes(command: Cause, problem: Problem) -> Refusal {
     match problem {
-        Problem::Wrong(text) => Refusal::new(Cause::BadSearchAttributes, text),
+        Problem::Invalid(text) => Refusal::new(Cause::BadSearchAttributes, text),
         Problem::TooLarge(text) => Refusal { terminates: true, ..Refusal::new(command, text) },
     }
 }
 
 /// Reject a message of more than `limit` bytes, and terminate the run.
-fn check_size(cause: Cause, what: &str, message: Option<&impl prost::Message>, most: usize) -> Result<(), Refusal> {
-    check_bytes(cause, what, message.map_or(0, prost::Message::encoded_len), most)
+fn check_size(cause: Cause, field: &str, message: Option<&impl prost::Message>, limit: usize) -> Result<(), Refusal> {
+    check_bytes(cause, field, message.map_or(0, prost::Message::encoded_len), limit)
 }
 
 /// Like `check_size`, for a size that is already known.
-fn check_bytes(cause: Cause, what: &str, bytes: usize, most: usize) -> Result<(), Refusal> {
-    if bytes <= most {
+fn check_bytes(cause: Cause, field: &str, bytes: usize, limit: usize) -> Result<(), Refusal> {
+    if bytes <= limit {
         return Ok(());
     }
-    Err(Refusal { terminates: true, ..Refusal::new(cause, format!("{what} exceeds size limit.")) })
+    Err(Refusal { terminates: true, ..Refusal::new(cause, format!("{field} exceeds size limit.")) })
 }
 
 /// Maximum length in bytes of an id, type or name.
-const LONGEST_NAME: usize = 1000;
+const MAX_NAME_LENGTH: usize = 1000;
 
 #[cfg(test)]
 mod tests {

@@ -23,13 +23,18 @@ impl Completion<'_, '_> {
         let before = &self.transition.run.state.execution.memo;
         let kept = before.iter().filter(|(key, _)| !memo.fields.contains_key(*key));
         let bytes = kept.map(|(key, payload)| key.len() + payload.encoded_len()).sum::<usize>() + memo.encoded_len();
-        check_bytes(BAD, "ModifyWorkflowPropertiesCommandAttributes.UpsertedMemo", bytes, self.transition.limits.memo)?;
+        check_bytes(
+            BAD,
+            "ModifyWorkflowPropertiesCommandAttributes.UpsertedMemo",
+            bytes,
+            self.transition.limits.memo_size,
+        )?;
         let attributes = WorkflowPropertiesModifiedEventAttributes {
             workflow_task_completed_event_id: self.event.0,
             upserted_memo: Some(memo.clone()),
         };
         self.transition.record_with(Attributes::WorkflowPropertiesModifiedEventAttributes(attributes), meta);
-        self.transition.run.changes.visibility = true;
+        self.transition.run.changes.visibility_changed = true;
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use proto::temporal::api::{
     history::v1::{NexusOperationCancelRequestedEventAttributes, NexusOperationScheduledEventAttributes},
 };
 
-use super::{Completion, LONGEST_NAME, Refusal, check_size};
+use super::{Completion, MAX_NAME_LENGTH, Refusal, check_size};
 use crate::{
     history::event::Attributes,
     ids::EventId,
@@ -41,14 +41,15 @@ impl Completion<'_, '_> {
         let run_timeout = duration(state.execution.start.attributes.workflow_run_timeout.as_ref());
         let scheduled = normalized(command, run_timeout)
             .map_err(|problem| Refusal::new(BAD, format!("ScheduleNexusOperationCommandAttributes.{problem}")))?;
-        check_size(BAD, "ScheduleNexusOperationCommandAttributes.Input", command.input.as_ref(), limits.blob)?;
+        check_size(BAD, "ScheduleNexusOperationCommandAttributes.Input", command.input.as_ref(), limits.blob_size)?;
         if is_system {
             self.require(Feature::SystemEndpoint, BAD)?;
-            system_request(&scheduled, &self.transition.namespace.name).map_err(|why| Refusal::new(BAD, why))?;
+            system_request(&scheduled, &self.transition.namespace.name).map_err(|reason| Refusal::new(BAD, reason))?;
         }
-        let most = limits.pending_operations;
-        if most <= state.operations.table.len() {
-            let detail = format!("workflow has reached the pending nexus operation limit of {most} for this namespace");
+        let limit = limits.pending_operations;
+        if limit <= state.operations.table.len() {
+            let detail =
+                format!("workflow has reached the pending nexus operation limit of {limit} for this namespace");
             return Err(Refusal::new(Cause::PendingNexusOperationsLimitExceeded, detail));
         }
         let scheduled = NexusOperationScheduledEventAttributes {
@@ -89,8 +90,8 @@ pub(in crate::workflow) fn normalized(
     run_timeout: Duration,
 ) -> Result<NexusOperationScheduledEventAttributes, String> {
     for (field, name) in [("Service", &command.service), ("Operation", &command.operation)] {
-        if LONGEST_NAME < name.len() {
-            return Err(format!("{field} exceeds length limit of {LONGEST_NAME}"));
+        if MAX_NAME_LENGTH < name.len() {
+            return Err(format!("{field} exceeds length limit of {MAX_NAME_LENGTH}"));
         }
     }
     let within = |field: &str, timeout: Option<prost_types::Duration>, limit: Duration| {
@@ -98,17 +99,17 @@ pub(in crate::workflow) fn normalized(
         let is_longer = !limit.is_zero() && limit < duration(timeout.as_ref());
         Ok::<_, String>(if is_longer { Some(proto_duration(limit)) } else { timeout })
     };
-    let mut whole = within("ScheduleToCloseTimeout", command.schedule_to_close_timeout, run_timeout)?;
-    if duration(whole.as_ref()).is_zero() && !run_timeout.is_zero() {
-        whole = Some(proto_duration(run_timeout));
+    let mut schedule_to_close = within("ScheduleToCloseTimeout", command.schedule_to_close_timeout, run_timeout)?;
+    if duration(schedule_to_close.as_ref()).is_zero() && !run_timeout.is_zero() {
+        schedule_to_close = Some(proto_duration(run_timeout));
     }
-    let limit = duration(whole.as_ref());
+    let limit = duration(schedule_to_close.as_ref());
     Ok(NexusOperationScheduledEventAttributes {
         endpoint: command.endpoint.clone(),
         service: command.service.clone(),
         operation: command.operation.clone(),
         input: command.input.clone(),
-        schedule_to_close_timeout: whole,
+        schedule_to_close_timeout: schedule_to_close,
         schedule_to_start_timeout: within("ScheduleToStartTimeout", command.schedule_to_start_timeout, limit)?,
         start_to_close_timeout: within("StartToCloseTimeout", command.start_to_close_timeout, limit)?,
         nexus_header: header(&command.nexus_header)?,
@@ -120,7 +121,7 @@ fn header(given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>, 
     if let Some(name) = given.keys().find(|name| RESERVED.iter().any(|reserved| name.eq_ignore_ascii_case(reserved))) {
         return Err(format!("NexusHeader contains a disallowed header key: {name:?}"));
     }
-    if LARGEST_HEADER < given.iter().map(|(name, value)| name.len() + value.len()).sum() {
+    if MAX_HEADER_SIZE < given.iter().map(|(name, value)| name.len() + value.len()).sum() {
         return Err("NexusHeader exceeds size limit".into());
     }
     Ok(given.iter().map(|(name, value)| (name.to_lowercase(), value.clone())).collect())
@@ -131,4 +132,4 @@ const RESERVED: [&str; 6] =
     ["request-timeout", "xdc-redirection-api", "xdc-redirection", "caller-name", "caller-type", "call-initiation"];
 
 /// Maximum total size in bytes of all header names and values.
-const LARGEST_HEADER: usize = 8192;
+const MAX_HEADER_SIZE: usize = 8192;

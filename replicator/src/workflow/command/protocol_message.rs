@@ -20,7 +20,7 @@ use crate::{
     version::Feature,
     workflow::{
         messages::update::{Progress, Update},
-        request::{reject_update, tell_of_update},
+        request::{reject_update, notify_update_callers},
     },
 };
 
@@ -41,7 +41,7 @@ impl Completion<'_, '_> {
     }
 
     /// Process the messages that no command referenced.
-    pub(in crate::workflow) fn receive_rest(&mut self) -> Result<(), Refusal> {
+    pub(in crate::workflow) fn receive_remaining(&mut self) -> Result<(), Refusal> {
         core::mem::take(&mut self.messages).into_iter().try_for_each(|message| self.receive(message))
     }
 
@@ -52,7 +52,7 @@ impl Completion<'_, '_> {
         }
         let id = &message.protocol_instance_id;
         let body = message.body.clone().unwrap_or_default();
-        check_size(BAD, "Update message", Some(&body), self.transition.limits.blob)?;
+        check_size(BAD, "Update message", Some(&body), self.transition.limits.blob_size)?;
         if let Ok(accepted) = body.to_msg::<Acceptance>() {
             self.accept_update(id, accepted)
         } else if let Ok(rejected) = body.to_msg::<Rejection>() {
@@ -128,7 +128,7 @@ impl Completion<'_, '_> {
             outcome: Some(outcome.clone()),
         };
         self.transition.record(Attributes::WorkflowExecutionUpdateCompletedEventAttributes(attributes));
-        tell_of_update(self.transition.run, id, UpdateStage::Completed, Some(&outcome), &mut self.replies);
+        notify_update_callers(self.transition.run, id, UpdateStage::Completed, Some(&outcome), &mut self.replies);
         Ok(())
     }
 }

@@ -22,7 +22,7 @@ impl Completion<'_, '_> {
         }
         check_length(BAD, ("RecordMarkerCommand", "MarkerName"), &command.marker_name)?;
         let details = command.details.iter().map(|(name, details)| name.len() + details.encoded_len()).sum();
-        check_bytes(BAD, "RecordMarkerCommandAttributes.Details", details, self.transition.limits.blob)?;
+        check_bytes(BAD, "RecordMarkerCommandAttributes.Details", details, self.transition.limits.blob_size)?;
         let attributes = MarkerRecordedEventAttributes {
             marker_name: command.marker_name.clone(),
             details: command.details.clone(),

@@ -8,7 +8,7 @@ use proto::temporal::api::{
     history::v1::ActivityTaskScheduledEventAttributes,
 };
 
-use super::{Completion, LONGEST_NAME, Refusal, check_queue, check_size};
+use super::{Completion, MAX_NAME_LENGTH, Refusal, check_queue, check_size};
 use crate::{
     history::event::Attributes,
     time::{duration, proto_duration},
@@ -29,20 +29,20 @@ impl Completion<'_, '_> {
             BAD,
             "ScheduleActivityTaskCommandAttributes.Input",
             command.input.as_ref(),
-            self.transition.limits.blob,
+            self.transition.limits.blob_size,
         )?;
-        let namesake = state.activities.by_id(&command.activity_id);
-        if namesake.is_some_and(|activity| !activity.is_closing || !activity.leaves_its_id()) {
+        let existing = state.activities.by_id(&command.activity_id);
+        if existing.is_some_and(|activity| !activity.is_closing || !activity.allows_id_reuse()) {
             let detail = format!(
                 "invalid history builder state for action: add-activitytask-scheduled-event, ActivityID: {}",
                 command.activity_id
             );
             return Err(Refusal::new(Cause::ScheduleActivityDuplicateId, detail));
         }
-        let (pending, most) = (state.activities.table.len(), self.transition.limits.pending_activities);
-        if 0 < most && most <= pending {
+        let (pending, limit) = (state.activities.table.len(), self.transition.limits.pending_activities);
+        if 0 < limit && limit <= pending {
             let detail =
-                format!("the number of pending activities, {pending}, has reached the per-workflow limit of {most}");
+                format!("the number of pending activities, {pending}, has reached the per-workflow limit of {limit}");
             return Err(Refusal::new(Cause::PendingActivitiesLimitExceeded, detail));
         }
         attributes.workflow_task_completed_event_id = self.event.0;
@@ -84,30 +84,30 @@ pub(in crate::workflow) fn normalized(
 ) -> Result<ActivityTaskScheduledEventAttributes, String> {
     let queue = attributes.task_queue.as_ref().map_or("", |queue| &queue.name);
     let kind = attributes.activity_type.as_ref().map_or("", |kind| &kind.name);
-    for (what, name) in [("taskQueue", queue), ("activityId", &attributes.activity_id), ("activityType", kind)] {
+    for (field, name) in [("taskQueue", queue), ("activityId", &attributes.activity_id), ("activityType", kind)] {
         if name.is_empty() {
-            return Err(format!("{what} is not set"));
+            return Err(format!("{field} is not set"));
         }
-        if what == "taskQueue" {
+        if field == "taskQueue" {
             check_queue(name)?;
-        } else if name.len() > LONGEST_NAME {
+        } else if name.len() > MAX_NAME_LENGTH {
             let length = name.len();
-            return Err(format!("{what} exceeds length limit. Length={length} Limit={LONGEST_NAME}"));
+            return Err(format!("{field} exceeds length limit. Length={length} Limit={MAX_NAME_LENGTH}"));
         }
     }
     let mut retry_policy = attributes.retry_policy.take().unwrap_or_default();
     retry::check(&retry_policy)?;
     retry::fill_in(&mut retry_policy, &limits.activity_retries);
-    let asked = [
+    let requested = [
         ("ScheduleToCloseTimeout", &attributes.schedule_to_close_timeout),
         ("ScheduleToStartTimeout", &attributes.schedule_to_start_timeout),
         ("StartToCloseTimeout", &attributes.start_to_close_timeout),
         ("HeartbeatTimeout", &attributes.heartbeat_timeout),
     ];
-    for (name, timeout) in asked {
+    for (name, timeout) in requested {
         retry::check_duration(timeout.as_ref()).map_err(|problem| format!("invalid {name}: {problem}"))?;
     }
-    let Some(timeouts) = effective(asked.map(|(_, timeout)| duration(timeout.as_ref())), run) else {
+    let Some(timeouts) = effective(requested.map(|(_, timeout)| duration(timeout.as_ref())), run) else {
         return Err(format!(
             "a valid StartToCloseTimeout or ScheduleToCloseTimeout must be set on the activity. ActivityId={} \
              ActivityType={kind}",
@@ -129,8 +129,8 @@ pub(in crate::workflow) fn normalized(
 
 /// The effective schedule-to-close, schedule-to-start, start-to-close and heartbeat timeouts, zero for none. `None` if
 /// no timeout would ever end an attempt.
-fn effective(asked: [Duration; 4], run: Duration) -> Option<[Duration; 4]> {
-    let [schedule_to_close, schedule_to_start, start_to_close, heartbeat] = asked;
+fn effective(requested: [Duration; 4], run: Duration) -> Option<[Duration; 4]> {
+    let [schedule_to_close, schedule_to_start, start_to_close, heartbeat] = requested;
     if schedule_to_close.is_zero() && start_to_close.is_zero() {
         return None;
     }
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_fill_each_other_in() {
+    fn unset_timeouts_are_derived_from_the_others() {
         // Schedule-to-close, schedule-to-start, start-to-close, heartbeat; run timeout.
         check([0, 0, 0, 9], 0, None);
         check([50, 0, 0, 0], 0, Some([50, 50, 50, 0]));
@@ -170,8 +170,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(asked: [u64; 4], run: u64, expected: Option<[u64; 4]>) {
-        let timeouts = effective(asked.map(Duration::from_secs), Duration::from_secs(run));
+    fn check(requested: [u64; 4], run: u64, expected: Option<[u64; 4]>) {
+        let timeouts = effective(requested.map(Duration::from_secs), Duration::from_secs(run));
         assert_eq!(timeouts.map(|timeouts| timeouts.map(|timeout| timeout.as_secs())), expected);
     }
 }

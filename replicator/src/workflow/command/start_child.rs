@@ -13,7 +13,7 @@ use proto::temporal::api::{
     history::v1::StartChildWorkflowExecutionInitiatedEventAttributes,
 };
 
-use super::{Completion, LONGEST_NAME, Refusal, check_queue, check_search_attributes, check_size};
+use super::{Completion, MAX_NAME_LENGTH, Refusal, check_queue, check_search_attributes, check_size};
 use crate::{
     history::event::Attributes,
     namespace::Namespace,
@@ -24,7 +24,7 @@ use crate::{
         EventMeta,
         api_values::{normal_queue, type_name},
         chains::cron::Cron,
-        external::ties::What,
+        external::pending::ExternalKind,
         request::Timeouts,
         retry,
         versions::overrides,
@@ -45,10 +45,15 @@ impl Completion<'_, '_> {
         let search_attributes = check_search_attributes(BAD, target, given)?.map(with_values);
         self.require(Feature::OtherWorkflows, BAD)?;
         let limits = self.transition.limits;
-        check_size(BAD, "StartChildWorkflowExecutionCommandAttributes.Input", command.input.as_ref(), limits.blob)?;
-        check_size(BAD, "StartChildWorkflowExecutionCommandAttributes.Memo", command.memo.as_ref(), limits.memo)?;
+        check_size(
+            BAD,
+            "StartChildWorkflowExecutionCommandAttributes.Input",
+            command.input.as_ref(),
+            limits.blob_size,
+        )?;
+        check_size(BAD, "StartChildWorkflowExecutionCommandAttributes.Memo", command.memo.as_ref(), limits.memo_size)?;
         self.check_pending(
-            |what| matches!(what, What::Child(_)),
+            |kind| matches!(kind, ExternalKind::Child(_)),
             limits.pending_children,
             ("child workflow executions", Cause::PendingChildWorkflowsLimitExceeded),
         )?;
@@ -78,7 +83,7 @@ impl Completion<'_, '_> {
         if let Some(policy) = &mut retry_policy {
             retry::fill_in(policy, &self.transition.limits.workflow_retries);
         }
-        let or = |asked: i32, default: i32| if asked == 0 { default } else { asked };
+        let or = |requested: i32, default: i32| if requested == 0 { default } else { requested };
         StartChildWorkflowExecutionInitiatedEventAttributes {
             namespace: target.name.clone(),
             namespace_id: target.id.to_string(),
@@ -128,23 +133,26 @@ impl Completion<'_, '_> {
             let detail = format!("Required field WorkflowType is not set on {NAME}. WorkflowId={id}");
             return Err(refuse(format!("{detail} Namespace={namespace}")));
         }
-        let about = format!("WorkflowId={id} WorkflowType={kind} Namespace={namespace}");
+        let context = format!("WorkflowId={id} WorkflowType={kind} Namespace={namespace}");
         let excess = |name: &str| match name.len() {
-            length if LONGEST_NAME < length => Some(format!(" Length={length} Limit={LONGEST_NAME}")),
+            length if MAX_NAME_LENGTH < length => Some(format!(" Length={length} Limit={MAX_NAME_LENGTH}")),
             _ => None,
         };
-        for (field, [of_id, of_kind]) in [("WorkflowId", [excess(id), None]), ("WorkflowType", [None, excess(kind)])] {
-            if of_id.is_some() || of_kind.is_some() {
-                let [of_id, of_kind] = [of_id, of_kind].map(Option::unwrap_or_default);
+        for (field, [id_excess, type_excess]) in
+            [("WorkflowId", [excess(id), None]), ("WorkflowType", [None, excess(kind)])]
+        {
+            if id_excess.is_some() || type_excess.is_some() {
+                let [id_excess, type_excess] = [id_excess, type_excess].map(Option::unwrap_or_default);
                 return Err(refuse(format!(
-                    "{field} on {NAME} exceeds length limit. WorkflowId={id}{of_id} WorkflowType={kind}{of_kind} \
+                    "{field} on {NAME} exceeds length limit. WorkflowId={id}{id_excess} WorkflowType={kind}{type_excess} \
                      Namespace={namespace}"
                 )));
             }
         }
         let queue = command.task_queue.as_ref().map_or("", |queue| &queue.name);
-        check_queue(queue)
-            .map_err(|problem| refuse(format!("invalid TaskQueue on {NAME}: {problem}. {about} TaskQueue={queue}")))?;
+        check_queue(queue).map_err(|problem| {
+            refuse(format!("invalid TaskQueue on {NAME}: {problem}. {context} TaskQueue={queue}"))
+        })?;
         let times = [
             ("WorkflowExecutionTimeout", &command.workflow_execution_timeout),
             ("WorkflowRunTimeout", &command.workflow_run_timeout),
@@ -152,18 +160,18 @@ impl Completion<'_, '_> {
         ];
         for (name, time) in times {
             retry::check_duration(time.as_ref())
-                .map_err(|problem| refuse(format!("Invalid {name} on {NAME}: {problem}. {about}")))?;
+                .map_err(|problem| refuse(format!("Invalid {name} on {NAME}: {problem}. {context}")))?;
         }
         if let Some(policy) = &command.retry_policy {
             retry::check(policy)
-                .map_err(|problem| refuse(format!("invalid WorkflowRetryPolicy on {NAME}: {problem}. {about}")))?;
+                .map_err(|problem| refuse(format!("invalid WorkflowRetryPolicy on {NAME}: {problem}. {context}")))?;
         }
         if !command.cron_schedule.is_empty() {
             Cron::parse(&command.cron_schedule)
-                .map_err(|problem| refuse(format!("invalid CronSchedule on {NAME}: {problem}. {about}")))?;
+                .map_err(|problem| refuse(format!("invalid CronSchedule on {NAME}: {problem}. {context}")))?;
         }
         if let Some(given) = &command.versioning_override {
-            let given = overrides::normal(given, None).map_err(refuse)?;
+            let given = overrides::normalize(given, None).map_err(refuse)?;
             self.require(Feature::WorkerVersions, BAD)?;
             if target.id == self.transition.namespace.id {
                 let named =

@@ -33,7 +33,7 @@ impl Completion<'_, '_> {
             search_attributes: Some(changes),
         };
         self.transition.record_with(Attributes::UpsertWorkflowSearchAttributesEventAttributes(attributes), meta);
-        self.transition.run.changes.visibility = true;
+        self.transition.run.changes.visibility_changed = true;
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use crate::{
         MutableState,
         state::{
             execution::{Payloads, Phase},
-            items::AnyKind,
+            items::AnyItemCollection,
         },
         workflow_tasks::workflow_task::WorkflowTasks,
     },
@@ -30,8 +30,8 @@ pub(in crate::workflow) fn uuid(high: u64, low: u64) -> uuid::Uuid {
 
 impl Digest {
     /// A new digest, seeded with a tag for the type of value.
-    pub(in crate::workflow) fn new(sort: &str) -> Self {
-        Self(OFFSET).text(sort)
+    pub(in crate::workflow) fn new(tag: &str) -> Self {
+        Self(OFFSET).text(tag)
     }
 
     fn byte(self, byte: u8) -> Self {
@@ -64,7 +64,7 @@ impl Digest {
     }
 
     /// Add an optional value.
-    pub(in crate::workflow) fn maybe<T>(self, value: Option<T>, add: impl FnOnce(Self, T) -> Self) -> Self {
+    pub(in crate::workflow) fn optional<T>(self, value: Option<T>, add: impl FnOnce(Self, T) -> Self) -> Self {
         match value {
             Some(value) => add(self.flag(true), value),
             None => self.flag(false),
@@ -105,7 +105,7 @@ impl MutableState {
             .time(execution.start.time)
             .number(execution.start.version.0)
             .flag(execution.backoff_pending)
-            .maybe(execution.cancel_requested, Digest::event);
+            .optional(execution.cancel_requested, Digest::event);
         // Running and zombie hash alike: that a run lost is visible in the winning run.
         let digest = match &execution.phase {
             Phase::Running | Phase::Zombie => digest.number(0),
@@ -114,32 +114,32 @@ impl MutableState {
                 .time(close.time)
                 .event(close.event)
                 .number(close.version.0)
-                .maybe(close.next_run, |digest, run| digest.bytes(run.as_bytes())),
+                .optional(close.next_run, |digest, run| digest.bytes(run.as_bytes())),
         };
-        let digest = fields(fields(digest, &execution.memo), &execution.search_attributes);
-        let digest = workflow_task(digest, &self.workflow_task);
+        let digest = add_fields(add_fields(digest, &execution.memo), &execution.search_attributes);
+        let digest = add_workflow_task(digest, &self.workflow_task);
         let versions = self.histories.current().versions.items().iter();
         let digest = versions.fold(digest, |digest, item| digest.event(item.event_id).number(item.version.0));
         // A run that was not created by a reset keeps the digest computed by releases without resets.
-        let digest = match self.lineage.begin(self.run.run) {
+        let digest = match self.lineage.reset_that_created(self.run.run) {
             Some(reset) => digest.event(reset.event).time(reset.time),
             None => digest,
         };
-        let sums = self.kinds().filter_map(AnyKind::digest);
+        let sums = self.collections().filter_map(AnyItemCollection::digest);
         sums.fold(digest.number(self.signals.count), |digest, sum| digest.number(sum.cast_signed())).finish()
     }
 }
 
-fn fields(digest: Digest, fields: &Payloads) -> Digest {
+fn add_fields(digest: Digest, fields: &Payloads) -> Digest {
     let digest = digest.number(i64::try_from(fields.len()).expect("a length in memory fits"));
     fields.iter().fold(digest, |digest, (key, payload)| digest.text(key).message(payload))
 }
 
 /// For a transient workflow task, clusters agree only on its existence. A speculative task is not replicated.
-fn workflow_task(digest: Digest, tasks: &WorkflowTasks) -> Digest {
+fn add_workflow_task(digest: Digest, tasks: &WorkflowTasks) -> Digest {
     let digest = digest.event(tasks.last_completed_started).event(tasks.last_completed);
     let pending = tasks.pending.as_ref().filter(|task| !task.is_speculative());
-    digest.maybe(pending, |digest, task| {
+    digest.optional(pending, |digest, task| {
         if task.is_transient() {
             return digest.flag(true);
         }
@@ -151,6 +151,6 @@ fn workflow_task(digest: Digest, tasks: &WorkflowTasks) -> Digest {
             .time(task.scheduled_time)
             .number(i64::from(task.attempt))
             .flag(task.sticky)
-            .maybe(started, |digest, start| digest.event(start.event).time(start.time))
+            .optional(started, |digest, start| digest.event(start.event).time(start.time))
     })
 }

@@ -1,5 +1,5 @@
 //! Checksums by which two clusters compare a run.
 
-pub mod contents;
+pub mod checksums;
 pub mod digest;
 pub mod summary;

@@ -16,7 +16,7 @@ use crate::{version::VersionHistories, workflow::state::encoding::MalformedRun};
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Summary {
     /// Digest of the replicated state.
-    pub state: u64,
+    pub state_digest: u64,
     /// 1 running, 2 zombie, 3 closed.
     pub phase: i32,
     /// `temporal.api.enums.v1.WorkflowExecutionStatus`.
@@ -33,17 +33,17 @@ impl Summary {
     /// # Errors
     ///
     /// [`MalformedRun`], naming the part that cannot be read.
-    pub fn of(record: Bytes) -> Result<Self, MalformedRun> {
+    pub fn from_record(record: Bytes) -> Result<Self, MalformedRun> {
         let record = wire::Run::decode(record).map_err(|_| MalformedRun("record"))?;
         let histories = VersionHistories::from_wire(&record.histories.unwrap_or_default());
         let histories = histories.ok_or(MalformedRun("version histories"))?;
-        let contents = record.contents.into_iter().chain(core::iter::repeat(0));
+        let checksums = record.contents.into_iter().chain(core::iter::repeat(0));
         let versions = histories.all().iter().map(|history| history.versions.to_string());
-        let mut branches: Vec<(String, u64)> = versions.zip(contents).collect();
+        let mut branches: Vec<(String, u64)> = versions.zip(checksums).collect();
         branches.sort();
         let current = histories.current().versions.to_string();
         Ok(Self {
-            state: record.digest,
+            state_digest: record.digest,
             phase: record.phase,
             // The record of an open run has no status.
             status: record.close.map_or(1, |close| close.status),

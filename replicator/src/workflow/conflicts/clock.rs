@@ -19,26 +19,26 @@ pub struct RunClock {
 impl RunClock {
     /// The clock of a run's current branch.
     #[must_use]
-    pub fn of(state: &MutableState) -> Self {
-        Self { version: state.last_write_version(), task: state.clock }
+    pub fn from_state(state: &MutableState) -> Self {
+        Self { version: state.last_write_version(), task: state.last_event_task_id }
     }
 
     /// The clock of the event that created a run: its first event, or its reset.
     #[must_use]
-    pub fn of_start(state: &MutableState) -> Self {
-        let (version, task) = state.began_under();
+    pub fn at_start(state: &MutableState) -> Self {
+        let (version, task) = state.start_clock();
         Self { version, task }
     }
 
     /// The clock of a run that a caller deleted while it was the current run.
     #[must_use]
-    pub fn of_deleted(removal: &Removal) -> Option<Self> {
+    pub fn from_removal(removal: &Removal) -> Option<Self> {
         Some(Self { version: removal.last().version, task: removal.current_task_id? })
     }
 
     /// The clock of a run whose current branch ends with this batch.
     #[must_use]
-    pub fn after(batch: &HistoryBatch) -> Self {
+    pub fn after_batch(batch: &HistoryBatch) -> Self {
         let task = batch.events().last().map_or(0, |event| event.task_id);
         Self { version: batch.version(), task: TaskId(task) }
     }

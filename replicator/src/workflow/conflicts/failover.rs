@@ -26,42 +26,42 @@ pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
     let is_older = |version| version < transition.version;
     // The run should already have all its tasks, even on a standby. Regenerating adds any that are missing for whatever
     // reason.
-    transition.run.changes.regenerate |=
+    transition.run.changes.regenerate_tasks |=
         is_older(transition.run.state.last_write_version()) && !planted(Defect::StandbyKeepsNoTasks);
     let task = transition.run.state.workflow_task.pending.as_ref();
     if !task.is_some_and(|task| task.started.is_some() && is_older(task.version)) {
         return false;
     }
-    end_task(transition);
+    fail_started_task(transition);
     true
 }
 
 /// Another cluster is taking over: fail the started workflow task and flush the events buffered behind it under the
 /// transition's version, while this cluster still may. Buffered events are never replicated and would otherwise be
 /// lost. Returns whether anything changed.
-pub fn demote(transition: &mut Transition<'_>) -> bool {
-    let buffers_events = buffers_events(transition);
+pub fn flush_on_demotion(transition: &mut Transition<'_>) -> bool {
+    let buffers_events = has_buffered_events(transition);
     if buffers_events {
-        end_task(transition);
+        fail_started_task(transition);
     }
     buffers_events
 }
 
 /// Whether events are buffered behind the started workflow task.
 #[must_use]
-pub fn buffers_events(transition: &Transition<'_>) -> bool {
+pub fn has_buffered_events(transition: &Transition<'_>) -> bool {
     transition.is_buffering() && transition.has_buffered()
 }
 
 /// The version of a run's buffered events, if it has any. All events buffered behind one task have the same version.
 #[must_use]
-pub fn version_of_buffered(state: &MutableState) -> Option<FailoverVersion> {
+pub fn buffered_version(state: &MutableState) -> Option<FailoverVersion> {
     state.local.buffered.iter().map(|event| FailoverVersion(event.version)).max()
 }
 
-fn end_task(transition: &mut Transition<'_>) {
+fn fail_started_task(transition: &mut Transition<'_>) {
     speculative::forget(transition);
     task_failure::end_started(transition, WorkflowTaskFailedCause::FailoverCloseCommand, None, SERVER);
     task_failure::forget_transient(transition);
-    task_failure::follow(transition);
+    task_failure::schedule_next(transition);
 }

@@ -2,6 +2,6 @@
 
 pub mod clock;
 pub mod failover;
-pub mod fates;
+pub mod input_outcomes;
 pub mod reapplied;
 pub mod rebuild;

@@ -28,7 +28,7 @@ use crate::{
         identity::{RESETTER, SERVER},
         state::{
             encoding::MalformedRun,
-            items::{Compared, Kind},
+            items::{DigestPolicy, ItemCollection},
             table::{Item, Table},
         },
     },
@@ -36,7 +36,7 @@ use crate::{
 
 /// How a run came to have a reapplied input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Knowledge {
+pub enum Provenance {
     /// The input was reapplied on the run's current branch. The entry is dropped when another branch becomes current.
     OnBranch,
     /// The workflow's previous current run had the input.
@@ -45,148 +45,148 @@ pub enum Knowledge {
 
 /// The inputs of other branches and runs that a run has. Derived from its events, except for carried-over entries.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Reapplied {
+pub struct ReappliedInputs {
     /// By origin.
-    pub table: Table<Origin, Knowledge>,
+    pub table: Table<Origin, Provenance>,
 }
 
 /// The event ranges of a run's branches whose inputs must still be reapplied to the workflow's current run.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Owed {
+pub struct PendingReapplications {
     /// By branch index: the inputs up to this event have been reapplied or need no reapplication. Missing entries count
     /// as 0.
-    paid: Vec<EventId>,
+    reapplied_through: Vec<EventId>,
     /// Whether the run lost to another run, so that its current branch needs reapplication too.
-    pub lost: bool,
+    pub run_lost: bool,
 }
 
 impl MutableState {
     /// Where an event of this run's history was first written.
     #[must_use]
     pub fn origin(&self, event: &HistoryEvent) -> Origin {
-        Origin::of(self.lineage.writer(self.run.run, EventId(event.event_id)), event)
+        Origin::of(self.lineage.original_run(self.run.run, EventId(event.event_id)), event)
     }
 
     /// Whether the run has an input, either as an event on its current branch or through reapplication.
     #[must_use]
     pub fn has_input(&self, origin: Origin) -> bool {
-        self.is_own(origin) || self.reapplied.table.get(&origin).is_some()
+        self.is_on_current_branch(origin) || self.reapplied.table.get(&origin).is_some()
     }
 
     /// Whether every non-current branch that ends with `version` contains the event. One of those branches started the
     /// next run, although it has since lost.
     #[must_use]
-    pub fn had_input_before(&self, origin: Origin, version: FailoverVersion) -> bool {
+    pub fn had_input_on_losing_branch(&self, origin: Origin, version: FailoverVersion) -> bool {
         let histories = &self.histories;
         let others = histories.all().iter().enumerate().filter(|(index, _)| *index != histories.current_index());
         let mut ends =
             others.map(|(_, history)| &history.versions).filter(|end| end.last().version == version).peekable();
-        let is_here = self.lineage.writer(self.run.run, origin.event) == origin.run;
-        is_here && ends.peek().is_some() && ends.all(|branch| branch.contains(origin.item()))
+        let is_same_run = self.lineage.original_run(self.run.run, origin.event) == origin.run;
+        is_same_run && ends.peek().is_some() && ends.all(|branch| branch.contains(origin.item()))
     }
 
     /// Whether the origin event itself is on the current branch.
     #[must_use]
-    pub fn is_own(&self, origin: Origin) -> bool {
-        let is_here = self.lineage.writer(self.run.run, origin.event) == origin.run;
-        is_here && self.histories.current().versions.contains(origin.item())
+    pub fn is_on_current_branch(&self, origin: Origin) -> bool {
+        let is_same_run = self.lineage.original_run(self.run.run, origin.event) == origin.run;
+        is_same_run && self.histories.current().versions.contains(origin.item())
     }
 }
 
-impl Reapplied {
+impl ReappliedInputs {
     /// Record the origin that an event on the current branch links to, if any.
     pub(in crate::workflow) fn apply(&mut self, event: &HistoryEvent) {
-        if let Some(origin) = Origin::named_by(event) {
-            self.table.insert(origin, Knowledge::OnBranch);
+        if let Some(origin) = Origin::from_links(event) {
+            self.table.insert(origin, Provenance::OnBranch);
         }
     }
 
     /// Inherit the reapplied inputs of the workflow's previous current run. If that run lost, the inputs on its own
     /// branch do not count, only those that it had inherited itself.
     pub fn carry_over(&mut self, before: &Self, before_lost: bool) {
-        for (origin, knowledge) in before.table.iter() {
-            let is_lost = before_lost && *knowledge == Knowledge::OnBranch;
+        for (origin, provenance) in before.table.iter() {
+            let is_lost = before_lost && *provenance == Provenance::OnBranch;
             if !is_lost && self.table.get(origin).is_none() {
-                self.table.insert(*origin, Knowledge::CarriedOver);
+                self.table.insert(*origin, Provenance::CarriedOver);
             }
         }
     }
 }
 
-impl Owed {
+impl PendingReapplications {
     /// Read from storage.
     #[must_use]
-    pub fn new(paid: Vec<EventId>, lost: bool) -> Self {
-        Self { paid, lost }
+    pub fn new(reapplied_through: Vec<EventId>, run_lost: bool) -> Self {
+        Self { reapplied_through, run_lost }
     }
 
     /// For each branch, the event up to which no reapplication is pending.
     #[must_use]
-    pub fn paid(&self) -> &[EventId] {
-        &self.paid
+    pub fn reapplied_through(&self) -> &[EventId] {
+        &self.reapplied_through
     }
 
     /// Record that no reapplication is pending on a branch up to and including `event`.
-    pub fn pay(&mut self, branch: usize, event: EventId) {
-        if self.paid.len() <= branch {
-            self.paid.resize(branch + 1, EventId::NONE);
+    pub fn set_reapplied_through(&mut self, branch: usize, event: EventId) {
+        if self.reapplied_through.len() <= branch {
+            self.reapplied_through.resize(branch + 1, EventId::NONE);
         }
-        self.paid[branch] = event;
+        self.reapplied_through[branch] = event;
     }
 
     /// Whether any branch has a pending reapplication.
     #[must_use]
-    pub fn owes(&self, histories: &VersionHistories) -> bool {
-        self.owed(histories).next().is_some()
+    pub fn has_pending(&self, histories: &VersionHistories) -> bool {
+        self.ranges(histories).next().is_some()
     }
 
     /// The pending ranges, as branch index, first event and exclusive end.
-    pub fn owed(&self, histories: &VersionHistories) -> impl Iterator<Item = (usize, EventId, EventId)> {
-        let is_losing = move |index: usize| index != histories.current_index() || self.lost;
+    pub fn ranges(&self, histories: &VersionHistories) -> impl Iterator<Item = (usize, EventId, EventId)> {
+        let is_losing = move |index: usize| index != histories.current_index() || self.run_lost;
         histories.all().iter().enumerate().filter(move |(index, _)| is_losing(*index)).filter_map(|(index, history)| {
-            let paid = self.paid.get(index).copied().unwrap_or_default();
+            let reapplied_through = self.reapplied_through.get(index).copied().unwrap_or_default();
             let last = history.versions.last().event_id;
-            (paid < last).then(|| (index, paid.next(), last.next()))
+            (reapplied_through < last).then(|| (index, reapplied_through.next(), last.next()))
         })
     }
 }
 
-impl Kind for Reapplied {
+impl ItemCollection for ReappliedInputs {
     type Key = Origin;
-    type Item = Knowledge;
+    type Item = Provenance;
 
-    const ROWS: ItemKind = ItemKind::Reapplied;
+    const ITEM_KIND: ItemKind = ItemKind::Reapplied;
     /// The reapplied events are on the branch, which is compared already.
-    const COMPARED: Compared = Compared::Never;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::Never;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.reapplied
     }
 
-    fn table(&self) -> &Table<Origin, Knowledge> {
+    fn table(&self) -> &Table<Origin, Provenance> {
         &self.table
     }
 
-    fn table_mut(&mut self) -> &mut Table<Origin, Knowledge> {
+    fn table_mut(&mut self) -> &mut Table<Origin, Provenance> {
         &mut self.table
     }
 
-    fn key(origin: &Origin) -> Bytes {
+    fn encode_key(origin: &Origin) -> Bytes {
         Bytes::copy_from_slice(&origin.to_bytes())
     }
 
-    fn encode(known: &Knowledge) -> Bytes {
-        wire::Reapplied { on_branch: *known == Knowledge::OnBranch }.encode_to_vec().into()
+    fn encode(provenance: &Provenance) -> Bytes {
+        wire::Reapplied { on_branch: *provenance == Provenance::OnBranch }.encode_to_vec().into()
     }
 
-    fn decode(key: &[u8], value: Bytes) -> Result<(Origin, Knowledge), MalformedRun> {
+    fn decode(key: &[u8], value: Bytes) -> Result<(Origin, Provenance), MalformedRun> {
         let origin = Origin::from_bytes(key).ok_or(MalformedRun("origin"))?;
         let value = wire::Reapplied::decode(value).map_err(|_| MalformedRun("reapplied"))?;
-        Ok((origin, if value.on_branch { Knowledge::OnBranch } else { Knowledge::CarriedOver }))
+        Ok((origin, if value.on_branch { Provenance::OnBranch } else { Provenance::CarriedOver }))
     }
 }
 
-impl Item<Origin> for Knowledge {
+impl Item<Origin> for Provenance {
     fn digest(&self, _: &Origin) -> u64 {
         0
     }
@@ -195,7 +195,7 @@ impl Item<Origin> for Knowledge {
         None
     }
 
-    fn weight(&self, _: &Origin) -> usize {
+    fn estimated_size(&self, _: &Origin) -> usize {
         0
     }
 }
@@ -221,7 +221,7 @@ pub fn is_input(attributes: &Attributes) -> bool {
 /// The attributes with which an input is reapplied. An update that the losing branch accepted is only admitted here,
 /// and must be accepted again.
 #[must_use]
-pub fn again(attributes: Attributes) -> Attributes {
+pub fn reapplied_attributes(attributes: Attributes) -> Attributes {
     match attributes {
         Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(accepted) => {
             Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(WorkflowExecutionUpdateAdmittedEventAttributes {
@@ -234,4 +234,4 @@ pub fn again(attributes: Attributes) -> Attributes {
 }
 
 /// Termination reason for a run that lost to another run. Every cluster recognises this text.
-pub const LOST: &str = "lost to another run of the workflow: its namespace was active in two clusters";
+pub const LOST_REASON: &str = "lost to another run of the workflow: its namespace was active in two clusters";

@@ -6,7 +6,7 @@ use alloc::{format, string::String};
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
 
-use super::reapplied::Knowledge;
+use super::reapplied::Provenance;
 use crate::{
     history::{Branch, HistoryBatch},
     ids::{EventId, RunKey},
@@ -30,7 +30,12 @@ impl Run {
     /// # Errors
     ///
     /// The reason why the events do not form that branch. The run is unchanged in that case.
-    pub fn switch(&mut self, index: usize, events: &[HistoryBatch], is_followed: bool) -> Result<(), String> {
+    pub fn rebuild_from_branch(
+        &mut self,
+        index: usize,
+        events: &[HistoryBatch],
+        is_followed: bool,
+    ) -> Result<(), String> {
         let old = &self.state;
         let branch = old.histories.current().branch.clone();
         let request_id = old.execution.start.request_id.clone();
@@ -49,35 +54,35 @@ impl Run {
             history_size: events.iter().map(HistoryBatch::size).sum(),
             state_transitions: old.local.state_transitions,
             outstanding: old.local.outstanding.clone(),
-            record: old.local.record,
-            owed: old.local.owed.clone(),
-            fates: old.local.fates.clone(),
-            gave_way: old.local.gave_way,
-            contents: old.local.contents.clone(),
+            record_version: old.local.record_version,
+            pending_reapplications: old.local.pending_reapplications.clone(),
+            input_outcomes: old.local.input_outcomes.clone(),
+            suppressed_by: old.local.suppressed_by,
+            branch_checksums: old.local.branch_checksums.clone(),
             reset_run: old.local.reset_run,
-            survived: old.local.survived,
-            born: old.local.born,
-            abandoned: core::mem::take(&mut state.local.abandoned),
+            survived_deletion: old.local.survived_deletion,
+            first_write_task_id: old.local.first_write_task_id,
+            abandoned_activities: core::mem::take(&mut state.local.abandoned_activities),
             // The cluster that wrote the winning branch did not know of the deletion.
             is_deleted: false,
             ..Local::default()
         };
         // The old current branch's inputs become pending reapplication, unless they took effect there and another run
         // followed.
-        let had_effect = is_followed && old.execution.close().is_some_and(has_used_inputs);
+        let had_effect = is_followed && old.execution.close().is_some_and(consumed_inputs);
         let end = old.histories.current().versions.last();
-        let paid = if had_effect { Some(end) } else { shared };
-        let paid = paid.map_or(EventId::NONE, |item| item.event_id);
-        state.local.owed.pay(old.histories.current_index(), paid);
-        let lost = state.local.owed.lost;
-        state.lose(lost);
-        for (origin, knowledge) in old.reapplied.table.iter() {
-            if *knowledge == Knowledge::CarriedOver && state.reapplied.table.get(origin).is_none() {
-                state.reapplied.table.insert(*origin, *knowledge);
+        let reapplied_through = if had_effect { Some(end) } else { shared };
+        let reapplied_through = reapplied_through.map_or(EventId::NONE, |item| item.event_id);
+        state.local.pending_reapplications.set_reapplied_through(old.histories.current_index(), reapplied_through);
+        let lost = state.local.pending_reapplications.run_lost;
+        state.set_lost(lost);
+        for (origin, provenance) in old.reapplied.table.iter() {
+            if *provenance == Provenance::CarriedOver && state.reapplied.table.get(origin).is_none() {
+                state.reapplied.table.insert(*origin, *provenance);
             }
         }
-        state.keep_attempts(old);
-        state.mark_stored(old);
+        state.carry_over_attempts(old);
+        state.diff_against_stored(old);
         if state.is_open() && old.execution.is_zombie() {
             state.execution.phase = Phase::Zombie;
         }
@@ -85,8 +90,8 @@ impl Run {
         self.state = state;
         self.changes.changed = true;
         self.changes.passive = true;
-        self.changes.regenerate = true;
-        self.changes.visibility = true;
+        self.changes.regenerate_tasks = true;
+        self.changes.visibility_changed = true;
         // The workflow task that carried the queries and updates no longer exists. They are sent with the next one.
         for query in self.queries.values_mut() {
             query.sent_with = None;
@@ -98,7 +103,7 @@ impl Run {
 
 /// Whether a run's inputs took effect before this close. If the run was terminated or timed out, no worker may have
 /// seen them.
-fn has_used_inputs(close: &Close) -> bool {
+fn consumed_inputs(close: &Close) -> bool {
     let is_stopped = matches!(close.status, WorkflowExecutionStatus::Terminated | WorkflowExecutionStatus::TimedOut);
     !is_stopped || close.next_run.is_some()
 }
@@ -112,7 +117,7 @@ pub(in crate::workflow) fn replay(
 ) -> Result<MutableState, ApplyError> {
     let missing = ApplyError::Inconsistent { event: EventId::FIRST, reason: "no events were read" };
     let begin = events.first().and_then(|batch| batch.events().first()).ok_or(missing)?;
-    let mut state = MutableState::begin(run, branch, request_id, begin)?;
+    let mut state = MutableState::from_start_event(run, branch, request_id, begin)?;
     let all = events.iter().flat_map(|batch| batch.events().iter().map(|event| (batch.first(), event)));
     for (first, event) in all.skip(1) {
         state.apply(event, first)?;
@@ -123,16 +128,16 @@ pub(in crate::workflow) fn replay(
 impl MutableState {
     /// Record whether the run lost to another run. If it did, all inputs on its current branch become pending
     /// reapplication, including those shared with other branches. The winner skips the ones that it already has.
-    pub fn lose(&mut self, lost: bool) {
-        self.local.owed.lost = lost;
+    pub fn set_lost(&mut self, lost: bool) {
+        self.local.pending_reapplications.run_lost = lost;
         if lost {
-            self.local.owed.pay(self.histories.current_index(), EventId::NONE);
+            self.local.pending_reapplications.set_reapplied_through(self.histories.current_index(), EventId::NONE);
         }
     }
 
     /// Carry over activity attempts, which have no events. An attempt is kept if the new branch contains the events
     /// that precede it.
-    fn keep_attempts(&mut self, old: &Self) {
+    fn carry_over_attempts(&mut self, old: &Self) {
         let versions = self.histories.current().versions.clone();
         for (scheduled, before) in old.activities.table.iter() {
             let is_shared = old
@@ -143,22 +148,22 @@ impl MutableState {
                 .is_some_and(|version| versions.contains(VersionHistoryItem { event_id: *scheduled, version }));
             let changed_at = before.changed_at.filter(|item| is_shared && versions.contains(*item));
             if let (Some(changed_at), Some(activity)) = (changed_at, self.activities.table.get_mut(scheduled)) {
-                activity.take_attempt(before, changed_at);
+                activity.copy_attempt(before, changed_at);
             }
         }
     }
 
     /// The store holds the items and tasks of `old`. Mark those that the new state lacks for deletion.
-    fn mark_stored(&mut self, old: &Self) {
+    fn diff_against_stored(&mut self, old: &Self) {
         self.activities.release(old.activities.table.iter().filter_map(|(id, activity)| Some((*id, activity.task?))));
-        self.kinds_mut().for_each(|kind| kind.rest_on(old));
+        self.collections_mut().for_each(|kind| kind.diff_against_stored(old));
     }
 }
 
 impl Activity {
     /// Copy the attempt state, which has no events, from the same activity on the old branch. A cancel request does
     /// have an event, so it comes from the new branch.
-    fn take_attempt(&mut self, before: &Self, changed_at: VersionHistoryItem) {
+    fn copy_attempt(&mut self, before: &Self, changed_at: VersionHistoryItem) {
         let version = self.version.max(before.version.min(changed_at.version));
         let cancel_requested = self.cancel_requested;
         *self = Self { version, cancel_requested, task: None, is_closing: false, ..before.clone() };

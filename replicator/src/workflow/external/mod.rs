@@ -1,4 +1,4 @@
 //! Child workflows, and signals and cancel requests to other workflows.
 
-pub mod errand;
-pub mod ties;
+pub mod external_request;
+pub mod pending;

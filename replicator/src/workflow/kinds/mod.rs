@@ -52,7 +52,7 @@ impl ExecutionKind {
 
     /// The kind for which a workflow id is reserved.
     #[must_use]
-    pub fn of_id(id: &str) -> Self {
+    pub fn from_workflow_id(id: &str) -> Self {
         Self::RESERVED.into_iter().find(|kind| id.starts_with(kind.prefix())).unwrap_or(Self::Workflow)
     }
 
@@ -73,7 +73,7 @@ impl MutableState {
     /// The run's kind. A workflow that was given a reserved id under an earlier release stays a workflow.
     #[must_use]
     pub fn kind(&self) -> ExecutionKind {
-        let kind = ExecutionKind::of_id(self.run.workflow.workflow.as_str());
+        let kind = ExecutionKind::from_workflow_id(self.run.workflow.workflow.as_str());
         if kind.definition().is_some_and(|definition| definition.matches(self)) {
             kind
         } else {
@@ -115,7 +115,7 @@ mod tests {
     };
 
     #[test]
-    fn an_id_names_its_kind() {
+    fn the_workflow_id_determines_the_kind() {
         let table = [
             ("order".into(), ExecutionKind::Workflow),
             ("temporal-sys-scheduler".into(), ExecutionKind::Workflow),
@@ -125,7 +125,7 @@ mod tests {
             (nexus::workflow_id("a"), ExecutionKind::StandaloneOperation),
         ];
         for (id, kind) in table {
-            assert_eq!(ExecutionKind::of_id(&id), kind, "{id}");
+            assert_eq!(ExecutionKind::from_workflow_id(&id), kind, "{id}");
         }
     }
 
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memo_of_a_workflow_is_no_state() {
+    fn the_memo_of_a_workflow_is_not_decoded_as_kind_state() {
         let run = run(ExecutionKind::Workflow, "order", ActivityState::default().encode());
         assert_eq!((run.kind(), run.kind_state::<ActivityState>()), (ExecutionKind::Workflow, None));
     }
@@ -213,6 +213,7 @@ mod tests {
             attributes: Some(Attributes::WorkflowExecutionStartedEventAttributes(started)),
             ..HistoryEvent::default()
         };
-        MutableState::begin(RunKey { workflow, run }, Branch::root(run, &mut entropy), String::new(), &event).unwrap()
+        MutableState::from_start_event(RunKey { workflow, run }, Branch::root(run, &mut entropy), String::new(), &event)
+            .unwrap()
     }
 }

@@ -14,7 +14,7 @@ use crate::{
         comparison::digest::Digest,
         state::{
             encoding::MalformedRun,
-            items::{Compared, Kind},
+            items::{DigestPolicy, ItemCollection},
             table::{Item, Table},
         },
     },
@@ -43,14 +43,14 @@ impl Signals {
     }
 }
 
-impl Kind for Signals {
+impl ItemCollection for Signals {
     type Key = String;
     type Item = EventId;
 
-    const ROWS: ItemKind = ItemKind::SignalRequest;
-    const COMPARED: Compared = Compared::Always;
+    const ITEM_KIND: ItemKind = ItemKind::SignalRequest;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::Always;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.signals
     }
 
@@ -62,7 +62,7 @@ impl Kind for Signals {
         &mut self.requests
     }
 
-    fn key(request: &String) -> Bytes {
+    fn encode_key(request: &String) -> Bytes {
         request.clone().into_bytes().into()
     }
 
@@ -89,7 +89,7 @@ impl Item<String> for EventId {
         None
     }
 
-    fn weight(&self, key: &String) -> usize {
+    fn estimated_size(&self, key: &String) -> usize {
         key.len()
     }
 }

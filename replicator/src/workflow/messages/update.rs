@@ -28,9 +28,9 @@ use crate::{
         comparison::digest::Digest,
         state::{
             encoding::MalformedRun,
-            event_context::{At, Reason},
-            items::{Compared, Kind},
-            table::{Item, NAME, Table},
+            event_context::{EventContext, Reason},
+            items::{DigestPolicy, ItemCollection},
+            table::{Item, NAME_INDEX_OVERHEAD, Table},
         },
     },
 };
@@ -83,7 +83,7 @@ impl Update {
 impl Updates {
     pub(in crate::workflow) fn apply_admitted(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowExecutionUpdateAdmittedEventAttributes,
     ) -> Result<(), Reason> {
         let request = attributes.request.clone().ok_or("it has no request")?;
@@ -97,7 +97,7 @@ impl Updates {
 
     pub(in crate::workflow) fn apply_accepted(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowExecutionUpdateAcceptedEventAttributes,
     ) -> Result<(), Reason> {
         let id = &attributes.protocol_instance_id;
@@ -110,7 +110,7 @@ impl Updates {
 
     pub(in crate::workflow) fn apply_completed(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowExecutionUpdateCompletedEventAttributes,
     ) -> Result<(), Reason> {
         let id = attributes.meta.as_ref().map_or("", |meta| &meta.update_id);
@@ -154,14 +154,14 @@ impl Updates {
     }
 }
 
-impl Kind for Updates {
+impl ItemCollection for Updates {
     type Key = String;
     type Item = Update;
 
-    const ROWS: ItemKind = ItemKind::Update;
-    const COMPARED: Compared = Compared::IfAny;
+    const ITEM_KIND: ItemKind = ItemKind::Update;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::IfAny;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.updates
     }
 
@@ -173,7 +173,7 @@ impl Kind for Updates {
         &mut self.table
     }
 
-    fn key(id: &String) -> Bytes {
+    fn encode_key(id: &String) -> Bytes {
         id.clone().into_bytes().into()
     }
 
@@ -230,12 +230,12 @@ impl Item<String> for Update {
         None
     }
 
-    fn weight(&self, id: &String) -> usize {
+    fn estimated_size(&self, id: &String) -> usize {
         let request = match &self.progress {
             Progress::Admitted { request, .. } => 2 * request.encoded_len(),
             Progress::Accepted | Progress::Completed { .. } => 0,
         };
-        2 * id.len() + NAME + request
+        2 * id.len() + NAME_INDEX_OVERHEAD + request
     }
 }
 

@@ -23,7 +23,7 @@ use proto::{
     },
 };
 
-use super::news::failure;
+use super::events::failure;
 use crate::{
     history::event::Attributes,
     ids::{ClusterId, EventId},
@@ -36,10 +36,10 @@ use crate::{
         conflicts::failover,
         state::{
             encoding::MalformedRun,
-            event_context::At,
-            items::{Compared, Kind},
+            event_context::EventContext,
+            items::{DigestPolicy, ItemCollection},
+            size,
             table::{Item, Table},
-            weight,
         },
         transaction::draft::{Draft, Transition},
     },
@@ -61,7 +61,7 @@ pub(super) fn update_of(callback: &Callback) -> Option<&str> {
     callback.update.as_ref().map(|update| update.update_id.as_str())
 }
 
-fn is_over(state: CallbackState) -> bool {
+fn is_finished(state: CallbackState) -> bool {
     matches!(state, CallbackState::Succeeded | CallbackState::Failed)
 }
 
@@ -82,9 +82,9 @@ impl Callbacks {
 
     /// Whether a due callback has failed only a few times. If so, the run is not removed.
     #[must_use]
-    pub fn are_fresh(&self) -> bool {
+    pub fn blocks_removal(&self) -> bool {
         let attempts = |callback: &Callback| Some(callback.progress.as_ref()?.attempts.as_ref()?.count);
-        self.due().any(|(_, callback)| attempts(callback).unwrap_or(0) < FRESH)
+        self.due().any(|(_, callback)| attempts(callback).unwrap_or(0) < MIN_ATTEMPTS_BEFORE_REMOVAL)
     }
 
     /// The numbers of the callbacks of an update, or of the workflow.
@@ -100,7 +100,7 @@ impl Callbacks {
     /// Register an event's callbacks for an update or for the workflow. Duplicates are ignored.
     pub(in crate::workflow) fn register(
         &mut self,
-        at: At,
+        at: EventContext,
         request_id: &str,
         callbacks: &[common::Callback],
         update: Option<&UpdateTrigger>,
@@ -152,14 +152,15 @@ impl Callbacks {
     }
 
     /// Apply a peer's callback progress. Returns whether that finished any callback.
-    pub fn follow(&mut self, theirs: &[CallbackProgress]) -> bool {
-        let ended = |number: u32| Some((number, theirs.get(number as usize).filter(|theirs| is_over(theirs.state()))?));
+    pub fn apply_peer_progress(&mut self, theirs: &[CallbackProgress]) -> bool {
+        let ended =
+            |number: u32| Some((number, theirs.get(number as usize).filter(|theirs| is_finished(theirs.state()))?));
         // A callback that is still waiting here may belong to an update that a worker rejected there, which no event
         // records.
         let open = self
             .table
             .iter()
-            .filter(|(_, it)| state(it) == CallbackState::Scheduled || it.update.is_some() && !is_over(state(it)));
+            .filter(|(_, it)| state(it) == CallbackState::Scheduled || it.update.is_some() && !is_finished(state(it)));
         let ended: Vec<_> = open.filter_map(|(number, _)| ended(*number)).collect();
         for (number, progress) in &ended {
             self.advance(*number, (*progress).clone());
@@ -193,11 +194,11 @@ impl MutableState {
 
     /// The replication task that tells one peer, or all, which callbacks have finished; `None` if none has.
     #[must_use]
-    pub fn news_of_callbacks(&self, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
+    pub fn callback_sync_task(&self, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
         let all = || self.callbacks.table.iter().map(|(_, callback)| callback);
-        all().find(|callback| is_over(state(callback)))?;
+        all().find(|callback| is_finished(state(callback)))?;
         let standby = || CallbackProgress { state: CallbackState::Standby.into(), attempts: None };
-        let news = SyncActivityTaskAttributes {
+        let sync = SyncActivityTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
             workflow_id: self.run.workflow.workflow.to_string(),
             run_id: self.run.run.to_string(),
@@ -206,7 +207,7 @@ impl MutableState {
             meridian_callbacks: all().map(|callback| callback.progress.clone().unwrap_or_else(standby)).collect(),
             ..SyncActivityTaskAttributes::default()
         };
-        let attributes = news.encode_to_vec().into();
+        let attributes = sync.encode_to_vec().into();
         Some(ReplicationTask::SyncActivity { written: now, scheduled: EventId::FIRST, attributes, to })
     }
 
@@ -218,12 +219,12 @@ impl MutableState {
             result: all.and_then(|all| all.payloads.first().cloned()),
             ..Outcome::default()
         };
-        let of_activity = match self.kind() {
+        let activity_outcome = match self.kind() {
             ExecutionKind::StandaloneOperation => return self.operation_state().outcome.unwrap_or_default(),
             ExecutionKind::StandaloneActivity => self.activity_state().outcome.and_then(|outcome| outcome.value),
             ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => None,
         };
-        match (of_activity, closed) {
+        match (activity_outcome, closed) {
             (Some(Value::Result(result)), _) => completed(Some(&result)),
             (Some(Value::Failure(failure)), _) => failed(failure),
             (None, Attributes::WorkflowExecutionCompletedEventAttributes(a)) => completed(a.result.as_ref()),
@@ -249,14 +250,14 @@ impl MutableState {
 impl Draft<'_> {
     /// Reject `more` callbacks for a run that already `has` some, if they exceed the limit or a cluster does not
     /// support callbacks.
-    pub(in crate::workflow) fn require_room_for_callbacks(&self, has: usize, more: usize) -> Result<(), io::Failure> {
-        let most = self.limits.callbacks;
-        let text = || format!("cannot attach more than {most} callbacks to an execution ({has} are attached already)");
+    pub(in crate::workflow) fn check_callback_limit(&self, has: usize, more: usize) -> Result<(), io::Failure> {
+        let limit = self.limits.callbacks;
+        let text = || format!("cannot attach more than {limit} callbacks to an execution ({has} are attached already)");
         match more {
             0 => Ok(()),
-            _ if most < more => Err(io::Failure::InvalidArgument(text())),
-            _ if most < has + more => Err(io::Failure::FailedPrecondition(text())),
-            _ => self.require_known(Feature::Nexus),
+            _ if limit < more => Err(io::Failure::InvalidArgument(text())),
+            _ if limit < has + more => Err(io::Failure::FailedPrecondition(text())),
+            _ => self.require_feature(Feature::Nexus),
         }
     }
 }
@@ -274,19 +275,22 @@ impl Transition<'_> {
             attached_completion_callbacks: callbacks,
             ..Default::default()
         };
-        self.receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attached), EventMeta::default());
+        self.record_or_buffer(
+            Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attached),
+            EventMeta::default(),
+        );
         true
     }
 }
 
-impl Kind for Callbacks {
+impl ItemCollection for Callbacks {
     type Key = u32;
     type Item = Box<Callback>;
 
-    const ROWS: ItemKind = ItemKind::Callback;
-    const COMPARED: Compared = Compared::Never;
+    const ITEM_KIND: ItemKind = ItemKind::Callback;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::Never;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.callbacks
     }
 
@@ -298,7 +302,7 @@ impl Kind for Callbacks {
         &mut self.table
     }
 
-    fn key(number: &u32) -> Bytes {
+    fn encode_key(number: &u32) -> Bytes {
         Bytes::copy_from_slice(&number.to_be_bytes())
     }
 
@@ -321,10 +325,10 @@ impl Item<u32> for Box<Callback> {
         None
     }
 
-    fn weight(&self, _: &u32) -> usize {
-        weight::PAYLOAD + size_of::<Callback>() + self.encoded_len()
+    fn estimated_size(&self, _: &u32) -> usize {
+        size::PAYLOAD_OVERHEAD + size_of::<Callback>() + self.encoded_len()
     }
 }
 
 /// Number of delivery attempts that a callback gets before its run may be removed.
-const FRESH: i32 = 10;
+const MIN_ATTEMPTS_BEFORE_REMOVAL: i32 = 10;

@@ -44,7 +44,10 @@ impl Operation {
             scheduled_time: Some(self.scheduled_time.into()),
             scheduled_event_id: scheduled.0,
             state: state.into(),
-            cancellation_info: self.cancellation.as_ref().map(|asked| self.describe_cancellation(asked, now)),
+            cancellation_info: self
+                .cancellation
+                .as_ref()
+                .map(|cancellation| self.describe_cancellation(cancellation, now)),
             attempt: attempts.count,
             last_attempt_complete_time: attempts.last_end,
             last_attempt_failure: attempts.last_failure,
@@ -53,17 +56,17 @@ impl Operation {
         }
     }
 
-    fn describe_cancellation(&self, asked: &Cancellation, now: Timestamp) -> NexusOperationCancellationInfo {
+    fn describe_cancellation(&self, cancellation: &Cancellation, now: Timestamp) -> NexusOperationCancellationInfo {
         use CancellationState::{BackingOff, Blocked, Scheduled, Unspecified};
-        let mut attempts = asked.attempts.clone().unwrap_or_default();
-        let state = match asked.state() {
+        let mut attempts = cancellation.attempts.clone().unwrap_or_default();
+        let state = match cancellation.state() {
             // The cancellation is sent once the operation has started.
             Scheduled if self.token().is_none() => Unspecified,
             Scheduled => stage(&mut attempts, now, [Scheduled, BackingOff, Blocked]),
-            over => over,
+            finished => finished,
         };
         NexusOperationCancellationInfo {
-            requested_time: asked.time,
+            requested_time: cancellation.time,
             state: state.into(),
             attempt: attempts.count,
             last_attempt_complete_time: attempts.last_end,
@@ -92,7 +95,7 @@ impl Callbacks {
             let state = match progress.state() {
                 Unspecified => Standby,
                 Scheduled => stage(&mut attempts, now, [Scheduled, BackingOff, Blocked]),
-                over => over,
+                finished => finished,
             };
             CallbackInfo {
                 callback: callback.callback.clone(),
@@ -108,7 +111,7 @@ impl Callbacks {
         })
     }
 
-    pub(in crate::workflow) fn of_workflow(&self, now: Timestamp) -> Vec<workflow::CallbackInfo> {
+    pub(in crate::workflow) fn describe_for_workflow(&self, now: Timestamp) -> Vec<workflow::CallbackInfo> {
         use workflow::callback_info::{Trigger, UpdateWorkflowExecutionCompleted, WorkflowClosed, trigger::Variant};
         let triggers = self.table.iter().map(|(_, callback)| match callback.update.clone() {
             Some(update) => Variant::UpdateWorkflowExecutionCompleted(UpdateWorkflowExecutionCompleted {
@@ -116,7 +119,7 @@ impl Callbacks {
             }),
             None => Variant::WorkflowClosed(WorkflowClosed {}),
         });
-        let of_workflow = |(info, trigger): (CallbackInfo, Variant)| workflow::CallbackInfo {
+        let convert = |(info, trigger): (CallbackInfo, Variant)| workflow::CallbackInfo {
             trigger: Some(Trigger { variant: Some(trigger) }),
             callback: info.callback,
             registration_time: info.registration_time,
@@ -128,16 +131,16 @@ impl Callbacks {
             next_attempt_schedule_time: info.next_attempt_schedule_time,
             blocked_reason: info.blocked_reason,
         };
-        self.describe(now).zip(triggers).map(of_workflow).collect()
+        self.describe(now).zip(triggers).map(convert).collect()
     }
 
-    pub(in crate::workflow) fn of_activity(&self, now: Timestamp) -> Vec<activity::CallbackInfo> {
+    pub(in crate::workflow) fn describe_for_activity(&self, now: Timestamp) -> Vec<activity::CallbackInfo> {
         use activity::callback_info::{ActivityClosed, Trigger, trigger::Variant};
         let trigger = Some(Trigger { variant: Some(Variant::ActivityClosed(ActivityClosed {})) });
         self.describe(now).map(|info| activity::CallbackInfo { trigger, info: Some(info) }).collect()
     }
 
-    pub(in crate::workflow) fn of_operation(&self, now: Timestamp) -> Vec<operation::CallbackInfo> {
+    pub(in crate::workflow) fn describe_for_operation(&self, now: Timestamp) -> Vec<operation::CallbackInfo> {
         use operation::callback_info::{OperationCompleted, Trigger, trigger::Variant};
         let trigger = Some(Trigger { variant: Some(Variant::OperationCompleted(OperationCompleted {})) });
         self.describe(now).map(|info| operation::CallbackInfo { trigger, info: Some(info) }).collect()

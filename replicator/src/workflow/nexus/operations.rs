@@ -14,7 +14,7 @@ use proto::{
 };
 
 use crate::{
-    history::event::{self, Attributes, OperationNews},
+    history::event::{self, Attributes, OperationEvent},
     ids::EventId,
     io::ItemKind,
     time::{Timestamp, duration},
@@ -24,10 +24,10 @@ use crate::{
         comparison::digest::Digest,
         state::{
             encoding::{self, MalformedRun},
-            event_context::{At, Reason},
-            items::{Compared, Kind},
+            event_context::{EventContext, Reason},
+            items::{DigestPolicy, ItemCollection},
+            size,
             table::{Item, Table},
-            weight,
         },
     },
 };
@@ -62,7 +62,7 @@ pub struct Operation {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Buffered {
     token: Option<String>,
-    is_cancel_answered: bool,
+    is_cancel_resolved: bool,
     is_closed: bool,
 }
 
@@ -76,7 +76,7 @@ impl Operation {
     /// The cancellation request, if the handler has not responded to it yet.
     pub(super) fn cancelling(&self) -> Option<&Cancellation> {
         let is_open = |cancellation: &&Cancellation| cancellation.state() == CancellationState::Scheduled;
-        self.cancellation.as_deref().filter(is_open).filter(|_| !self.buffered.is_cancel_answered)
+        self.cancellation.as_deref().filter(is_open).filter(|_| !self.buffered.is_cancel_resolved)
     }
 
     /// The schedule-to-close deadline.
@@ -86,14 +86,14 @@ impl Operation {
 
     /// The operation's next timeout.
     pub(super) fn timeout(&self) -> Option<(Timestamp, TimeoutType)> {
-        let of_stage = match self.start.as_ref().and_then(|start| start.time) {
+        let stage_timeout = match self.start.as_ref().and_then(|start| start.time) {
             Some(started) => (after(started.into(), self.scheduled.start_to_close_timeout), TimeoutType::StartToClose),
             None if self.token().is_some() => (None, TimeoutType::StartToClose),
             None => {
                 (after(self.scheduled_time, self.scheduled.schedule_to_start_timeout), TimeoutType::ScheduleToStart)
             }
         };
-        let both = [(self.expiration(), TimeoutType::ScheduleToClose), of_stage];
+        let both = [(self.expiration(), TimeoutType::ScheduleToClose), stage_timeout];
         both.into_iter().filter_map(|(time, kind)| Some((time?, kind))).min_by_key(|(time, _)| *time)
     }
 }
@@ -120,11 +120,15 @@ impl Operations {
     /// Like `get`, but only if the request id matches. Another branch or run may have scheduled a different operation
     /// with the same event id.
     #[must_use]
-    pub fn of_request(&self, scheduled: EventId, request_id: &str) -> Option<&Operation> {
+    pub fn by_request_id(&self, scheduled: EventId, request_id: &str) -> Option<&Operation> {
         self.get(scheduled).filter(|operation| operation.scheduled.request_id == request_id)
     }
 
-    pub(in crate::workflow) fn apply_scheduled(&mut self, at: At, scheduled: &NexusOperationScheduledEventAttributes) {
+    pub(in crate::workflow) fn apply_scheduled(
+        &mut self,
+        at: EventContext,
+        scheduled: &NexusOperationScheduledEventAttributes,
+    ) {
         let operation = Operation {
             version: at.version,
             scheduled_time: at.time,
@@ -139,7 +143,7 @@ impl Operations {
 
     pub(in crate::workflow) fn apply_cancel_requested(
         &mut self,
-        at: At,
+        at: EventContext,
         requested: &NexusOperationCancelRequestedEventAttributes,
     ) -> Result<(), Reason> {
         let operation = self.table.get_mut(&EventId(requested.scheduled_event_id)).ok_or(NOT_PENDING)?;
@@ -148,20 +152,28 @@ impl Operations {
         Ok(())
     }
 
-    pub(in crate::workflow) fn apply_news(
+    pub(in crate::workflow) fn apply_event(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &Attributes,
         links: &[Link],
     ) -> Result<(), Reason> {
-        let (scheduled, _) = event::of_operation(attributes).ok_or("it is about no operation")?;
+        let (scheduled, _) = event::operation_event(attributes).ok_or("it is about no operation")?;
         let operation = self.table.get_mut(&scheduled).ok_or(NOT_PENDING)?;
-        let mut answer = |state| {
-            operation.cancellation.as_mut().map(|asked| asked.set_state(state)).ok_or("nobody asked to cancel it")
+        let mut resolve_cancel = |state| {
+            operation
+                .cancellation
+                .as_mut()
+                .map(|cancellation| cancellation.set_state(state))
+                .ok_or("nobody asked to cancel it")
         };
         match attributes {
-            Attributes::NexusOperationCancelRequestCompletedEventAttributes(_) => answer(CancellationState::Succeeded)?,
-            Attributes::NexusOperationCancelRequestFailedEventAttributes(_) => answer(CancellationState::Failed)?,
+            Attributes::NexusOperationCancelRequestCompletedEventAttributes(_) => {
+                resolve_cancel(CancellationState::Succeeded)?
+            }
+            Attributes::NexusOperationCancelRequestFailedEventAttributes(_) => {
+                resolve_cancel(CancellationState::Failed)?
+            }
             Attributes::NexusOperationStartedEventAttributes(started) => {
                 let token = started.operation_token.clone();
                 operation.start = Some(Start { time: Some(at.time.into()), token, links: links.into() });
@@ -169,21 +181,21 @@ impl Operations {
             }
             _ => drop(self.table.remove(&scheduled)),
         }
-        self.set_over(attributes, false);
+        self.set_end_buffered(attributes, false);
         Ok(())
     }
 }
 
 const NOT_PENDING: Reason = "the operation is not pending";
 
-impl Kind for Operations {
+impl ItemCollection for Operations {
     type Key = EventId;
     type Item = Operation;
 
-    const ROWS: ItemKind = ItemKind::Operation;
-    const COMPARED: Compared = Compared::IfAny;
+    const ITEM_KIND: ItemKind = ItemKind::Operation;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::IfAny;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.operations
     }
 
@@ -195,7 +207,7 @@ impl Kind for Operations {
         &mut self.table
     }
 
-    fn key(scheduled: &EventId) -> Bytes {
+    fn encode_key(scheduled: &EventId) -> Bytes {
         encoding::event_key(*scheduled)
     }
 
@@ -222,27 +234,27 @@ impl Kind for Operations {
             cancellation: row.cancellation.map(Box::new),
             buffered: Buffered::default(),
         };
-        Ok((encoding::event_of(key)?, operation))
+        Ok((encoding::event_from_key(key)?, operation))
     }
 
-    fn set_over(&mut self, event: &Attributes, is_over: bool) {
-        let Some((scheduled, news)) = event::of_operation(event) else { return };
+    fn set_end_buffered(&mut self, event: &Attributes, is_buffered: bool) {
+        let Some((scheduled, kind)) = event::operation_event(event) else { return };
         let Some(Operation { buffered, .. }) = self.table.get_mut(&scheduled) else { return };
         match event {
             Attributes::NexusOperationStartedEventAttributes(started) => {
-                buffered.token = is_over.then(|| started.operation_token.clone())
+                buffered.token = is_buffered.then(|| started.operation_token.clone())
             }
-            _ if news == OperationNews::CancelAnswered => buffered.is_cancel_answered = is_over,
-            _ => buffered.is_closed = is_over,
+            _ if kind == OperationEvent::CancelResolved => buffered.is_cancel_resolved = is_buffered,
+            _ => buffered.is_closed = is_buffered,
         }
     }
 
     /// Each operation can add a started event, a cancel response and a closing event.
-    fn events_to_come(&self) -> usize {
+    fn max_future_events(&self) -> usize {
         3 * self.table.len()
     }
 
-    fn abandon(&mut self) {
+    fn on_run_closed(&mut self) {
         for scheduled in self.table.keys().copied().collect::<Vec<_>>() {
             self.table.remove(&scheduled);
         }
@@ -252,17 +264,19 @@ impl Kind for Operations {
 impl Item<EventId> for Operation {
     fn digest(&self, key: &EventId) -> u64 {
         let digest = Digest::new("operation").event(*key).number(self.version.0).text(&self.scheduled.request_id);
-        let digest = digest.maybe(self.start.as_ref(), |digest, start| digest.text(&start.token));
-        digest.maybe(self.cancellation.as_ref(), |digest, asked| digest.number(asked.state.into())).finish()
+        let digest = digest.optional(self.start.as_ref(), |digest, start| digest.text(&start.token));
+        digest
+            .optional(self.cancellation.as_ref(), |digest, cancellation| digest.number(cancellation.state.into()))
+            .finish()
     }
 
     fn deadline(&self) -> Option<Timestamp> {
         self.timeout().filter(|_| !self.buffered.is_closed).map(|(time, _)| time)
     }
 
-    fn weight(&self, _: &EventId) -> usize {
+    fn estimated_size(&self, _: &EventId) -> usize {
         let start = self.start.as_ref().map_or(0, Message::encoded_len);
-        weight::PAYLOAD
+        size::PAYLOAD_OVERHEAD
             + size_of::<wire::Operation>()
             + self.scheduled.encoded_len()
             + self.attempts.encoded_len()

@@ -35,7 +35,7 @@ use crate::{
 
 /// An outbound request that a run needs to have sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted<'a> {
+pub struct PendingOutbound<'a> {
     /// What the request is for.
     pub purpose: Purpose,
     /// The version of the event that caused the request.
@@ -47,16 +47,16 @@ pub struct Wanted<'a> {
 }
 
 /// All pending outbound requests of a run.
-pub fn wanted(state: &MutableState) -> impl Iterator<Item = Wanted<'_>> {
+pub fn pending_outbound(state: &MutableState) -> impl Iterator<Item = PendingOutbound<'_>> {
     let operations = state.operations.open().filter_map(|(scheduled, operation)| {
         let (purpose, attempts) = match operation.token() {
             None => (Purpose::Start(scheduled), Some(&*operation.attempts)),
             Some(_) => (Purpose::Cancel(scheduled), operation.cancelling()?.attempts.as_ref()),
         };
         let destination = &operation.scheduled.endpoint;
-        Some(Wanted { purpose, version: operation.version, due: attempts::due(attempts), destination })
+        Some(PendingOutbound { purpose, version: operation.version, due: attempts::due(attempts), destination })
     });
-    let callbacks = state.callbacks.due().map(|(number, callback)| Wanted {
+    let callbacks = state.callbacks.due().map(|(number, callback)| PendingOutbound {
         purpose: Purpose::Callback(number),
         version: state.last_write_version(),
         due: attempts::due(callback.progress.as_ref().and_then(|progress| progress.attempts.as_ref())),
@@ -72,7 +72,7 @@ fn receiver(callback: &Callback) -> Option<&callback::Nexus> {
     }
 }
 
-/// Build a request that [`wanted`] lists.
+/// Build a request that [`pending_outbound`] lists.
 #[must_use]
 pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, now: Timestamp) -> Outbound {
     let pending = |scheduled| state.operations.get(scheduled).expect("the request is pending");
@@ -87,7 +87,7 @@ pub fn request(state: &MutableState, namespace: &Namespace, purpose: Purpose, no
                 namespace_id: namespace.id.to_string(),
                 workflow_id: state.run.workflow.workflow.to_string(),
                 // Unchanged by a reset, so that the handler sees the same request.
-                run_id: state.lineage.writer(state.run.run, scheduled).to_string(),
+                run_id: state.lineage.original_run(state.run.run, scheduled).to_string(),
                 event_id: scheduled.0,
                 version: pending.version.0,
                 request_id: operation.request_id.clone(),
@@ -169,7 +169,7 @@ pub fn conclude(draft: &mut Draft<'_>, id: &OutboundId, delivery: Delivery) {
     let Some(mut transition) = draft.transition(run) else { return };
     let state = &transition.run.state;
     if state.execution.is_zombie()
-        || !wanted(state).any(|wanted| (wanted.purpose, wanted.version) == (id.purpose, id.version))
+        || !pending_outbound(state).any(|pending| (pending.purpose, pending.version) == (id.purpose, id.version))
     {
         return;
     }
@@ -187,7 +187,7 @@ impl Transition<'_> {
     fn conclude_start(&mut self, scheduled: EventId, delivery: Delivery) {
         failover::on_version_change(self);
         let Some(operation) = self.run.state.operations.table.get_mut(&scheduled) else { return };
-        attempts::note(&mut operation.attempts, &delivery, self.now, self.entropy);
+        attempts::record(&mut operation.attempts, &delivery, self.now, self.entropy);
         match delivery {
             Delivery::Started(token, links) => self.start_operation(scheduled, token, links, self.now),
             Delivery::Ended(outcome, links) => self.end_operation(scheduled, outcome, links),
@@ -202,11 +202,11 @@ impl Transition<'_> {
     fn conclude_cancel(&mut self, scheduled: EventId, delivery: Delivery) {
         failover::on_version_change(self);
         let operation = self.run.state.operations.table.get_mut(&scheduled);
-        let Some(asked) = operation.and_then(|operation| operation.cancellation.as_mut()) else { return };
-        attempts::note(asked.attempts.get_or_insert_default(), &delivery, self.now, self.entropy);
+        let Some(cancellation) = operation.and_then(|operation| operation.cancellation.as_mut()) else { return };
+        attempts::record(cancellation.attempts.get_or_insert_default(), &delivery, self.now, self.entropy);
         match delivery {
-            Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => self.answer_cancel(scheduled, None),
-            Delivery::Refused(failure) => self.answer_cancel(scheduled, Some(failure)),
+            Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => self.resolve_cancel(scheduled, None),
+            Delivery::Refused(failure) => self.resolve_cancel(scheduled, Some(failure)),
             Delivery::Failed(_) | Delivery::Blocked(..) => {}
         }
     }
@@ -215,13 +215,13 @@ impl Transition<'_> {
         let callbacks = &mut self.run.state.callbacks;
         let mut progress =
             callbacks.table.get(&number).and_then(|callback| callback.progress.clone()).unwrap_or_default();
-        attempts::note(progress.attempts.get_or_insert_default(), delivery, self.now, self.entropy);
+        attempts::record(progress.attempts.get_or_insert_default(), delivery, self.now, self.entropy);
         progress.set_state(match delivery {
             Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => CallbackState::Succeeded,
             Delivery::Refused(_) => CallbackState::Failed,
             Delivery::Failed(_) | Delivery::Blocked(..) => CallbackState::Scheduled,
         });
-        self.run.changes.ended_callback |= progress.state() != CallbackState::Scheduled;
+        self.run.changes.callback_finished |= progress.state() != CallbackState::Scheduled;
         callbacks.advance(number, progress);
     }
 }

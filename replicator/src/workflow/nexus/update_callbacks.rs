@@ -15,12 +15,12 @@ use super::{Callbacks, callbacks::update_of};
 use crate::{
     history::event::Attributes,
     time::Timestamp,
-    workflow::{MutableState, messages::updates_in_memory::id_of, state::event_context::At},
+    workflow::{MutableState, messages::updates_in_memory::id_of, state::event_context::EventContext},
 };
 
 impl MutableState {
     /// Apply an event's effect on the callbacks of updates.
-    pub(in crate::workflow) fn apply_to_update_callbacks(&mut self, at: At, attributes: &Attributes) {
+    pub(in crate::workflow) fn apply_to_update_callbacks(&mut self, at: EventContext, attributes: &Attributes) {
         match attributes {
             Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(a) => self.register(at, a.request.as_ref()),
             Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => {
@@ -50,7 +50,7 @@ impl MutableState {
         }
     }
 
-    fn register(&mut self, at: At, request: Option<&Request>) {
+    fn register(&mut self, at: EventContext, request: Option<&Request>) {
         let Some(request) = request.filter(|request| !request.completion_callbacks.is_empty()) else { return };
         let update = UpdateTrigger { update_id: id_of(request).into(), ..UpdateTrigger::default() };
         self.callbacks.register(at, &request.request_id, &request.completion_callbacks, Some(&update));

@@ -39,10 +39,10 @@ pub(super) fn cancel(
     if !transition.run.state.execution.is_running() || transition.cancel_requested() {
         return Ok(Response::Done);
     }
-    transition.receive(Attributes::WorkflowExecutionCancelRequestedEventAttributes(attributes), meta);
+    transition.record_or_buffer(Attributes::WorkflowExecutionCancelRequestedEventAttributes(attributes), meta);
     if !transition.is_buffering() {
         // A run whose first workflow task is still delayed starts immediately.
-        transition.schedule_workflow_task_now();
+        transition.schedule_workflow_task_ignoring_backoff();
     }
     Ok(Response::Done)
 }

@@ -17,17 +17,17 @@ use crate::{
 pub(super) fn handle(
     draft: &mut Draft<'_>,
     request: &Request,
-    named: &Reference,
+    reference: &Reference,
     completion: &Completion,
 ) -> Result<Response, Failure> {
-    let scheduled = EventId(named.event_id);
+    let scheduled = EventId(reference.event_id);
     let waits = |run: &RunId| {
         let state = &draft.runs[run].state;
-        state.execution.is_running() && state.operations.of_request(scheduled, &named.request_id).is_some()
+        state.execution.is_running() && state.operations.by_request_id(scheduled, &reference.request_id).is_some()
     };
     // After a reset, the new run continues the operation.
     let Some(run) = draft.resolve(None).filter(waits) else {
-        return Err(match may_still_come(draft, request, named, completion) {
+        return Err(match may_still_arrive(draft, request, reference, completion) {
             true => Failure::WorkflowNotReady("the operation has not reached this cluster since a failover".into()),
             false => Failure::NotFound("operation not found".into()),
         });
@@ -43,15 +43,17 @@ pub(super) fn handle(
 
 /// Whether the operation was scheduled in another cluster and may become pending here once that cluster's events
 /// arrive.
-fn may_still_come(draft: &Draft<'_>, request: &Request, named: &Reference, completion: &Completion) -> bool {
-    let scheduled = VersionHistoryItem { event_id: EventId(named.event_id), version: FailoverVersion(named.version) };
+fn may_still_arrive(draft: &Draft<'_>, request: &Request, reference: &Reference, completion: &Completion) -> bool {
+    let scheduled =
+        VersionHistoryItem { event_id: EventId(reference.event_id), version: FailoverVersion(reference.version) };
     let state = request.run.and_then(|run| draft.runs.get(&run)).map(|run| &run.state);
     let is_known = state
         .is_some_and(|state| !state.execution.is_zombie() && state.histories.current().versions.contains(scheduled));
-    let is_recent = completion.close_time.is_none_or(|closed| draft.now < Timestamp::from(closed) + PATIENCE);
-    let has_moved = scheduled.version != draft.namespace.failover_version;
-    has_moved && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
+    let is_recent =
+        completion.close_time.is_none_or(|closed| draft.now < Timestamp::from(closed) + REPLICATION_WAIT_TIMEOUT);
+    let has_failed_over = scheduled.version != draft.namespace.failover_version;
+    has_failed_over && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
 }
 
 /// How long after the operation's close the handler is still asked to retry.
-const PATIENCE: Duration = Duration::from_secs(3 * 86_400);
+const REPLICATION_WAIT_TIMEOUT: Duration = Duration::from_secs(3 * 86_400);

@@ -14,7 +14,7 @@ use super::{
     find, queries,
     savepoint::Savepoint,
     start_activity,
-    start_workflow_task::{self, INLINE},
+    start_workflow_task::{self, INLINE_REQUEST_ID},
     terminate, updates, view,
 };
 use crate::{
@@ -46,21 +46,21 @@ pub(super) fn handle(
     check_fields(completion)?;
     let has_build = worker(completion).is_some_and(|worker| worker.deployment().is_empty());
     if (is_versioned(completion) || has_build) && draft.runs[&run].state.execution.versioning.is_none() {
-        draft.require_known(Feature::WorkerVersions)?;
+        draft.require_feature(Feature::WorkerVersions)?;
     }
     command::check_sequence(&completion.commands)?;
-    if is_heartbeat(completion) && draft.now.since(task.original_scheduled_time) > LONGEST_HEARTBEAT {
+    if is_heartbeat(completion) && draft.now.since(task.original_scheduled_time) > MAX_HEARTBEAT_DURATION {
         task_failure::time_out(&mut draft.transition(run).expect("the run is loaded"), TimeoutType::StartToClose);
         return Err(find::no_task());
     }
     // Once the completed event is written, only commands and messages can still be rejected.
     let may_be_refused = !completion.commands.is_empty() || !completion.messages.is_empty();
-    let before =
-        draft.runs.get_mut(&run).filter(|_| may_be_refused).map(|run| Savepoint::of(run, &completion.messages));
+    let savepoint =
+        draft.runs.get_mut(&run).filter(|_| may_be_refused).map(|run| Savepoint::capture(run, &completion.messages));
     match complete(draft, run, &task, completion) {
         Ok(response) => Ok(response),
         Err(refusal) => {
-            before
+            savepoint
                 .expect("a command or message was refused")
                 .restore(draft.runs.get_mut(&run).expect("the run is loaded"));
             let mut transition = draft.transition(run).expect("the run is loaded");
@@ -79,7 +79,7 @@ fn complete(
     completion: &RespondWorkflowTaskCompletedRequest,
 ) -> Result<Response, Refusal> {
     let mut transition = draft.transition(run).expect("the run is loaded");
-    let reset_to = speculative::leaves_nothing(transition.run, task, completion);
+    let reset_to = speculative::discard_point(transition.run, task, completion);
     let event = if reset_to.is_some() {
         speculative::forget(&mut transition);
         EventId::NONE
@@ -93,25 +93,25 @@ fn complete(
         transition: &mut transition,
         event,
         identity: &completion.identity,
-        caused: 0,
+        own_buffered_events: 0,
         successor: None,
         messages: completion.messages.iter().collect(),
         replies: Vec::new(),
     };
     completion.commands.iter().try_for_each(|command| work.execute(command))?;
-    work.receive_rest()?;
+    work.receive_remaining()?;
     let Completion { successor, mut replies, .. } = work;
 
     // If the run has closed, callers waiting for its updates are notified of that instead.
     if !is_heartbeat(completion) && transition.run.state.is_open() {
         updates::reject_ignored(transition.run, transition.now, &mut replies);
     }
-    queries::answer(transition.run, &completion.query_results, &mut replies);
-    let activities = start_activity::eagerly(&mut transition, completion, worker(completion).as_ref());
-    let next = follow(&mut transition, completion);
+    queries::deliver_results(transition.run, &completion.query_results, &mut replies);
+    let activities = start_activity::start_eagerly(&mut transition, completion, worker(completion).as_ref());
+    let next = schedule_next_task(&mut transition, completion);
     draft.replies.append(&mut replies);
     if let Some(successor) = successor {
-        succession::begin(draft, run, successor);
+        succession::start_successor(draft, run, successor);
     }
     Ok(Response::WorkflowTaskCompleted { reset_to, next: next.map(Box::new), activities })
 }
@@ -122,7 +122,7 @@ fn is_heartbeat(completion: &RespondWorkflowTaskCompletedRequest) -> bool {
 }
 
 /// Flush the events that were buffered during the task, and schedule the next task if one is needed.
-fn follow(
+fn schedule_next_task(
     transition: &mut Transition<'_>,
     completion: &RespondWorkflowTaskCompletedRequest,
 ) -> Option<StartedWorkflowTask> {
@@ -130,7 +130,7 @@ fn follow(
         return None;
     }
     let flushed = transition.flush_buffered();
-    if flushed || completion.force_create_new_workflow_task || transition.run.changes.wants_workflow_task {
+    if flushed || completion.force_create_new_workflow_task || transition.run.changes.needs_workflow_task {
         transition.schedule_workflow_task();
     }
     speculative::schedule(transition);
@@ -142,10 +142,10 @@ fn follow(
     let worker = worker(completion);
     let stays = completion.force_create_new_workflow_task
         || transition.version_for(&transition.run.state.affinity_of_task()) == worker;
-    if !stays || transition.shuns(worker.as_ref()) {
+    if !stays || transition.is_bound_to_other_version(worker.as_ref()) {
         return None;
     }
-    start_workflow_task::start(transition, INLINE, &completion.identity);
+    start_workflow_task::start(transition, INLINE_REQUEST_ID, &completion.identity);
     // The worker has the run cached, whether or not it asked for its sticky queue.
     Some(start_workflow_task::started(transition.run, true))
 }
@@ -163,9 +163,13 @@ fn refuse(
     let failure = Some(failure::server(message.clone()));
     if refusal.terminates {
         task_failure::end_started(transition, refusal.cause, failure, identity);
-        let order =
-            terminate::Order { reason: message.clone(), details: None, identity: SERVER.into(), links: Vec::new() };
-        terminate::terminate(transition, order);
+        let termination = terminate::Termination {
+            reason: message.clone(),
+            details: None,
+            identity: SERVER.into(),
+            links: Vec::new(),
+        };
+        terminate::terminate(transition, termination);
     } else if task.attempt == 1 || refusal.cause == WorkflowTaskFailedCause::UnhandledCommand {
         transition.run.updates.is_closing = refusal.cause == WorkflowTaskFailedCause::UnhandledCommand;
         updates::abort_sent(transition.run, replies);
@@ -224,8 +228,8 @@ fn sticky(completion: &RespondWorkflowTaskCompletedRequest) -> Option<Sticky> {
 
 #[allow(deprecated, reason = "build-id rules and sets still use it")]
 fn worker(completion: &RespondWorkflowTaskCompletedRequest) -> Option<Version> {
-    Version::of_worker(completion.deployment_options.as_ref())
-        .or_else(|| Version::of_stamp(completion.worker_version_stamp.as_ref()))
+    Version::from_deployment_options(completion.deployment_options.as_ref())
+        .or_else(|| Version::from_stamp(completion.worker_version_stamp.as_ref()))
 }
 
 fn is_versioned(completion: &RespondWorkflowTaskCompletedRequest) -> bool {
@@ -234,7 +238,7 @@ fn is_versioned(completion: &RespondWorkflowTaskCompletedRequest) -> bool {
 
 /// Reject fields that are invalid or unsupported.
 fn check_fields(completion: &RespondWorkflowTaskCompletedRequest) -> Result<(), Failure> {
-    if is_versioned(completion) && Version::of_worker(completion.deployment_options.as_ref()).is_none() {
+    if is_versioned(completion) && Version::from_deployment_options(completion.deployment_options.as_ref()).is_none() {
         return Err(Failure::InvalidArgument("versioning_behavior needs deployment_options in versioned mode".into()));
     }
     let filled = [("page_number", completion.page_number != 0), ("intermediate_page", completion.intermediate_page)];
@@ -248,4 +252,4 @@ fn check_fields(completion: &RespondWorkflowTaskCompletedRequest) -> Result<(), 
 }
 
 /// Maximum time for which a worker may keep a task alive with heartbeats.
-const LONGEST_HEARTBEAT: Duration = Duration::from_secs(30 * 60);
+const MAX_HEARTBEAT_DURATION: Duration = Duration::from_secs(30 * 60);

@@ -19,9 +19,13 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Respons
     let mut transition = draft.transition(run).expect("the run is loaded");
     if transition.run.state.execution.is_running() {
         // Terminate first, so that waiting callers and peers learn that the run closed before it is gone.
-        let order =
-            terminate::Order { reason: DELETED.into(), details: None, identity: SERVER.into(), links: Vec::new() };
-        terminate::terminate(&mut transition, order);
+        let termination = terminate::Termination {
+            reason: DELETED.into(),
+            details: None,
+            identity: SERVER.into(),
+            links: Vec::new(),
+        };
+        terminate::terminate(&mut transition, termination);
     }
     // In a removed namespace the run is deleted by the next request, once others have been notified of its close.
     if !stays {
@@ -33,24 +37,25 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Respons
 
 /// The run that this request deletes without notifying anybody, because its namespace was removed in every cluster.
 pub(crate) fn quietly_deleted(draft: &Draft<'_>, request: &Request) -> Option<RunId> {
-    let is_asked = draft.namespace.is_removed() && request.call == Call::Delete;
-    let run = draft.resolve(request.run).filter(|_| is_asked)?;
+    let is_requested = draft.namespace.is_removed() && request.call == Call::Delete;
+    let run = draft.resolve(request.run).filter(|_| is_requested)?;
     let state = &draft.runs[&run].state;
     if draft.require_active_for(run).is_err() {
         return Some(run);
     }
-    let is_over = match &state.execution.phase {
+    let is_deletable = match &state.execution.phase {
         Phase::Running => false,
         Phase::Zombie => true,
         Phase::Closed(close) => {
-            state.ties.wanting().next().is_none() && !state.callbacks.are_fresh() || close.time + PATIENCE <= draft.now
+            state.pending_externals.needing_call().next().is_none() && !state.callbacks.blocks_removal()
+                || close.time + NOTIFICATION_TIMEOUT <= draft.now
         }
     };
-    is_over.then_some(run)
+    is_deletable.then_some(run)
 }
 
 /// How long a run of a removed namespace is kept for workflows that cannot be notified of its close.
-const PATIENCE: Duration = Duration::from_secs(60);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The termination reason of an open run that is deleted.
 const DELETED: &str = "Delete workflow execution";

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::find;
 use crate::{
-    divergence::{Fate, GaveWay, Input, Outcome, View},
+    divergence::{Input, InputOutcome, InputResolution, Suppression, View},
     io::{Failure, Request, Response},
     workflow::transaction::draft::Draft,
 };
@@ -15,37 +15,38 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
     // A zombie has not necessarily lost, but it is not the current run.
     let current = draft.current.filter(|_| state.execution.is_zombie());
     let current = current.and_then(|current| Some((current, draft.runs.get(&current)?)));
-    let instead = current.map(|(run, current)| {
-        let version = current.state.began_under().0;
-        GaveWay { run, version, time: draft.now, shared: None }
+    let suppression = current.map(|(run, current)| {
+        let version = current.state.start_clock().0;
+        Suppression { run, version, time: draft.now, shared: None }
     });
     Ok(Response::Divergence(Box::new(View {
         run: state.run.clone(),
         histories: state.histories.clone(),
-        gave_way: state.local.gave_way.or(instead),
-        resolved: state.local.resolved,
+        suppressed_by: state.local.suppressed_by.or(suppression),
+        resolved: state.local.conflict_resolved_at,
     })))
 }
 
 /// The outcome of each input: as this cluster decided it, or as the workflow's current run shows it.
-pub(super) fn fates(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
+pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
     let id = find::run(draft, request)?;
     let local = &draft.runs[&id].state.local;
-    let decided = &local.fates;
+    let decided = &local.input_outcomes;
     // Events that only this cluster had when the run turned out to be closed remotely are not reapplied to any run.
-    let is_outlived = local.gave_way.is_some_and(|winner| winner.run == id);
-    let discarded = Some(Outcome { fate: Fate::Over, into: None }).filter(|_| is_outlived);
+    let is_closed_remotely = local.suppressed_by.is_some_and(|winner| winner.run == id);
+    let discarded =
+        Some(InputResolution { outcome: InputOutcome::WorkflowClosed, into: None }).filter(|_| is_closed_remotely);
     let current = draft.current.and_then(|current| Some((current, &draft.runs.get(&current)?.state)));
     let seen = |input: &Input| {
         let (run, state) = current?;
         let is_known = || !input.request_id.is_empty() && state.signals.requests.get(&input.request_id).is_some();
-        let fate = match state.reapplied.table.get(&input.origin) {
-            Some(_) => Fate::Given,
-            None if is_known() => Fate::Known,
+        let outcome = match state.reapplied.table.get(&input.origin) {
+            Some(_) => InputOutcome::Reapplied,
+            None if is_known() => InputOutcome::Known,
             None => return None,
         };
-        Some(Outcome { fate, into: Some(run) })
+        Some(InputResolution { outcome, into: Some(run) })
     };
-    let fates = inputs.iter().map(|input| decided.get(&input.origin).copied().or(discarded).or_else(|| seen(input)));
-    Ok(Response::Fates(fates.collect()))
+    let outcomes = inputs.iter().map(|input| decided.get(&input.origin).copied().or(discarded).or_else(|| seen(input)));
+    Ok(Response::InputOutcomes(outcomes.collect()))
 }

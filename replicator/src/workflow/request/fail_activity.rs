@@ -35,15 +35,15 @@ pub(super) fn handle(
     let run = find::open_run(draft, request)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
     let scheduled = find::started_activity(&transition, claim)?;
-    let nothing = FailureMessage::default();
-    let failure = report.failure.unwrap_or(&nothing);
+    let empty = FailureMessage::default();
+    let failure = report.failure.unwrap_or(&empty);
     if let Some(details) = report.last_heartbeat {
         transition.record_heartbeat(scheduled, Some(details.clone()));
     }
     let activity = transition.activity(scheduled).expect("a pending activity");
     match decide(activity, failure, transition.now) {
-        Decision::Again(delay) => transition.retry_attempt(scheduled, failure, delay),
-        Decision::Over(retry_state) => {
+        Decision::Retry(delay) => transition.retry_attempt(scheduled, failure, delay),
+        Decision::GiveUp(retry_state) => {
             let attributes = ActivityTaskFailedEventAttributes {
                 failure: report.failure.cloned(),
                 scheduled_event_id: scheduled.0,
@@ -61,12 +61,12 @@ pub(super) fn handle(
 /// Decide whether to retry. An activity whose cancellation was requested is not retried.
 pub(in crate::workflow) fn decide(activity: &Activity, failure: &FailureMessage, now: Timestamp) -> Decision {
     if activity.cancel_requested.is_some() {
-        return Decision::Over(RetryState::CancelRequested);
+        return Decision::GiveUp(RetryState::CancelRequested);
     }
     // An operator has reset the attempts, so retry however this one ends.
     let has_time = activity.expiration().is_none_or(|end| now < end);
     if has_time && activity.control.reset.is_some_and(|reset| reset.is_deferred) {
-        return Decision::Again(core::time::Duration::ZERO);
+        return Decision::Retry(core::time::Duration::ZERO);
     }
     let attempt = Attempt {
         policy: activity.attributes.retry_policy.as_ref(),

@@ -22,13 +22,13 @@ pub(super) fn handle(
     let cause = failed.cause();
     if cause == WorkflowTaskFailedCause::GrpcMessageTooLarge {
         // The next attempt would be too large as well.
-        let order = terminate::Order {
+        let termination = terminate::Termination {
             reason: "GrpcMessageTooLarge".into(),
             details: None,
             identity: SERVER.into(),
             links: Vec::new(),
         };
-        terminate::terminate(&mut transition, order);
+        terminate::terminate(&mut transition, termination);
     } else {
         task_failure::fail(&mut transition, cause, failed.failure.clone(), &failed.identity);
     }

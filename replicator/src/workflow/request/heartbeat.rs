@@ -21,11 +21,11 @@ pub(super) fn handle(
     if activity.started.is_none() {
         return Err(find::no_activity());
     }
-    let answer = Response::Heartbeat {
+    let response = Response::Heartbeat {
         cancel_requested: activity.cancel_requested.is_some(),
         is_paused: activity.control.pause.is_some(),
-        is_reset: activity.control.reset.is_some_and(|reset| reset.is_told),
+        is_reset: activity.control.reset.is_some_and(|reset| reset.notifies_worker),
     };
     transition.record_heartbeat(scheduled, details.cloned());
-    Ok(answer)
+    Ok(response)
 }

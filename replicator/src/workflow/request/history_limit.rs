@@ -9,13 +9,13 @@ use crate::{
     io::{Call, Failure, Measure, Report},
     workflow::{
         identity::SERVER,
-        state::items::AnyKind,
+        state::items::AnyItemCollection,
         transaction::draft::{Draft, Run},
     },
 };
 
 /// A snapshot of a run that is close to its limits, taken before a change that may have to be rolled back.
-pub(crate) struct Guarded {
+pub(crate) struct Snapshot {
     run: RunId,
     before: Box<Run>,
     /// Number of replies that the draft had.
@@ -24,22 +24,24 @@ pub(crate) struct Guarded {
 
 /// Before a change: take a snapshot to restore if the change exceeds a limit. `None` when the run is far from its
 /// limits.
-pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Guarded> {
+pub(crate) fn guard(draft: &Draft<'_>, id: RunId, commands: usize) -> Option<Snapshot> {
     // A schedule bounds its own history: it continues as new.
     let run = draft.runs.get(&id).filter(|run| run.state.execution.is_running() && !run.state.is_schedule())?;
     let (state, limits) = (&run.state, draft.limits);
     // The change may write everything that is buffered or pending, and two events for each command.
-    let waiting = state.local.buffered.len() + state.kinds().map(AnyKind::events_to_come).sum::<usize>();
-    let most = i64::try_from(waiting + 2 * commands + ALWAYS).unwrap_or(i64::MAX);
+    let waiting =
+        state.local.buffered.len() + state.collections().map(AnyItemCollection::max_future_events).sum::<usize>();
+    let max_new_events = i64::try_from(waiting + 2 * commands + EVENT_MARGIN).unwrap_or(i64::MAX);
     let count = state.next_event_id().previous().0;
-    let may_exceed = limits.history_count.most - count < most || limits.history_size.most < state.local.history_size;
-    may_exceed.then(|| Guarded { run: id, before: run.clone(), replies: draft.replies.len() })
+    let may_exceed =
+        limits.history_count.max - count < max_new_events || limits.history_size.max < state.local.history_size;
+    may_exceed.then(|| Snapshot { run: id, before: run.clone(), replies: draft.replies.len() })
 }
 
 /// After a change: if the history exceeds a limit, roll the change back and terminate the run. A run that the change
 /// closed stays closed, because it cannot grow further.
-pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Failure> {
-    let Guarded { run: id, before, replies } = guarded;
+pub(crate) fn enforce(draft: &mut Draft<'_>, snapshot: Snapshot) -> Result<(), Failure> {
+    let Snapshot { run: id, before, replies } = snapshot;
     let limits = draft.limits;
     let Some(run) = draft.runs.get(&id).filter(|run| run.state.execution.is_running() && run.changes.is_touched())
     else {
@@ -47,9 +49,9 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Fai
     };
     let state = &run.state;
     let count = count(run, before.state.next_event_id());
-    let (measure, now) = if limits.history_size.most < state.local.history_size {
+    let (measure, now) = if limits.history_size.max < state.local.history_size {
         (Measure::Size, state.local.history_size)
-    } else if limits.history_count.most < count {
+    } else if limits.history_count.max < count {
         (Measure::Count, count)
     } else {
         return Ok(());
@@ -57,11 +59,12 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Fai
     draft.runs.insert(id, before);
     draft.replies.truncate(replies);
     let reason = reason(measure);
-    let order = terminate::Order { reason: reason.into(), details: None, identity: SERVER.into(), links: Vec::new() };
+    let termination =
+        terminate::Termination { reason: reason.into(), details: None, identity: SERVER.into(), links: Vec::new() };
     let mut transition = draft.transition(id).expect("it was put back");
-    terminate::terminate(&mut transition, order);
+    terminate::terminate(&mut transition, termination);
     let run = transition.run.state.run.clone();
-    draft.reports.push(Report::Outgrown { run, measure, now });
+    draft.reports.push(Report::HistoryLimitExceeded { run, measure, now });
     Err(Failure::InvalidArgument(reason.into()))
 }
 
@@ -71,7 +74,7 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, guarded: Guarded) -> Result<(), Fai
 fn count(run: &Run, first: EventId) -> i64 {
     let (state, changes) = (&run.state, &run.changes);
     let last = state.next_event_id().previous().0;
-    if changes.wants_workflow_task && state.workflow_task.pending.is_none() && !state.execution.backoff_pending {
+    if changes.needs_workflow_task && state.workflow_task.pending.is_none() && !state.execution.backoff_pending {
         return last + 1;
     }
     let is_from_outside = |event: &&HistoryEvent| {
@@ -99,4 +102,4 @@ fn reason(measure: Measure) -> &'static str {
 
 /// An upper bound on the events that any change writes besides those counted above. If a change does write more, the
 /// run is terminated at its next change.
-const ALWAYS: usize = 16;
+const EVENT_MARGIN: usize = 16;

@@ -13,7 +13,7 @@ mod complete_operation;
 mod complete_workflow_task;
 mod delete;
 mod divergence;
-mod errand;
+mod external_request;
 mod fail_activity;
 mod fail_workflow_task;
 pub(super) mod find;
@@ -48,11 +48,11 @@ pub(super) use history_limit::{enforce, guard};
 pub(super) use start::Timeouts;
 pub use start::check as check_start;
 pub(super) use start_workflow_task::start as start_pending;
-pub(super) use terminate::make_way;
+pub(super) use terminate::prepare_to_close;
 pub(crate) use update_options::is_attached;
 pub(super) use updates::{
-    closed_before, has_callers_of_admitted, has_undecided_updates, has_unsent_updates, reject as reject_update,
-    tell as tell_of_update,
+    closed_before_completion, has_callers_of_admitted, has_undecided_updates, has_unsent_updates,
+    notify_callers as notify_update_callers, reject as reject_update,
 };
 
 use alloc::boxed::Box;
@@ -72,9 +72,9 @@ use crate::{
 #[derive(Clone, Debug, PartialEq)]
 pub enum Handled {
     /// The response is ready.
-    Answered(Response),
+    Replied(Response),
     /// The response comes later, through the replies of a draft.
-    Later,
+    Deferred,
     /// This has to be loaded first. The request itself changed nothing.
     Needs(Need),
     /// The draft's changes so far have to be written first.
@@ -88,26 +88,26 @@ pub enum Handled {
 /// Returns the rejection. See the module documentation for whether anything changed.
 pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Handled, Failure> {
     match &request.call {
-        Call::Query { question, deadline } => {
-            let answer = query::handle(draft, id, request, question, *deadline)?;
-            return Ok(answer.map_or(Handled::Later, Handled::Answered));
+        Call::Query { query, deadline } => {
+            let result = query::handle(draft, id, request, query, *deadline)?;
+            return Ok(result.map_or(Handled::Deferred, Handled::Replied));
         }
         Call::PollUpdate(poll) => return update::poll(draft, id, request, poll),
         // Wait for the write, so that whoever reads the run's events next finds complete batches.
         Call::View if is_being_written(draft, request) => return Ok(Handled::AfterWrite),
-        Call::View => return view::handle(draft, request).map(Handled::Answered),
-        Call::Divergence => return divergence::handle(draft, request).map(Handled::Answered),
-        Call::Fates(inputs) => return divergence::fates(draft, request, inputs).map(Handled::Answered),
+        Call::View => return view::handle(draft, request).map(Handled::Replied),
+        Call::Divergence => return divergence::handle(draft, request).map(Handled::Replied),
+        Call::InputOutcomes(inputs) => return divergence::input_outcomes(draft, request, inputs).map(Handled::Replied),
         Call::Describe => {
             let run = find::run(draft, request)?;
             let response = describe::describe(&draft.runs[&run].state, draft.namespace, draft.now);
-            return Ok(Handled::Answered(Response::Described(Box::new(response))));
+            return Ok(Handled::Replied(Response::Described(Box::new(response))));
         }
         Call::DescribeActivityExecution => {
-            return standalone_activities::requests::describe(draft, request).map(Handled::Answered);
+            return standalone_activities::requests::describe(draft, request).map(Handled::Replied);
         }
         Call::DescribeOperation => {
-            return standalone_operations::requests::describe(draft, request).map(Handled::Answered);
+            return standalone_operations::requests::describe(draft, request).map(Handled::Replied);
         }
         // Nothing starts or continues in a removed namespace.
         call if draft.namespace.is_removed() && *call != Call::Delete => return Err(find::missing(request)),
@@ -120,14 +120,14 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
         failover::on_version_change(&mut transition);
     }
     let before = *draft.current;
-    let guarded = draft.resolve(request.run).and_then(|run| guard(draft, run, history_limit::commands(&request.call)));
-    let answer = change(draft, id, request);
-    let outgrown = guarded.and_then(|guarded| enforce(draft, guarded).err());
+    let snapshot = draft.resolve(request.run).and_then(|run| guard(draft, run, history_limit::commands(&request.call)));
+    let result = change(draft, id, request);
+    let limit_error = snapshot.and_then(|snapshot| enforce(draft, snapshot).err());
     for run in [draft.resolve(request.run), before, *draft.current].into_iter().flatten() {
         enforce_limit(draft, run);
         release_callers(draft, run);
     }
-    outgrown.map_or(answer, Err)
+    limit_error.map_or(result, Err)
 }
 
 /// Whether the draft has added events to the run that a request targets. The last batch may still grow.
@@ -139,34 +139,38 @@ fn is_being_written(draft: &Draft<'_>, request: &Request) -> bool {
 /// Reply to the callers that are waiting for something that the run will never do.
 pub(crate) fn release_callers(draft: &mut Draft<'_>, run: RunId) {
     queries::release_queries(draft, run);
-    updates::tell_of_updates(draft, run);
+    updates::release_update_callers(draft, run);
 }
 
 fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Handled, Failure> {
     let response = match &request.call {
-        Call::Reset(wanted) => return reset::handle(draft, request, wanted),
-        Call::Errand(errand) => return errand::handle(draft, request, errand),
+        Call::Reset(params) => return reset::handle(draft, request, params),
+        Call::ExternalRequest(external) => return external_request::handle(draft, request, external),
         Call::Update(update) => return update::handle(draft, id, request, update),
         Call::UpdateWithStart(start, update) => return update_with_start::handle(draft, id, start, update),
         Call::Start(start) => start::handle(draft, start),
         Call::SignalWithStart(both) => signal_with_start::handle(draft, both),
         Call::Signal(signal) => signal::handle(draft, request, signal),
         Call::RequestCancel(cancel) => cancel::handle(draft, request, cancel),
-        Call::CreateSchedule(wanted) => schedules::requests::create(draft, wanted),
+        Call::CreateSchedule(params) => schedules::requests::create(draft, params),
         Call::UpdateSchedule(change) => schedules::requests::update(draft, request, change),
-        Call::PatchSchedule(wanted) => schedules::requests::patch(draft, request, wanted),
-        Call::StartActivityExecution(wanted) => standalone_activities::requests::start(draft, wanted),
-        Call::CancelActivityExecution(wanted) => standalone_activities::requests::cancel(draft, request, wanted),
-        Call::TerminateActivityExecution(wanted) => standalone_activities::requests::terminate(draft, request, wanted),
-        Call::CompleteOperation(named, completion) => complete_operation::handle(draft, request, named, completion),
-        Call::StartOperation(wanted) => standalone_operations::requests::start(draft, wanted),
+        Call::PatchSchedule(params) => schedules::requests::patch(draft, request, params),
+        Call::StartActivityExecution(params) => standalone_activities::requests::start(draft, params),
+        Call::CancelActivityExecution(params) => standalone_activities::requests::cancel(draft, request, params),
+        Call::TerminateActivityExecution(params) => standalone_activities::requests::terminate(draft, request, params),
+        Call::CompleteOperation(reference, completion) => {
+            complete_operation::handle(draft, request, reference, completion)
+        }
+        Call::StartOperation(params) => standalone_operations::requests::start(draft, params),
         Call::CancelOperation(order) => standalone_operations::requests::cancel(draft, request, order),
         Call::TerminateOperation(order) => standalone_operations::requests::terminate(draft, request, order),
-        Call::StartBatch(wanted, progress) => batch_jobs::begin(draft, wanted, progress),
-        Call::TellBatch { progress, is_over } => batch_jobs::go_on(draft, request, progress, *is_over),
+        Call::StartBatch(params, progress) => batch_jobs::begin(draft, params, progress),
+        Call::ReportBatchProgress { progress, is_done } => {
+            batch_jobs::record_progress(draft, request, progress, *is_done)
+        }
         Call::UpdateOptions(change) => update_options::handle(draft, request, change),
-        Call::Pause(wanted) => pause::pause(draft, request, wanted),
-        Call::Unpause(wanted) => pause::unpause(draft, request, wanted),
+        Call::Pause(params) => pause::pause(draft, request, params),
+        Call::Unpause(params) => pause::unpause(draft, request, params),
         Call::Delete => delete::handle(draft, request),
         Call::Terminate(terminate) => terminate::handle(draft, request, terminate),
         Call::StartWorkflowTask { scheduled, request_id, poll } => {
@@ -204,7 +208,7 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         | Call::DescribeActivityExecution
         | Call::DescribeOperation
         | Call::Divergence
-        | Call::Fates(_) => unreachable!("these calls were handled above"),
+        | Call::InputOutcomes(_) => unreachable!("these calls were handled above"),
     };
-    response.map(Handled::Answered)
+    response.map(Handled::Replied)
 }

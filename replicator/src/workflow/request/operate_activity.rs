@@ -22,7 +22,7 @@ use crate::{
     workflow::{
         activities::{
             activity::Activity,
-            activity_control::{Anew, options_of},
+            activity_control::{RestartOptions, options_of},
             control_state::Pause,
         },
         api_values::normal_queue,
@@ -34,14 +34,14 @@ use crate::{
 
 /// The activities that a request targets.
 #[derive(Clone, Copy)]
-enum Which<'a> {
+enum Selector<'a> {
     Id(&'a str),
     Type(&'a str),
     All,
 }
 
-impl Which<'_> {
-    fn has(self, activity: &Activity) -> bool {
+impl Selector<'_> {
+    fn matches(self, activity: &Activity) -> bool {
         let attributes = &activity.attributes;
         match self {
             Self::Id(id) => attributes.activity_id == id,
@@ -55,46 +55,46 @@ impl Which<'_> {
 fn find<'d>(
     draft: &'d mut Draft<'_>,
     request: &Request,
-    which: Option<Which<'_>>,
+    selector: Option<Selector<'_>>,
 ) -> Result<(Transition<'d>, Vec<EventId>), Failure> {
     let text = "Either Activity.Id or Activity.Type should be set on request.";
-    let which = which.ok_or_else(|| Failure::InvalidArgument(text.into()))?;
+    let selector = selector.ok_or_else(|| Failure::InvalidArgument(text.into()))?;
     let run = find::open_run(draft, request)?;
-    draft.require_known(Feature::ActivityControl)?;
+    draft.require_feature(Feature::ActivityControl)?;
     let transition = draft.transition(run).expect("the run is loaded");
     let activities = transition.run.state.activities.table.iter();
-    let meant = activities.filter(|(_, activity)| !activity.is_closing && which.has(activity));
-    let meant: Vec<EventId> = meant.map(|(scheduled, _)| *scheduled).collect();
-    if meant.is_empty() && !matches!(which, Which::All) {
+    let selected = activities.filter(|(_, activity)| !activity.is_closing && selector.matches(activity));
+    let selected: Vec<EventId> = selected.map(|(scheduled, _)| *scheduled).collect();
+    if selected.is_empty() && !matches!(selector, Selector::All) {
         let text = "Can't find pending activity with such ID. Invalid activityID or activity already completed";
         return Err(Failure::NotFound(text.into()));
     }
-    Ok((transition, meant))
+    Ok((transition, selected))
 }
 
 pub(super) fn pause(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &PauseActivityRequest,
+    params: &PauseActivityRequest,
 ) -> Result<Response, Failure> {
-    let which = wanted.activity.as_ref().map(|activity| match activity {
-        pause_activity_request::Activity::Id(id) => Which::Id(id),
-        pause_activity_request::Activity::Type(name) => Which::Type(name),
+    let selector = params.activity.as_ref().map(|activity| match activity {
+        pause_activity_request::Activity::Id(id) => Selector::Id(id),
+        pause_activity_request::Activity::Type(name) => Selector::Type(name),
     });
-    let (mut transition, mut meant) = find(draft, request, which)?;
+    let (mut transition, mut selected) = find(draft, request, selector)?;
     // A repeated request changes nothing.
     let pause_of = |scheduled: &EventId| transition.activity(*scheduled)?.control.pause.as_ref();
-    let is_other = |pause: &Pause| pause.request_id.is_empty() || pause.request_id != wanted.request_id;
-    if meant.iter().filter_map(pause_of).any(|pause| is_other(pause)) {
+    let is_other = |pause: &Pause| pause.request_id.is_empty() || pause.request_id != params.request_id;
+    if selected.iter().filter_map(pause_of).any(|pause| is_other(pause)) {
         return Err(Failure::FailedPrecondition("activity is already paused".into()));
     }
-    meant.retain(|scheduled| pause_of(scheduled).is_none());
-    for scheduled in meant {
+    selected.retain(|scheduled| pause_of(scheduled).is_none());
+    for scheduled in selected {
         let pause = Pause {
             time: transition.now,
-            identity: wanted.identity.clone(),
-            reason: wanted.reason.clone(),
-            request_id: wanted.request_id.clone(),
+            identity: params.identity.clone(),
+            reason: params.reason.clone(),
+            request_id: params.request_id.clone(),
             ..Pause::default()
         };
         transition.pause_activity(scheduled, pause);
@@ -105,18 +105,18 @@ pub(super) fn pause(
 pub(super) fn unpause(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &UnpauseActivityRequest,
+    params: &UnpauseActivityRequest,
 ) -> Result<Response, Failure> {
-    let which = wanted.activity.as_ref().map(|activity| match activity {
-        unpause_activity_request::Activity::Id(id) => Which::Id(id),
-        unpause_activity_request::Activity::Type(name) => Which::Type(name),
-        unpause_activity_request::Activity::UnpauseAll(_) => Which::All,
+    let selector = params.activity.as_ref().map(|activity| match activity {
+        unpause_activity_request::Activity::Id(id) => Selector::Id(id),
+        unpause_activity_request::Activity::Type(name) => Selector::Type(name),
+        unpause_activity_request::Activity::UnpauseAll(_) => Selector::All,
     });
-    let (mut transition, meant) = find(draft, request, which)?;
-    for scheduled in meant {
+    let (mut transition, selected) = find(draft, request, selector)?;
+    for scheduled in selected {
         if transition.activity(scheduled).is_some_and(|activity| activity.control.pause.is_some()) {
-            let anew = anew(&mut transition, wanted.jitter.as_ref(), wanted.reset_heartbeat);
-            transition.unpause_activity(scheduled, wanted.reset_attempts, anew);
+            let restart = restart_options(&mut transition, params.jitter.as_ref(), params.reset_heartbeat);
+            transition.unpause_activity(scheduled, params.reset_attempts, restart);
         }
     }
     Ok(Response::Done)
@@ -125,60 +125,64 @@ pub(super) fn unpause(
 pub(super) fn reset(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &ResetActivityRequest,
+    params: &ResetActivityRequest,
 ) -> Result<Response, Failure> {
-    let which = wanted.activity.as_ref().map(|activity| match activity {
-        reset_activity_request::Activity::Id(id) => Which::Id(id),
-        reset_activity_request::Activity::Type(name) => Which::Type(name),
-        reset_activity_request::Activity::MatchAll(_) => Which::All,
+    let selector = params.activity.as_ref().map(|activity| match activity {
+        reset_activity_request::Activity::Id(id) => Selector::Id(id),
+        reset_activity_request::Activity::Type(name) => Selector::Type(name),
+        reset_activity_request::Activity::MatchAll(_) => Selector::All,
     });
-    let (mut transition, meant) = find(draft, request, which)?;
-    for scheduled in meant {
-        let anew = anew(&mut transition, wanted.jitter.as_ref(), wanted.reset_heartbeat);
-        transition.reset_activity(scheduled, wanted.keep_paused, wanted.restore_original_options, anew);
+    let (mut transition, selected) = find(draft, request, selector)?;
+    for scheduled in selected {
+        let restart = restart_options(&mut transition, params.jitter.as_ref(), params.reset_heartbeat);
+        transition.reset_activity(scheduled, params.keep_paused, params.restore_original_options, restart);
     }
     Ok(Response::Done)
 }
 
 /// Restart options with a random delay of up to `jitter`, to spread out activities that restart together.
-fn anew(transition: &mut Transition<'_>, jitter: Option<&prost_types::Duration>, forgets_progress: bool) -> Anew {
-    let most = u64::try_from(duration(jitter).as_nanos()).unwrap_or(u64::MAX);
-    let delay = if most == 0 { 0 } else { transition.entropy.next_u64() % most };
-    Anew { delay: Duration::from_nanos(delay), forgets_progress }
+fn restart_options(
+    transition: &mut Transition<'_>,
+    jitter: Option<&prost_types::Duration>,
+    resets_heartbeat: bool,
+) -> RestartOptions {
+    let max_delay = u64::try_from(duration(jitter).as_nanos()).unwrap_or(u64::MAX);
+    let delay = if max_delay == 0 { 0 } else { transition.entropy.next_u64() % max_delay };
+    RestartOptions { delay: Duration::from_nanos(delay), resets_heartbeat }
 }
 
 pub(super) fn change_options(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &UpdateActivityOptionsRequest,
+    params: &UpdateActivityOptionsRequest,
 ) -> Result<Response, Failure> {
     let refuse = |text: String| Err(Failure::InvalidArgument(text));
-    let which = wanted.activity.as_ref().map(|activity| match activity {
-        update_activity_options_request::Activity::Id(id) => Which::Id(id),
-        update_activity_options_request::Activity::Type(name) => Which::Type(name),
-        update_activity_options_request::Activity::MatchAll(_) => Which::All,
+    let selector = params.activity.as_ref().map(|activity| match activity {
+        update_activity_options_request::Activity::Id(id) => Selector::Id(id),
+        update_activity_options_request::Activity::Type(name) => Selector::Type(name),
+        update_activity_options_request::Activity::MatchAll(_) => Selector::All,
     });
-    let paths = wanted.update_mask.as_ref().map(|mask| mask.paths.as_slice());
-    if wanted.restore_original && paths.is_some() {
+    let paths = params.update_mask.as_ref().map(|mask| mask.paths.as_slice());
+    if params.restore_original && paths.is_some() {
         return refuse("Both UpdateMask and RestoreOriginal are provided".into());
     }
-    if !wanted.restore_original && which.is_some() {
-        if wanted.activity_options.is_none() {
+    if !params.restore_original && selector.is_some() {
+        if params.activity_options.is_none() {
             return refuse("ActivityOptions are not provided".into());
         }
         if paths.is_none() {
             return refuse("UpdateMask is not provided".into());
         }
     }
-    let (mut transition, meant) = find(draft, request, which)?;
+    let (mut transition, selected) = find(draft, request, selector)?;
     let run_timeout = transition.run.state.execution.start.run_timeout();
     // Validate all activities before changing any.
     let mut changes = Vec::new();
-    for scheduled in meant {
-        let options = match (&wanted.activity_options, paths) {
-            (Some(asked), Some(paths)) if !wanted.restore_original => {
+    for scheduled in selected {
+        let options = match (&params.activity_options, paths) {
+            (Some(requested), Some(paths)) if !params.restore_original => {
                 let activity = transition.activity(scheduled).expect("a pending activity");
-                let merged = merged(&activity.attributes, asked, paths).map_err(Failure::InvalidArgument)?;
+                let merged = merged(&activity.attributes, requested, paths).map_err(Failure::InvalidArgument)?;
                 Some(normalized_activity(merged, run_timeout, transition.limits).map_err(Failure::InvalidArgument)?)
             }
             _ => None,
@@ -196,31 +200,31 @@ pub(super) fn change_options(
 /// The attributes with the options at these field mask paths replaced.
 fn merged(
     attributes: &ActivityTaskScheduledEventAttributes,
-    asked: &ActivityOptions,
+    requested: &ActivityOptions,
     paths: &[String],
 ) -> Result<ActivityTaskScheduledEventAttributes, String> {
     let mut merged = attributes.clone();
-    let asked_retry = asked.retry_policy.clone().unwrap_or_default();
+    let requested_retry = requested.retry_policy.clone().unwrap_or_default();
     for path in paths {
         let retry: &mut RetryPolicy = merged.retry_policy.get_or_insert_default();
         match path.as_str() {
             "task_queue" | "task_queue.name" => {
-                let name = asked.task_queue.as_ref().map_or("", |queue| &queue.name);
+                let name = requested.task_queue.as_ref().map_or("", |queue| &queue.name);
                 if name.is_empty() {
                     return Err("missing task queue name".into());
                 }
                 merged.task_queue = Some(normal_queue(name));
             }
-            "schedule_to_close_timeout" => merged.schedule_to_close_timeout = asked.schedule_to_close_timeout,
-            "schedule_to_start_timeout" => merged.schedule_to_start_timeout = asked.schedule_to_start_timeout,
-            "start_to_close_timeout" => merged.start_to_close_timeout = asked.start_to_close_timeout,
-            "heartbeat_timeout" => merged.heartbeat_timeout = asked.heartbeat_timeout,
-            "retry_policy" => *retry = asked_retry.clone(),
-            "retry_policy.initial_interval" => retry.initial_interval = asked_retry.initial_interval,
-            "retry_policy.backoff_coefficient" => retry.backoff_coefficient = asked_retry.backoff_coefficient,
-            "retry_policy.maximum_interval" => retry.maximum_interval = asked_retry.maximum_interval,
-            "retry_policy.maximum_attempts" => retry.maximum_attempts = asked_retry.maximum_attempts,
-            _ if change_priority(&mut merged.priority, asked.priority.as_ref(), path) => {}
+            "schedule_to_close_timeout" => merged.schedule_to_close_timeout = requested.schedule_to_close_timeout,
+            "schedule_to_start_timeout" => merged.schedule_to_start_timeout = requested.schedule_to_start_timeout,
+            "start_to_close_timeout" => merged.start_to_close_timeout = requested.start_to_close_timeout,
+            "heartbeat_timeout" => merged.heartbeat_timeout = requested.heartbeat_timeout,
+            "retry_policy" => *retry = requested_retry.clone(),
+            "retry_policy.initial_interval" => retry.initial_interval = requested_retry.initial_interval,
+            "retry_policy.backoff_coefficient" => retry.backoff_coefficient = requested_retry.backoff_coefficient,
+            "retry_policy.maximum_interval" => retry.maximum_interval = requested_retry.maximum_interval,
+            "retry_policy.maximum_attempts" => retry.maximum_attempts = requested_retry.maximum_attempts,
+            _ if change_priority(&mut merged.priority, requested.priority.as_ref(), path) => {}
             _ => return Err(format!("UpdateMask: activity options have no {path:?} that can be changed")),
         }
     }

@@ -24,34 +24,34 @@ use crate::{
 pub(super) fn pause(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &PauseWorkflowExecutionRequest,
+    params: &PauseWorkflowExecutionRequest,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
-    draft.require_known(Feature::WorkflowPause)?;
+    draft.require_feature(Feature::WorkflowPause)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
     if let Some(pause) = transition.run.state.pause() {
         // The request is a retry.
-        if !wanted.request_id.is_empty() && pause.request_id == wanted.request_id {
+        if !params.request_id.is_empty() && pause.request_id == params.request_id {
             return Ok(Response::Done);
         }
         return Err(Failure::FailedPrecondition("workflow is already paused.".into()));
     }
     withdraw_task(&mut transition);
     let attributes = WorkflowExecutionPausedEventAttributes {
-        identity: wanted.identity.clone(),
-        reason: wanted.reason.clone(),
-        request_id: wanted.request_id.clone(),
+        identity: params.identity.clone(),
+        reason: params.reason.clone(),
+        request_id: params.request_id.clone(),
     };
-    transition.receive(Attributes::WorkflowExecutionPausedEventAttributes(attributes), EventMeta::default());
+    transition.record_or_buffer(Attributes::WorkflowExecutionPausedEventAttributes(attributes), EventMeta::default());
     // Visibility shows the pause immediately, even if the event is buffered.
-    transition.run.changes.visibility = true;
+    transition.run.changes.visibility_changed = true;
     Ok(Response::Done)
 }
 
 pub(super) fn unpause(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &UnpauseWorkflowExecutionRequest,
+    params: &UnpauseWorkflowExecutionRequest,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
@@ -59,16 +59,16 @@ pub(super) fn unpause(
         return Err(Failure::FailedPrecondition("workflow is not paused.".into()));
     }
     let attributes = WorkflowExecutionUnpausedEventAttributes {
-        identity: wanted.identity.clone(),
-        reason: wanted.reason.clone(),
-        request_id: wanted.request_id.clone(),
+        identity: params.identity.clone(),
+        reason: params.reason.clone(),
+        request_id: params.request_id.clone(),
     };
-    transition.receive(Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
+    transition.record_or_buffer(Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
     if transition.run.state.execution.backoff_pending && transition.cancel_requested() {
         // The cancellation request could not end the start delay while the run was paused.
-        transition.schedule_workflow_task_now();
+        transition.schedule_workflow_task_ignoring_backoff();
     }
-    transition.run.changes.visibility = true;
+    transition.run.changes.visibility_changed = true;
     Ok(Response::Done)
 }
 

@@ -47,7 +47,11 @@ pub(super) fn sent(run: &Run) -> BTreeMap<String, WorkflowQuery> {
 }
 
 /// Reply with the results that came with a completion. Queries without a result keep waiting.
-pub(super) fn answer(run: &mut Run, results: &QueryResults, replies: &mut alloc::vec::Vec<(RequestId, Reply)>) {
+pub(super) fn deliver_results(
+    run: &mut Run,
+    results: &QueryResults,
+    replies: &mut alloc::vec::Vec<(RequestId, Reply)>,
+) {
     for (id, result) in results {
         // A result may arrive after its caller has gone.
         if let Some(query) = run.queries.remove(id) {

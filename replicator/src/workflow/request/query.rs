@@ -42,7 +42,7 @@ pub(super) fn handle(
     if !is_active {
         return Err(Failure::WorkflowNotReady("Workflow task has not completed yet.".into()));
     }
-    if draft.runs[&run].queries.len() >= MOST_QUERIES {
+    if draft.runs[&run].queries.len() >= MAX_BUFFERED_QUERIES {
         return Err(Failure::ResourceExhausted {
             message: "consistent query buffer is full, cannot accept new consistent queries".into(),
             cause: ResourceExhaustedCause::BusyWorkflow.into(),
@@ -70,4 +70,4 @@ fn is_rejected(condition: QueryRejectCondition, state: &MutableState) -> bool {
 }
 
 /// Maximum number of buffered queries per run.
-const MOST_QUERIES: usize = 1;
+const MAX_BUFFERED_QUERIES: usize = 1;

@@ -20,7 +20,7 @@ use crate::{
     ids::{EventId, RunId},
     io::{Failure, Request, Response},
     workflow::{
-        chains::reset::{self, Order},
+        chains::reset::{self, ResetParams},
         transaction::draft::Draft,
     },
 };
@@ -28,27 +28,27 @@ use crate::{
 pub(super) fn handle(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &ResetWorkflowExecutionRequest,
+    params: &ResetWorkflowExecutionRequest,
 ) -> Result<Handled, Failure> {
-    let overrides = check_operations(&wanted.post_reset_operations)?;
+    let overrides = check_operations(&params.post_reset_operations)?;
     let base = find::run(draft, request)?;
     for given in &overrides {
         draft.check_override(Some(given), draft.runs[&base].state.execution.start.task_queue())?;
     }
     // If the last run was deleted there is no current run, and the new run becomes current.
-    let is_asked_again = |run: &RunId| draft.runs[run].state.reset_request_id == wanted.request_id;
-    if !wanted.request_id.is_empty()
-        && let Some(current) = draft.resolve(None).filter(is_asked_again)
+    let is_retry = |run: &RunId| draft.runs[run].state.reset_request_id == params.request_id;
+    if !params.request_id.is_empty()
+        && let Some(current) = draft.resolve(None).filter(is_retry)
     {
-        return Ok(Handled::Answered(answer(current)));
+        return Ok(Handled::Replied(response(current)));
     }
-    let finish = EventId(wanted.workflow_task_finish_event_id);
-    if finish <= EventId::FIRST || finish >= draft.runs[&base].state.next_event_id() {
+    let finish_event = EventId(params.workflow_task_finish_event_id);
+    if finish_event <= EventId::FIRST || finish_event >= draft.runs[&base].state.next_event_id() {
         return Err(Failure::InvalidArgument(
             "Workflow task finish ID must be > 1 && <= workflow last event ID.".into(),
         ));
     }
-    let excluded = excluded(wanted)?;
+    let excluded = excluded(params)?;
     let chain = match chain(draft, base, !(excluded.signals && excluded.updates)) {
         Ok(chain) => chain,
         Err(Obstacle::Needs(need)) => return Ok(Handled::Needs(need)),
@@ -56,15 +56,15 @@ pub(super) fn handle(
         Err(Obstacle::Refused(failure)) => return Err(failure),
     };
     let id = draft.entropy.run_id_at(draft.now);
-    let order = Order { base, finish, reason: &wanted.reason, request_id: &wanted.request_id };
+    let order = ResetParams { base, finish_event, reason: &params.reason, request_id: &params.request_id };
     reset::reset(draft, order, id)?;
 
-    reset::give_messages(draft, id, &chain, finish, |event| excluded.leaves(event));
-    for operation in &wanted.post_reset_operations {
-        operate(draft, id, operation, &wanted.identity)?;
+    reset::reapply_events(draft, id, &chain, finish_event, |event| excluded.allows(event));
+    for operation in &params.post_reset_operations {
+        operate(draft, id, operation, &params.identity)?;
     }
     draft.transition(id).expect("it was just created").schedule_workflow_task();
-    Ok(Handled::Answered(answer(id)))
+    Ok(Handled::Replied(response(id)))
 }
 
 /// The kinds of event that the caller excludes from reapplication. Cancellation requests are never reapplied: a reset
@@ -78,26 +78,26 @@ struct Excluded {
 
 impl Excluded {
     /// Whether this event is reapplied to the new run.
-    fn leaves(self, event: &HistoryEvent) -> bool {
-        event.attributes.as_ref().is_some_and(|attributes| match event::brings_update(attributes) {
+    fn allows(self, event: &HistoryEvent) -> bool {
+        event.attributes.as_ref().is_some_and(|attributes| match event::delivered_update_id(attributes) {
             Some(_) => !self.updates,
-            None if event::of_operation(attributes).is_some() => !self.operations,
+            None if event::operation_event(attributes).is_some() => !self.operations,
             None if matches!(attributes, Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(_)) => true,
             None => !self.signals && event::is_message(attributes),
         })
     }
 }
 
-fn excluded(wanted: &ResetWorkflowExecutionRequest) -> Result<Excluded, Failure> {
+fn excluded(params: &ResetWorkflowExecutionRequest) -> Result<Excluded, Failure> {
     let unknown = |field: &str| Failure::InvalidArgument(format!("{field} has a value that is not known"));
     #[expect(deprecated, reason = "callers still use it")]
-    let reapply = ResetReapplyType::try_from(wanted.reset_reapply_type).map_err(|_| unknown("reset_reapply_type"))?;
+    let reapply = ResetReapplyType::try_from(params.reset_reapply_type).map_err(|_| unknown("reset_reapply_type"))?;
     let mut excluded = Excluded {
         signals: reapply == ResetReapplyType::None,
         updates: matches!(reapply, ResetReapplyType::None | ResetReapplyType::Signal),
         operations: false,
     };
-    for kind in &wanted.reset_reapply_exclude_types {
+    for kind in &params.reset_reapply_exclude_types {
         let kind = ResetReapplyExcludeType::try_from(*kind).map_err(|_| unknown("reset_reapply_exclude_types"))?;
         excluded.signals |= kind == ResetReapplyExcludeType::Signal;
         excluded.updates |= kind == ResetReapplyExcludeType::Update;
@@ -129,12 +129,12 @@ fn check_operations(operations: &[PostResetOperation]) -> Result<Vec<VersioningO
 /// Execute a post-reset operation on the new run, before a worker gets it.
 fn operate(draft: &mut Draft<'_>, run: RunId, operation: &PostResetOperation, identity: &str) -> Result<(), Failure> {
     match &operation.variant {
-        Some(Variant::SignalWorkflow(wanted)) => {
+        Some(Variant::SignalWorkflow(params)) => {
             let request = SignalWorkflowExecutionRequest {
-                signal_name: wanted.signal_name.clone(),
-                input: wanted.input.clone(),
-                header: wanted.header.clone(),
-                links: wanted.links.clone(),
+                signal_name: params.signal_name.clone(),
+                input: params.input.clone(),
+                header: params.header.clone(),
+                links: params.links.clone(),
                 identity: identity.into(),
                 ..SignalWorkflowExecutionRequest::default()
             };
@@ -148,6 +148,6 @@ fn operate(draft: &mut Draft<'_>, run: RunId, operation: &PostResetOperation, id
     }
 }
 
-fn answer(run: RunId) -> Response {
+fn response(run: RunId) -> Response {
     Response::Reset(ResetWorkflowExecutionResponse { run_id: run.to_string() })
 }

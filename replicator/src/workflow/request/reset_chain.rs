@@ -3,7 +3,7 @@
 use alloc::{format, vec::Vec};
 
 use crate::{
-    history::Stretch,
+    history::EventRange,
     ids::{EventId, RunId},
     io::Failure,
     version::FailoverVersion,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Event ranges of runs, all of them loaded. The first is the base run's current branch.
-pub(super) type Chain = Vec<(RunId, Stretch)>;
+pub(super) type Chain = Vec<(RunId, EventRange)>;
 
 /// Why the chain cannot be built.
 pub(super) enum Obstacle {
@@ -32,13 +32,13 @@ pub(super) fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Cha
     let mut chain = Chain::new();
     let mut next = Some(base);
     while let Some(id) = next {
-        let Some(run) = kept(draft, id)? else { break };
-        add(draft, &mut chain, id, reset::stretch(run))?;
+        let Some(run) = retained_run(draft, id)? else { break };
+        add(draft, &mut chain, id, reset::required_range(run))?;
         next = run.state.execution.close().and_then(|close| close.next_run).filter(|_| follows);
     }
     if follows {
-        for (id, stretch) in detour(draft, &chain)? {
-            add(draft, &mut chain, id, stretch)?;
+        for (id, range) in path_via_losing_branch(draft, &chain)? {
+            add(draft, &mut chain, id, range)?;
         }
     }
     Ok(chain)
@@ -46,42 +46,44 @@ pub(super) fn chain(draft: &Draft<'_>, base: RunId, follows: bool) -> Result<Cha
 
 /// The path to the current run, if the workflow continued from a losing branch of a run in the chain: that branch from
 /// its fork on, then the runs that followed it.
-fn detour(draft: &Draft<'_>, chain: &Chain) -> Result<Chain, Obstacle> {
+fn path_via_losing_branch(draft: &Draft<'_>, chain: &Chain) -> Result<Chain, Obstacle> {
     let states = || chain.iter().map(|(id, _)| &draft.runs[id].state);
     let Some(forked) = states().find(|state| state.histories.all().len() > 1) else { return Ok(Chain::new()) };
     let first_run = |state: &MutableState| state.execution.start.attributes.first_execution_run_id.clone();
     let in_chain = |id: RunId| states().find(|state| state.run.run == id);
-    let mut way = Chain::new();
+    let mut path = Chain::new();
     let mut later = draft.current.filter(|current| in_chain(*current).is_none());
     while let Some(id) = later {
-        let Some(run) = kept(draft, id)?.filter(|run| first_run(&run.state) == first_run(forked)) else { break };
-        check_length(&way)?;
-        way.push((id, reset::stretch(run)));
+        let Some(run) = retained_run(draft, id)?.filter(|run| first_run(&run.state) == first_run(forked)) else {
+            break;
+        };
+        check_length(&path)?;
+        path.push((id, reset::required_range(run)));
         let start = &run.state.execution.start;
         later = RunId::parse(&start.attributes.continued_execution_run_id).ok();
         if let Some(before) = later.and_then(in_chain) {
             // A run closes in the transaction that starts the next one, so both have the same version.
             let Some(branch) = lost_branch(before, start.version) else { break };
-            way.push((before.run.run, branch));
-            way.reverse();
-            return Ok(way);
+            path.push((before.run.run, branch));
+            path.reverse();
+            return Ok(path);
         }
     }
     Ok(Chain::new())
 }
 
 /// The events that a losing branch ending at `version` has and the current branch does not.
-fn lost_branch(state: &MutableState, version: FailoverVersion) -> Option<Stretch> {
+fn lost_branch(state: &MutableState, version: FailoverVersion) -> Option<EventRange> {
     let current = &state.histories.current().versions;
-    let ends_so = state.histories.all().iter().filter(|history| history.versions.last().version == version);
-    let lost = ends_so.max_by_key(|history| history.versions.last().event_id)?;
+    let candidates = state.histories.all().iter().filter(|history| history.versions.last().version == version);
+    let lost = candidates.max_by_key(|history| history.versions.last().event_id)?;
     let shared = lost.versions.lowest_common_ancestor(current).map_or(EventId::NONE, |item| item.event_id);
     let (first, end) = (shared.next(), lost.versions.last().event_id.next());
-    (first < end).then(|| Stretch { branch: lost.branch.clone(), first, end })
+    (first < end).then(|| EventRange { branch: lost.branch.clone(), first, end })
 }
 
 /// A run, unless it was removed after its retention. A deleted run also counts as gone, though it may still be stored.
-fn kept<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, Obstacle> {
+fn retained_run<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, Obstacle> {
     match draft.runs.get(&id) {
         Some(run) => Ok((!run.state.local.is_deleted).then_some(run)),
         None if draft.absent.contains(&id) => Ok(None),
@@ -89,28 +91,28 @@ fn kept<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, Obstacle
     }
 }
 
-fn add(draft: &Draft<'_>, chain: &mut Chain, id: RunId, stretch: Stretch) -> Result<(), Obstacle> {
+fn add(draft: &Draft<'_>, chain: &mut Chain, id: RunId, range: EventRange) -> Result<(), Obstacle> {
     check_length(chain)?;
     let changes = &draft.runs[&id].changes;
     if !changes.batches.is_empty() || !changes.events.is_empty() {
         return Err(Obstacle::Unwritten);
     }
-    if !draft.read.contains_key(&stretch) {
-        return Err(Obstacle::Needs(Need::Stretch(stretch)));
+    if !draft.loaded_ranges.contains_key(&range) {
+        return Err(Obstacle::Needs(Need::Events(range)));
     }
-    chain.push((id, stretch));
+    chain.push((id, range));
     Ok(())
 }
 
 /// Reject a chain that is already at its maximum length.
 fn check_length(chain: &Chain) -> Result<(), Obstacle> {
-    if chain.len() < LONGEST_CHAIN {
+    if chain.len() < MAX_CHAIN_LENGTH {
         return Ok(());
     }
     Err(Obstacle::Refused(Failure::FailedPrecondition(format!(
-        "more than {LONGEST_CHAIN} runs followed the one to be reset: exclude signals and updates, or reset a later run"
+        "more than {MAX_CHAIN_LENGTH} runs followed the one to be reset: exclude signals and updates, or reset a later run"
     ))))
 }
 
 /// Maximum number of runs whose histories are loaded and held for one reset.
-const LONGEST_CHAIN: usize = 200;
+const MAX_CHAIN_LENGTH: usize = 200;

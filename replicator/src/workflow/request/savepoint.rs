@@ -16,7 +16,7 @@ pub(super) struct Savepoint {
 }
 
 impl Savepoint {
-    pub(super) fn of(run: &mut Run, messages: &[Message]) -> Self {
+    pub(super) fn capture(run: &mut Run, messages: &[Message]) -> Self {
         let (signals, all) = (take(&mut run.state.signals.requests), take(&mut run.state.updates.table));
         let named = messages.iter().map(|message| &message.protocol_instance_id);
         let savepoint =

@@ -74,7 +74,7 @@ impl Signal<'_> {
     pub(in crate::workflow) fn is_known(&self, transition: &Transition<'_>) -> bool {
         !planted(Defect::SignalCountsTwice)
             && !self.request_id.is_empty()
-            && transition.signal_request_known(self.request_id)
+            && transition.has_signal_request(self.request_id)
     }
 
     /// Record the signal in the run.
@@ -89,7 +89,7 @@ impl Signal<'_> {
             ..WorkflowExecutionSignaledEventAttributes::default()
         };
         let meta = EventMeta { links: self.links.into(), ..EventMeta::default() };
-        transition.receive(Attributes::WorkflowExecutionSignaledEventAttributes(attributes), meta);
+        transition.record_or_buffer(Attributes::WorkflowExecutionSignaledEventAttributes(attributes), meta);
     }
 }
 
@@ -101,10 +101,10 @@ pub(in crate::workflow) fn check_count(transition: &Transition<'_>) -> Result<()
         .buffered
         .iter()
         .filter(|event| matches!(event.attributes, Some(Attributes::WorkflowExecutionSignaledEventAttributes(_))));
-    let (count, most) =
+    let (count, limit) =
         (usize::try_from(state.signals.count).unwrap_or(0) + buffered.count(), transition.limits.signals);
     // A schedule's signals are sent by the server itself.
-    if most == 0 || count < most || state.is_schedule() {
+    if limit == 0 || count < limit || state.is_schedule() {
         return Ok(());
     }
     Err(Failure::InvalidArgument("exceeded workflow execution limit for signal events".into()))

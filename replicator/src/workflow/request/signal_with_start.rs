@@ -39,7 +39,7 @@ pub(super) fn handle(
     draft.check_override(start.versioning_override.as_ref(), start::queue(start))?;
     let (run, started) = match start::plan(draft, start, WorkflowIdConflictPolicy::UseExisting)? {
         // A run that this same request started already has its signal.
-        Plan::Repeated(run) => return Ok(answer(draft, run, false, &request.request_id)),
+        Plan::Repeated(run) => return Ok(response(draft, run, false, &request.request_id)),
         Plan::Use(run) => {
             let transition = draft.transition(run).expect("the run is loaded");
             if !as_signal(request).is_known(&transition) {
@@ -58,10 +58,10 @@ pub(super) fn handle(
             transition.schedule_workflow_task();
         } else if !transition.is_buffering() {
             // A run whose first workflow task is still delayed starts immediately.
-            transition.schedule_workflow_task_now();
+            transition.schedule_workflow_task_ignoring_backoff();
         }
     }
-    Ok(answer(draft, run, started, &request.request_id))
+    Ok(response(draft, run, started, &request.request_id))
 }
 
 /// The start part of a request.
@@ -106,7 +106,7 @@ fn as_signal(request: &SignalWithStartWorkflowExecutionRequest) -> Signal<'_> {
     }
 }
 
-fn answer(draft: &Draft<'_>, run: RunId, started: bool, request_id: &str) -> Response {
+fn response(draft: &Draft<'_>, run: RunId, started: bool, request_id: &str) -> Response {
     let reference = Reference::RequestIdRef(RequestIdReference {
         request_id: request_id.into(),
         event_type: EventType::WorkflowExecutionSignaled.into(),

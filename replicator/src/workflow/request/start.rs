@@ -66,7 +66,7 @@ pub(in crate::workflow) struct Parent<'a> {
     /// The parent run, and its event that initiated the child.
     pub(super) run: &'a Sender,
     /// The parent's request.
-    pub(super) wanted: &'a StartChild,
+    pub(super) child: &'a StartChild,
 }
 
 pub(super) fn handle(draft: &mut Draft<'_>, request: &StartWorkflowExecutionRequest) -> Result<Response, Failure> {
@@ -111,7 +111,7 @@ pub(super) fn start(
 ) -> Result<Response, Failure> {
     check(request)?;
     if let Some(run) = draft.resolve(None).filter(|run| is_attached(&draft.runs[run].state, &request.request_id)) {
-        return Ok(attached_now(draft, run, &request.request_id));
+        return Ok(attached_response(draft, run, &request.request_id));
     }
     let request = &*with_types(draft.namespace, request)?;
     let plan = match plan(draft, request, WorkflowIdConflictPolicy::Fail)? {
@@ -125,20 +125,20 @@ pub(super) fn start(
         plan => plan,
     };
     match plan {
-        Plan::Repeated(run) => Ok(started_now(draft, run, true)),
+        Plan::Repeated(run) => Ok(started_response(draft, run, true)),
         Plan::Use(run) => Ok(match attach(draft, run, request)? {
-            true => attached_now(draft, run, &request.request_id),
-            false => started_now(draft, run, false),
+            true => attached_response(draft, run, &request.request_id),
+            false => started_response(draft, run, false),
         }),
         Plan::Create => {
             let run = create(draft, request, parent);
             draft.transition(run).expect("it was just created").schedule_workflow_task();
-            Ok(started_now(draft, run, true))
+            Ok(started_response(draft, run, true))
         }
         Plan::Replace(old) => {
             let run = replace(draft, old, request, parent);
             draft.transition(run).expect("it was just created").schedule_workflow_task();
-            Ok(started_now(draft, run, true))
+            Ok(started_response(draft, run, true))
         }
     }
 }
@@ -151,13 +151,13 @@ pub(super) fn start(
 pub fn check(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
     unsupported::check_start_fields(request)?;
     if let Some(given) = &request.versioning_override {
-        overrides::normal(given, None).map_err(Failure::InvalidArgument)?;
+        overrides::normalize(given, None).map_err(Failure::InvalidArgument)?;
     }
-    let kind = ExecutionKind::of_id(&request.workflow_id);
+    let kind = ExecutionKind::from_workflow_id(&request.workflow_id);
     if kind != ExecutionKind::Workflow {
-        let (prefix, whose) = (kind.prefix(), kind.plural());
+        let (prefix, kind_name) = (kind.prefix(), kind.plural());
         return Err(Failure::InvalidArgument(format!(
-            "workflow ids that begin with {prefix} are reserved for {whose}"
+            "workflow ids that begin with {prefix} are reserved for {kind_name}"
         )));
     }
     let times = [
@@ -186,7 +186,7 @@ pub(in crate::workflow) fn with_types<'r>(
     request: &'r StartWorkflowExecutionRequest,
 ) -> Result<Cow<'r, StartWorkflowExecutionRequest>, Failure> {
     let Some(given) = &request.search_attributes else { return Ok(Cow::Borrowed(request)) };
-    let names = Names::new(&namespace.carried.search_attribute_aliases);
+    let names = Names::new(&namespace.extra_config.search_attribute_aliases);
     let checked = search::check(&namespace.name, names, given);
     let checked = checked.map_err(|problem| Failure::InvalidArgument(problem.text()))?;
     let search_attributes = Some(search::value::with_values(checked));
@@ -200,7 +200,7 @@ pub(in crate::workflow) fn plan(
     default_conflict: WorkflowIdConflictPolicy,
 ) -> Result<Plan, Failure> {
     let (reuse, conflict) = policies(request, default_conflict)?;
-    draft.require_room_for_callbacks(0, request.completion_callbacks.len())?;
+    draft.check_callback_limit(0, request.completion_callbacks.len())?;
     let Some(current) = draft.resolve(None) else { return Ok(Plan::Create) };
     let state = &draft.runs[&current].state;
     if !request.request_id.is_empty() && state.execution.start.request_id == request.request_id {
@@ -208,7 +208,7 @@ pub(in crate::workflow) fn plan(
     }
     // A schedule derives the workflow id from the scheduled time, so this is a retry even if the run's request id was
     // lost.
-    let scheduled_by = schedule::of_request(&request.request_id);
+    let scheduled_by = schedule::workflow_id_from_request(&request.request_id);
     if scheduled_by.is_some()
         && state.execution.start.request_id.is_empty()
         && state.scheduled_by().as_deref() == scheduled_by
@@ -258,37 +258,37 @@ pub(super) fn replace(
     parent: Option<Parent<'_>>,
 ) -> RunId {
     let run = draft.entropy.run_id_at(draft.now);
-    let order = terminate::Order {
+    let termination = terminate::Termination {
         reason: "TerminateIfRunning WorkflowIdReusePolicy".into(),
         details: Some(json_string(&format!("terminated by new runID: {run}"))),
         identity: SERVER.into(),
         links: Vec::new(),
     };
-    terminate::terminate(&mut draft.transition(old).expect("the run is loaded"), order);
+    terminate::terminate(&mut draft.transition(old).expect("the run is loaded"), termination);
     create_as(draft, run, request, parent);
     run
 }
 
 fn create_as(draft: &mut Draft<'_>, run: RunId, request: &StartWorkflowExecutionRequest, parent: Option<Parent<'_>>) {
     let mut attributes = started(draft.now, run, request, draft.limits);
-    if let Some(Parent { run: parent, wanted }) = parent {
+    if let Some(Parent { run: parent, child: requested }) = parent {
         attributes.parent_workflow_namespace = parent.namespace.clone();
         attributes.parent_workflow_namespace_id = parent.namespace_id.clone();
         attributes.parent_workflow_execution = parent.execution.clone();
         attributes.parent_initiated_event_id = parent.event_id;
         attributes.parent_initiated_event_version = parent.version;
-        attributes.root_workflow_execution = wanted.root.clone();
+        attributes.root_workflow_execution = requested.root.clone();
         attributes.workflow_run_timeout.get_or_insert_default();
-        if let Some(from) = &wanted.versioning {
-            versioning::inherit(&mut attributes, from, &wanted.parent_task_queue, draft.routing, Default::default());
+        if let Some(from) = &requested.versioning {
+            versioning::inherit(&mut attributes, from, &requested.parent_task_queue, draft.routing, Default::default());
         }
     }
     if attributes.eager_execution_accepted {
         let affinity = versioning::affinity(versioning::begin(&attributes).as_deref());
-        let wanted =
+        let requested =
             draft.routing.version_for(TaskQueueType::Workflow, queue(request), &request.workflow_id, &affinity);
         attributes.eager_execution_accepted =
-            wanted == Version::of_worker(request.eager_worker_deployment_options.as_ref());
+            requested == Version::from_deployment_options(request.eager_worker_deployment_options.as_ref());
     }
     let meta = EventMeta { user_metadata: request.user_metadata.clone(), links: request.links.clone() };
     // A request without an id gets a unique one, so that it never matches another request.
@@ -348,7 +348,10 @@ fn started(
         header: request.header.clone(),
         workflow_id: request.workflow_id.clone(),
         priority: request.priority.clone(),
-        versioning_override: request.versioning_override.as_ref().and_then(|given| overrides::normal(given, None).ok()),
+        versioning_override: request
+            .versioning_override
+            .as_ref()
+            .and_then(|given| overrides::normalize(given, None).ok()),
         completion_callbacks: request.completion_callbacks.clone(),
         eager_execution_accepted: request.request_eager_execution && delay.is_zero(),
         ..WorkflowExecutionStartedEventAttributes::default()
@@ -375,7 +378,7 @@ impl Timeouts {
         limits: &RunLimits,
     ) -> Self {
         let run = within(if run.is_zero() { execution } else { run }, execution);
-        let task = if task.is_zero() { limits.task_timeout } else { task }.min(LONGEST_TASK_TIMEOUT);
+        let task = if task.is_zero() { limits.task_timeout } else { task }.min(MAX_TASK_TIMEOUT);
         Self { execution, run, task: within(task, run) }
     }
 }
@@ -426,24 +429,24 @@ fn failed(status: WorkflowExecutionStatus) -> bool {
 
 fn already_started(state: &MutableState, run: RunId, message: String) -> Failure {
     let start = &state.execution.start;
-    Failure::AlreadyStarted { message, start_request_id: start.own_request_id(), run, first_run: start.first_run }
+    Failure::AlreadyStarted { message, start_request_id: start.public_request_id(), run, first_run: start.first_run }
 }
 
-fn started_now(draft: &Draft<'_>, run: RunId, started: bool) -> Response {
-    Response::Started(Box::new(answer(draft, run, started)))
+fn started_response(draft: &Draft<'_>, run: RunId, started: bool) -> Response {
+    Response::Started(Box::new(start_response(draft, run, started)))
 }
 
 /// The response to a request that was attached to an existing run.
-fn attached_now(draft: &Draft<'_>, run: RunId, request_id: &str) -> Response {
+fn attached_response(draft: &Draft<'_>, run: RunId, request_id: &str) -> Response {
     let event_type = EventType::WorkflowExecutionOptionsUpdated.into();
     let reference = link::workflow_event::RequestIdReference { request_id: request_id.into(), event_type };
     let reference = link::workflow_event::Reference::RequestIdRef(reference);
     let link = Some(link_to(draft, run, reference));
-    Response::Started(Box::new(StartWorkflowExecutionResponse { link, ..answer(draft, run, false) }))
+    Response::Started(Box::new(StartWorkflowExecutionResponse { link, ..start_response(draft, run, false) }))
 }
 
 /// The response to a start request.
-pub(super) fn answer(draft: &Draft<'_>, run: RunId, started: bool) -> StartWorkflowExecutionResponse {
+pub(super) fn start_response(draft: &Draft<'_>, run: RunId, started: bool) -> StartWorkflowExecutionResponse {
     let state = &draft.runs[&run].state;
     StartWorkflowExecutionResponse {
         run_id: run.to_string(),
@@ -475,7 +478,7 @@ fn reference_to_start() -> link::workflow_event::Reference {
 }
 
 /// Maximum workflow task timeout.
-const LONGEST_TASK_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_TASK_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
@@ -493,9 +496,9 @@ mod tests {
 
     /// Execution, run and task timeouts in seconds: requested and effective.
     #[track_caller]
-    fn check(asked: [u64; 3], granted: [u64; 3]) {
-        let [execution, run, task] = asked.map(Duration::from_secs);
+    fn check(requested: [u64; 3], expected: [u64; 3]) {
+        let [execution, run, task] = requested.map(Duration::from_secs);
         let timeouts = Timeouts::effective(execution, run, task, &RunLimits::default());
-        assert_eq!([timeouts.execution, timeouts.run, timeouts.task].map(|time| time.as_secs()), granted);
+        assert_eq!([timeouts.execution, timeouts.run, timeouts.task].map(|time| time.as_secs()), expected);
     }
 }

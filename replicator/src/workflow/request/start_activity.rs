@@ -43,7 +43,7 @@ pub(super) fn handle(
         Some(start) if start.request_id == request_id => {}
         Some(_) => return Err(Failure::NotFound("Activity task already started.".into())),
         None => {
-            if transition.follow_rules(scheduled) {
+            if transition.apply_rules(scheduled) {
                 return Err(match transition.activity(scheduled).is_some_and(Activity::waits_for_worker) {
                     true => Failure::Unavailable("a workflow rule is blocking the activity".into()),
                     false => find::no_activity(),
@@ -57,19 +57,19 @@ pub(super) fn handle(
 
 /// Eagerly start the activities that a worker has just scheduled and requests for itself. Saves a poll and a write for
 /// each.
-pub(super) fn eagerly(
+pub(super) fn start_eagerly(
     transition: &mut Transition<'_>,
     completion: &RespondWorkflowTaskCompletedRequest,
     worker: Option<&Version>,
 ) -> Vec<StartedActivity> {
     let mut tasks = Vec::new();
     for command in &completion.commands {
-        if let Some(Attributes::ScheduleActivityTaskCommandAttributes(wanted)) = &command.attributes
-            && wanted.request_eager_execution
-            && let Some(activity) = transition.run.state.activities.by_id(&wanted.activity_id)
+        if let Some(Attributes::ScheduleActivityTaskCommandAttributes(requested)) = &command.attributes
+            && requested.request_eager_execution
+            && let Some(activity) = transition.run.state.activities.by_id(&requested.activity_id)
             && may_skip_the_queue(transition, activity, worker)
             && let scheduled = activity.scheduled
-            && !transition.follow_rules(scheduled)
+            && !transition.apply_rules(scheduled)
         {
             let request_id = transition.entropy.uuid().to_string();
             transition.start_attempt(scheduled, &request_id, &completion.identity);

@@ -39,19 +39,19 @@ pub(super) fn handle(
     let queue = poll.task_queue.as_ref().map_or("", |queue| &queue.name);
     let sticky = transition.run.state.local.sticky.as_ref().is_some_and(|sticky| sticky.task_queue == queue);
     #[allow(deprecated, reason = "build-id rules and sets still use it")]
-    let worker = Version::of_poller(poll.deployment_options.as_ref(), poll.worker_version_capabilities.as_ref());
+    let worker = Version::from_poller(poll.deployment_options.as_ref(), poll.worker_version_capabilities.as_ref());
     match &task.started {
         // The worker is retrying because it did not get the first response.
         Some(start) if start.request_id == request_id => {}
         Some(_) => return Err(Failure::NotFound("Workflow task already started.".into())),
         None if task.scheduled != scheduled => return Err(find::no_task()),
         // The task was scheduled for updates that have been lost. Their callers will resend them.
-        None if speculative::is_pending(transition.run) && !carries(transition.run) => {
+        None if speculative::is_pending(transition.run) && !has_updates_or_queries(transition.run) => {
             speculative::forget(&mut transition);
             return Err(find::no_task());
         }
-        None if transition.shuns(worker.as_ref()) => {
-            transition.run.changes.is_misdirected = true;
+        None if transition.is_bound_to_other_version(worker.as_ref()) => {
+            transition.run.changes.needs_redispatch = true;
             return Err(find::no_task());
         }
         None => {
@@ -65,7 +65,7 @@ pub(super) fn handle(
 }
 
 /// Whether a workflow task would carry any update or query.
-fn carries(run: &Run) -> bool {
+fn has_updates_or_queries(run: &Run) -> bool {
     updates::has_undecided_updates(run) || !run.queries.is_empty()
 }
 
@@ -159,8 +159,8 @@ pub(super) fn claim(task: &WorkflowTask) -> TaskClaim {
 fn reasons_to_continue_as_new(state: &MutableState, limits: &RunLimits) -> Vec<i32> {
     let (size, next_event, updates) = (state.local.history_size, state.next_event_id().0, limits.updates);
     let reasons = [
-        (limits.history_size.suggestion <= size, SuggestContinueAsNewReason::HistorySizeTooLarge),
-        (limits.history_count.suggestion <= next_event, SuggestContinueAsNewReason::TooManyHistoryEvents),
+        (limits.history_size.suggest_continue_as_new <= size, SuggestContinueAsNewReason::HistorySizeTooLarge),
+        (limits.history_count.suggest_continue_as_new <= next_event, SuggestContinueAsNewReason::TooManyHistoryEvents),
         (
             updates > 0 && (updates * 9).div_ceil(10) <= state.updates.table.len(),
             SuggestContinueAsNewReason::TooManyUpdates,
@@ -170,4 +170,4 @@ fn reasons_to_continue_as_new(state: &MutableState, limits: &RunLimits) -> Vec<i
 }
 
 /// The request id of a task that starts together with the completion of the previous one, as in Temporal's server.
-pub(super) const INLINE: &str = "request-from-RespondWorkflowTaskCompleted";
+pub(super) const INLINE_REQUEST_ID: &str = "request-from-RespondWorkflowTaskCompleted";

@@ -31,18 +31,18 @@ pub(super) fn handle(
         return Err(find::completed());
     }
     let or = |text: &String, default: &str| if text.is_empty() { default.into() } else { text.clone() };
-    let order = Order {
+    let termination = Termination {
         reason: or(&terminate.reason, "terminated by user via frontend"),
         details: terminate.details.clone(),
         identity: or(&terminate.identity, "frontend-service"),
         links: terminate.links.clone(),
     };
-    self::terminate(&mut draft.transition(run).expect("the run is loaded"), order);
+    self::terminate(&mut draft.transition(run).expect("the run is loaded"), termination);
     Ok(Response::Done)
 }
 
 /// Why and by whom a run is terminated.
-pub(crate) struct Order {
+pub(crate) struct Termination {
     pub(crate) reason: String,
     pub(crate) details: Option<Payloads>,
     pub(crate) identity: String,
@@ -50,29 +50,29 @@ pub(crate) struct Order {
 }
 
 /// Terminate the run. A started workflow task fails first, so that the events buffered during it reach the history.
-pub(crate) fn terminate(transition: &mut Transition<'_>, order: Order) {
-    let standalone = |Order { identity, reason, .. }| proto::meridian::activity::v1::Order {
+pub(crate) fn terminate(transition: &mut Transition<'_>, termination: Termination) {
+    let standalone = |Termination { identity, reason, .. }| proto::meridian::activity::v1::Order {
         identity,
         reason,
         ..Default::default()
     };
     match transition.run.state.kind() {
-        ExecutionKind::StandaloneActivity => return transition.terminate_standalone(standalone(order)),
-        ExecutionKind::StandaloneOperation => return transition.terminate_operation(standalone(order)),
+        ExecutionKind::StandaloneActivity => return transition.terminate_standalone(standalone(termination)),
+        ExecutionKind::StandaloneOperation => return transition.terminate_operation(standalone(termination)),
         ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => {}
     }
-    make_way(transition);
+    prepare_to_close(transition);
     let attributes = WorkflowExecutionTerminatedEventAttributes {
-        reason: order.reason,
-        details: order.details,
-        identity: order.identity,
+        reason: termination.reason,
+        details: termination.details,
+        identity: termination.identity,
     };
-    let meta = EventMeta { links: order.links, ..EventMeta::default() };
+    let meta = EventMeta { links: termination.links, ..EventMeta::default() };
     transition.record_with(Attributes::WorkflowExecutionTerminatedEventAttributes(attributes), meta);
 }
 
 /// Before the server closes a run: end its started workflow task and flush the buffered events.
-pub(crate) fn make_way(transition: &mut Transition<'_>) {
+pub(crate) fn prepare_to_close(transition: &mut Transition<'_>) {
     task_failure::end_started(transition, WorkflowTaskFailedCause::ForceCloseCommand, None, SERVER);
     transition.flush_buffered();
 }

@@ -12,75 +12,75 @@ use crate::io::Failure;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Handling {
     /// The field behaves as the API specifies.
-    Built,
+    Supported,
     /// A request that sets the field is rejected.
     Refused,
     /// The field may be set but has no effect, for this reason.
     Ignored(&'static str),
 }
 
-use Handling::{Built, Ignored, Refused};
+use Handling::{Ignored, Refused, Supported};
 
 /// Every field of `StartWorkflowExecutionRequest`.
 pub const START_FIELDS: [(&str, Handling); 29] = [
-    ("namespace", Built),
-    ("workflow_id", Built),
-    ("workflow_type", Built),
-    ("task_queue", Built),
-    ("input", Built),
-    ("workflow_execution_timeout", Built),
-    ("workflow_run_timeout", Built),
-    ("workflow_task_timeout", Built),
-    ("identity", Built),
-    ("request_id", Built),
-    ("workflow_id_reuse_policy", Built),
-    ("workflow_id_conflict_policy", Built),
-    ("retry_policy", Built),
-    ("cron_schedule", Built),
-    ("memo", Built),
-    ("search_attributes", Built),
-    ("header", Built),
-    ("request_eager_execution", Built),
-    ("continued_failure", Built),
-    ("last_completion_result", Built),
-    ("workflow_start_delay", Built),
-    ("completion_callbacks", Built),
-    ("user_metadata", Built),
-    ("links", Built),
-    ("versioning_override", Built),
-    ("on_conflict_options", Built),
-    ("priority", Built),
-    ("eager_worker_deployment_options", Built),
+    ("namespace", Supported),
+    ("workflow_id", Supported),
+    ("workflow_type", Supported),
+    ("task_queue", Supported),
+    ("input", Supported),
+    ("workflow_execution_timeout", Supported),
+    ("workflow_run_timeout", Supported),
+    ("workflow_task_timeout", Supported),
+    ("identity", Supported),
+    ("request_id", Supported),
+    ("workflow_id_reuse_policy", Supported),
+    ("workflow_id_conflict_policy", Supported),
+    ("retry_policy", Supported),
+    ("cron_schedule", Supported),
+    ("memo", Supported),
+    ("search_attributes", Supported),
+    ("header", Supported),
+    ("request_eager_execution", Supported),
+    ("continued_failure", Supported),
+    ("last_completion_result", Supported),
+    ("workflow_start_delay", Supported),
+    ("completion_callbacks", Supported),
+    ("user_metadata", Supported),
+    ("links", Supported),
+    ("versioning_override", Supported),
+    ("on_conflict_options", Supported),
+    ("priority", Supported),
+    ("eager_worker_deployment_options", Supported),
     ("time_skipping_config", Refused),
 ];
 
 /// Every field of `SignalWithStartWorkflowExecutionRequest`.
 pub const SIGNAL_WITH_START_FIELDS: [(&str, Handling); 26] = [
-    ("namespace", Built),
-    ("workflow_id", Built),
-    ("workflow_type", Built),
-    ("task_queue", Built),
-    ("input", Built),
-    ("workflow_execution_timeout", Built),
-    ("workflow_run_timeout", Built),
-    ("workflow_task_timeout", Built),
-    ("identity", Built),
-    ("request_id", Built),
-    ("workflow_id_reuse_policy", Built),
-    ("workflow_id_conflict_policy", Built),
-    ("signal_name", Built),
-    ("signal_input", Built),
+    ("namespace", Supported),
+    ("workflow_id", Supported),
+    ("workflow_type", Supported),
+    ("task_queue", Supported),
+    ("input", Supported),
+    ("workflow_execution_timeout", Supported),
+    ("workflow_run_timeout", Supported),
+    ("workflow_task_timeout", Supported),
+    ("identity", Supported),
+    ("request_id", Supported),
+    ("workflow_id_reuse_policy", Supported),
+    ("workflow_id_conflict_policy", Supported),
+    ("signal_name", Supported),
+    ("signal_input", Supported),
     ("control", Ignored("deprecated, and Temporal's server ignores it too")),
-    ("retry_policy", Built),
-    ("cron_schedule", Built),
-    ("memo", Built),
-    ("search_attributes", Built),
-    ("header", Built),
-    ("workflow_start_delay", Built),
-    ("user_metadata", Built),
-    ("links", Built),
-    ("versioning_override", Built),
-    ("priority", Built),
+    ("retry_policy", Supported),
+    ("cron_schedule", Supported),
+    ("memo", Supported),
+    ("search_attributes", Supported),
+    ("header", Supported),
+    ("workflow_start_delay", Supported),
+    ("user_metadata", Supported),
+    ("links", Supported),
+    ("versioning_override", Supported),
+    ("priority", Supported),
     ("time_skipping_config", Refused),
 ];
 
@@ -137,28 +137,28 @@ mod tests {
             assert_eq!(check_start_fields(&request), Err(refusal));
         }
         let refused: BTreeSet<_> =
-            START_FIELDS.iter().filter(|(_, how)| *how == Refused).map(|(name, _)| *name).collect();
+            START_FIELDS.iter().filter(|(_, handling)| *handling == Refused).map(|(name, _)| *name).collect();
         assert_eq!(refused, fills.iter().map(|(name, _)| *name).collect());
     }
 
     #[test]
-    fn an_empty_message_asks_for_nothing_unbuilt() {
+    fn an_empty_message_sets_no_unsupported_field() {
         assert_eq!(check_start_fields(&StartWorkflowExecutionRequest::default()), Ok(()));
         assert_eq!(check_signal_with_start_fields(&SignalWithStartWorkflowExecutionRequest::default()), Ok(()));
     }
 
     #[test]
     fn a_signal_with_start_refuses_what_a_start_refuses() {
-        let refuses = |field: &str| START_FIELDS.iter().any(|(name, how)| *name == field && *how == Refused);
-        for (field, how) in SIGNAL_WITH_START_FIELDS {
-            assert_eq!(how == Refused, refuses(field), "{field}");
+        let refuses = |field: &str| START_FIELDS.iter().any(|(name, handling)| *name == field && *handling == Refused);
+        for (field, handling) in SIGNAL_WITH_START_FIELDS {
+            assert_eq!(handling == Refused, refuses(field), "{field}");
         }
     }
 
     #[test]
-    fn what_has_no_effect_is_called_so() {
+    fn ignored_fields_are_listed_as_ignored() {
         let ignored = |table: &[(&'static str, Handling)]| {
-            let ignored = table.iter().filter(|(_, how)| matches!(how, Ignored(_)));
+            let ignored = table.iter().filter(|(_, handling)| matches!(handling, Ignored(_)));
             ignored.map(|(name, _)| *name).collect::<Vec<_>>()
         };
         assert_eq!(ignored(&START_FIELDS), [""; 0]);

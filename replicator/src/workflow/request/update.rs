@@ -10,7 +10,7 @@ use proto::temporal::api::{
         WorkflowExecutionOptionsUpdatedEventAttributes as OptionsUpdated,
         workflow_execution_options_updated_event_attributes::WorkflowUpdateOptionsUpdate,
     },
-    update::v1::{Request as Asked, WaitPolicy},
+    update::v1::{Request as UpdateRequest, WaitPolicy},
     workflowservice::v1::{
         PollWorkflowExecutionUpdateRequest, StartWorkflowExecutionResponse, UpdateWorkflowExecutionRequest,
     },
@@ -37,27 +37,27 @@ pub(super) fn handle(
     draft: &mut Draft<'_>,
     id: RequestId,
     request: &Request,
-    wanted: &UpdateWorkflowExecutionRequest,
+    params: &UpdateWorkflowExecutionRequest,
 ) -> Result<Handled, Failure> {
-    let run = find::run_of_chain(draft, request, &wanted.first_execution_run_id)?;
-    let asked = asked(wanted)?;
-    if updates::standing(&draft.runs[&run], id_of(asked)).is_none() {
-        check(draft, Some(run), asked)?;
-        admit(draft, run, asked);
+    let run = find::run_of_chain(draft, request, &params.first_execution_run_id)?;
+    let update = update_request(params)?;
+    if updates::status(&draft.runs[&run], id_of(update)).is_none() {
+        check(draft, Some(run), update)?;
+        admit(draft, run, update);
     } else {
-        repeat(draft, run, asked)?;
+        repeat(draft, run, update)?;
     }
-    wait(draft, id, run, wanted, None)
+    wait(draft, id, run, params, None)
 }
 
 /// Handle a request for an update that the run already knows. Its callbacks are added to the update's, unless the
 /// update has completed.
-pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result<(), Failure> {
-    let (entry, id) = (&draft.runs[&run], id_of(asked));
+pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<(), Failure> {
+    let (entry, id) = (&draft.runs[&run], id_of(update));
     let is_open = entry.state.execution.is_running() && entry.state.updates.get(id).is_none_or(|it| !it.is_completed());
     let in_memory = entry.updates.get(id).map_or(&[][..], |first| &first.completion_callbacks);
     let is_new = |callback: &&Callback| !entry.state.callbacks.has(Some(id), callback) && !in_memory.contains(callback);
-    let callbacks: Vec<_> = asked.completion_callbacks.iter().filter(|_| is_open).filter(is_new).cloned().collect();
+    let callbacks: Vec<_> = update.completion_callbacks.iter().filter(|_| is_open).filter(is_new).cloned().collect();
     check_callbacks(draft, Some(entry), callbacks.len())?;
     let mut transition = draft.transition(run).expect("the run is loaded");
     if let Some(first) = transition.run.updates.admitted.iter_mut().find(|first| id_of(first) == id) {
@@ -72,12 +72,14 @@ pub(super) fn repeat(draft: &mut Draft<'_>, run: RunId, asked: &Asked) -> Result
         }
         let options = WorkflowUpdateOptionsUpdate {
             update_id: id.into(),
-            attached_request_id: asked.request_id.clone(),
+            attached_request_id: update.request_id.clone(),
             attached_completion_callbacks: callbacks,
         };
         let attributes = OptionsUpdated { workflow_update_options: [options].into(), ..OptionsUpdated::default() };
-        transition
-            .receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), EventMeta::default());
+        transition.record_or_buffer(
+            Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes),
+            EventMeta::default(),
+        );
     }
     speculative::renew(&mut transition);
     Ok(())
@@ -92,8 +94,8 @@ fn check_callbacks(draft: &Draft<'_>, run: Option<&Run>, more: usize) -> Result<
         let admitted = run.updates.admitted.iter().map(|update| update.completion_callbacks.len());
         run.state.callback_count() + admitted.sum::<usize>()
     });
-    draft.require_room_for_callbacks(has, more)?;
-    draft.require_known(Feature::UpdateCallbacks)
+    draft.check_callback_limit(has, more)?;
+    draft.require_feature(Feature::UpdateCallbacks)
 }
 
 /// Return the status of an update, immediately or once it reaches the requested stage.
@@ -101,30 +103,32 @@ pub(super) fn poll(
     draft: &mut Draft<'_>,
     id: RequestId,
     request: &Request,
-    wanted: &PollWorkflowExecutionUpdateRequest,
+    params: &PollWorkflowExecutionUpdateRequest,
 ) -> Result<Handled, Failure> {
     let run = find::run(draft, request)?;
-    let update = wanted.update_ref.as_ref().map(|named| named.update_id.clone()).unwrap_or_default();
-    let stage = stage(wanted.wait_policy);
-    let is_there = updates::standing(&draft.runs[&run], &update).is_some_and(|(reached, _)| stage <= reached);
-    if !is_there {
+    let update = params.update_ref.as_ref().map(|reference| reference.update_id.clone()).unwrap_or_default();
+    let stage = stage(params.wait_policy);
+    let has_reached_stage = updates::status(&draft.runs[&run], &update).is_some_and(|(reached, _)| stage <= reached);
+    if !has_reached_stage {
         // Another cluster may have a newer status.
         draft.require_active()?;
     }
     let caller = Caller { request: id, update, stage, start: None };
-    updates::answer(draft, run, caller).transpose().map(|answer| answer.map_or(Handled::Later, Handled::Answered))
+    updates::reply_or_wait(draft, run, caller)
+        .transpose()
+        .map(|response| response.map_or(Handled::Deferred, Handled::Replied))
 }
 
 /// The update request within an API request.
-pub(super) fn asked(wanted: &UpdateWorkflowExecutionRequest) -> Result<&Asked, Failure> {
-    wanted.request.as_ref().ok_or_else(|| Failure::InvalidArgument("Update request is not set on request.".into()))
+pub(super) fn update_request(params: &UpdateWorkflowExecutionRequest) -> Result<&UpdateRequest, Failure> {
+    params.request.as_ref().ok_or_else(|| Failure::InvalidArgument("Update request is not set on request.".into()))
 }
 
 /// Reject an update that the run cannot admit. `run` is `None` if it has yet to be started.
-pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, asked: &Asked) -> Result<(), Failure> {
-    draft.require_known(Feature::Updates)?;
+pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, update: &UpdateRequest) -> Result<(), Failure> {
+    draft.require_feature(Feature::Updates)?;
     let run = run.map(|run| &*draft.runs[&run]);
-    check_callbacks(draft, run, asked.completion_callbacks.len())?;
+    check_callbacks(draft, run, update.completion_callbacks.len())?;
     let Some(run) = run else { return Ok(()) };
     if !run.state.execution.is_running() {
         return Err(find::completed());
@@ -139,24 +143,25 @@ pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, asked: &Asked) -> Res
             "Unable to perform workflow execution update due to Workflow Task in failed state.".into(),
         ));
     }
-    check_limits(run, asked, draft.limits)
+    check_limits(run, update, draft.limits)
 }
 
-fn check_limits(run: &Run, asked: &Asked, limits: &RunLimits) -> Result<(), Failure> {
-    let (most, most_open) = (limits.updates, limits.open_updates);
+fn check_limits(run: &Run, update: &UpdateRequest, limits: &RunLimits) -> Result<(), Failure> {
+    let (max_total, max_open) = (limits.updates, limits.open_updates);
     let refuse =
         |message, cause: ResourceExhaustedCause| Err(Failure::ResourceExhausted { message, cause: cause.into() });
-    if most_open > 0 && run.state.updates.open.len() + run.updates.admitted.len() >= most_open {
-        let message = format!("limit on number of concurrent in-flight updates has been reached ({most_open})");
+    if max_open > 0 && run.state.updates.open.len() + run.updates.admitted.len() >= max_open {
+        let message = format!("limit on number of concurrent in-flight updates has been reached ({max_open})");
         return refuse(message, ResourceExhaustedCause::ConcurrentLimit);
     }
-    if run.updates.admitted.iter().map(Message::encoded_len).sum::<usize>() + asked.encoded_len() > MOST_BYTES {
-        let message = format!("limit on total size of in-flight updates has been reached ({MOST_BYTES})");
+    if run.updates.admitted.iter().map(Message::encoded_len).sum::<usize>() + update.encoded_len() > MAX_IN_FLIGHT_BYTES
+    {
+        let message = format!("limit on total size of in-flight updates has been reached ({MAX_IN_FLIGHT_BYTES})");
         return refuse(message, ResourceExhaustedCause::ConcurrentLimit);
     }
-    if most > 0 && run.state.updates.table.len() + run.updates.admitted.len() >= most {
+    if max_total > 0 && run.state.updates.table.len() + run.updates.admitted.len() >= max_total {
         return Err(Failure::FailedPrecondition(format!(
-            "The limit on the total number of distinct updates in this workflow has been reached ({most}). Make sure \
+            "The limit on the total number of distinct updates in this workflow has been reached ({max_total}). Make sure \
              any duplicate updates share an Update ID so the server can deduplicate them, and consider rejecting \
              updates that you aren't going to process"
         )));
@@ -165,12 +170,12 @@ fn check_limits(run: &Run, asked: &Asked, limits: &RunLimits) -> Result<(), Fail
 }
 
 /// Admit an update, which the next workflow task delivers.
-pub(super) fn admit(draft: &mut Draft<'_>, run: RunId, asked: &Asked) {
+pub(super) fn admit(draft: &mut Draft<'_>, run: RunId, update: &UpdateRequest) {
     let mut transition = draft.transition(run).expect("the run is loaded");
-    transition.run.updates.admitted.push(asked.clone());
+    transition.run.updates.admitted.push(update.clone());
     if transition.run.state.execution.backoff_pending {
         // An update ends the delay of the first workflow task.
-        transition.schedule_workflow_task_now();
+        transition.schedule_workflow_task_ignoring_backoff();
     }
     speculative::schedule(&mut transition);
 }
@@ -181,12 +186,14 @@ pub(super) fn wait(
     draft: &mut Draft<'_>,
     id: RequestId,
     run: RunId,
-    wanted: &UpdateWorkflowExecutionRequest,
+    params: &UpdateWorkflowExecutionRequest,
     start: Option<Box<StartWorkflowExecutionResponse>>,
 ) -> Result<Handled, Failure> {
-    let update = id_of(asked(wanted)?).into();
-    let caller = Caller { request: id, update, stage: stage(wanted.wait_policy), start };
-    updates::answer(draft, run, caller).transpose().map(|answer| answer.map_or(Handled::Later, Handled::Answered))
+    let update = id_of(update_request(params)?).into();
+    let caller = Caller { request: id, update, stage: stage(params.wait_policy), start };
+    updates::reply_or_wait(draft, run, caller)
+        .transpose()
+        .map(|response| response.map_or(Handled::Deferred, Handled::Replied))
 }
 
 /// The stage to wait for. A caller that names no stage does not wait.
@@ -199,4 +206,4 @@ fn stage(policy: Option<WaitPolicy>) -> UpdateStage {
 }
 
 /// Maximum total size in bytes of the updates that are waiting for a worker.
-const MOST_BYTES: usize = 20 << 20;
+const MAX_IN_FLIGHT_BYTES: usize = 20 << 20;

@@ -25,11 +25,11 @@ use crate::{
 pub(super) fn handle(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &UpdateWorkflowExecutionOptionsRequest,
+    params: &UpdateWorkflowExecutionOptionsRequest,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
-    let mask = wanted.update_mask.as_ref();
-    let options = change(draft, run, wanted.workflow_execution_options.as_ref(), mask, &wanted.identity)?;
+    let mask = params.update_mask.as_ref();
+    let options = change(draft, run, params.workflow_execution_options.as_ref(), mask, &params.identity)?;
     Ok(Response::Options(Box::new(options)))
 }
 
@@ -48,11 +48,11 @@ pub(super) fn change(
         ..WorkflowExecutionOptions::default()
     };
     let mut options = changed(before.clone(), state.execution.worker_version(), given, mask)?;
-    let moves = options.versioning_override != before.versioning_override;
-    if moves {
+    let changes_override = options.versioning_override != before.versioning_override;
+    if changes_override {
         draft.check_override(options.versioning_override.as_ref(), state.execution.start.task_queue())?;
     }
-    if moves || options.priority.clone().unwrap_or_default() != before.priority.unwrap_or_default() {
+    if changes_override || options.priority.clone().unwrap_or_default() != before.priority.unwrap_or_default() {
         let attributes = WorkflowExecutionOptionsUpdatedEventAttributes {
             unset_versioning_override: options.versioning_override.is_none(),
             versioning_override: options.versioning_override.clone(),
@@ -61,8 +61,10 @@ pub(super) fn change(
             ..WorkflowExecutionOptionsUpdatedEventAttributes::default()
         };
         let mut transition = draft.transition(run).expect("the run is loaded");
-        transition
-            .receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), EventMeta::default());
+        transition.record_or_buffer(
+            Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes),
+            EventMeta::default(),
+        );
     }
     options.priority.take_if(|priority| *priority == Priority::default());
     Ok(options)
@@ -82,7 +84,8 @@ pub(super) fn changed(
         match path.split('.').next().unwrap_or_default() {
             _ if change_priority(&mut options.priority, Some(&priority), path) => {}
             "versioning_override" => {
-                let normal = given.versioning_override.as_ref().map(|given| overrides::normal(given, version.clone()));
+                let normal =
+                    given.versioning_override.as_ref().map(|given| overrides::normalize(given, version.clone()));
                 options.versioning_override = normal.transpose().map_err(Failure::InvalidArgument)?;
             }
             field @ "time_skipping_config" => return Err(Failure::Unimplemented(format!("{field} is not supported"))),
@@ -109,7 +112,7 @@ pub(in crate::workflow) fn attach(
     }
     let links = if options.attach_links { start.links.clone() } else { Vec::new() };
     let callbacks = if options.attach_completion_callbacks { start.completion_callbacks.clone() } else { Vec::new() };
-    draft.require_room_for_callbacks(draft.runs[&run].state.callback_count(), callbacks.len())?;
+    draft.check_callback_limit(draft.runs[&run].state.callback_count(), callbacks.len())?;
     if options.attach_request_id || !links.is_empty() {
         let attached_request_id = if options.attach_request_id { start.request_id.clone() } else { Default::default() };
         let attributes = WorkflowExecutionOptionsUpdatedEventAttributes {
@@ -119,7 +122,7 @@ pub(in crate::workflow) fn attach(
         };
         let meta = EventMeta { links, ..EventMeta::default() };
         let mut transition = draft.transition(run).expect("the run is loaded");
-        transition.receive(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), meta);
+        transition.record_or_buffer(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attributes), meta);
     }
     Ok(options.attach_request_id)
 }
@@ -128,6 +131,6 @@ pub(in crate::workflow) fn attach(
 pub(crate) fn is_attached(state: &MutableState, request_id: &str) -> bool {
     !planted(Defect::JoinIsForgotten)
         && !request_id.is_empty()
-        && (state.execution.options.attached.contains_key(request_id)
+        && (state.execution.options.attached_requests.contains_key(request_id)
             || state.buffered_request_ids().any(|attached| attached == request_id))
 }

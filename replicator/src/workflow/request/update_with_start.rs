@@ -28,43 +28,43 @@ pub(super) fn handle(
     draft: &mut Draft<'_>,
     id: RequestId,
     start: &StartWorkflowExecutionRequest,
-    wanted: &UpdateWorkflowExecutionRequest,
+    params: &UpdateWorkflowExecutionRequest,
 ) -> Result<Handled, Failure> {
-    let of_start = |failure| Failure::OfStart(Box::new(failure));
-    let of_update = |failure| Failure::OfUpdate(Box::new(failure));
-    let asked = update::asked(wanted).map_err(of_update)?;
+    let start_error = |failure| Failure::StartRejected(Box::new(failure));
+    let update_error = |failure| Failure::UpdateRejected(Box::new(failure));
+    let asked = update::update_request(params).map_err(update_error)?;
     let is_known = |run: &RunId| {
         let run = &draft.runs[run];
         // The id of an update that a closed run left unfinished can be reused by another request.
         let counts = run.state.execution.is_running()
             || run.state.updates.get(id_of(asked)).is_some_and(Update::is_completed)
             || run.state.execution.start.request_id == start.request_id;
-        counts && updates::standing(run, id_of(asked)).is_some()
+        counts && updates::status(run, id_of(asked)).is_some()
     };
     if let Some(run) = draft.resolve(None).filter(is_known) {
         let is_open = draft.runs[&run].state.updates.get(id_of(asked)).is_none_or(|update| !update.is_completed());
         // The caller that started the workflow is retrying, because the update is taking long.
         let is_repeated = draft.runs[&run].state.execution.start.request_id == start.request_id;
-        let found = start::answer(draft, run, true);
-        let answer = Box::new(match is_open && is_repeated {
+        let found = start::start_response(draft, run, true);
+        let response = Box::new(match is_open && is_repeated {
             true => found,
             // Leave out how the workflow was started.
             false => {
                 StartWorkflowExecutionResponse { run_id: found.run_id, status: found.status, ..Default::default() }
             }
         });
-        update::repeat(draft, run, asked).map_err(of_update)?;
-        return update::wait(draft, id, run, wanted, Some(answer)).map_err(of_update);
+        update::repeat(draft, run, asked).map_err(update_error)?;
+        return update::wait(draft, id, run, params, Some(response)).map_err(update_error);
     }
-    start::check(start).map_err(of_start)?;
-    let start = &*start::with_types(draft.namespace, start).map_err(of_start)?;
-    draft.check_override(start.versioning_override.as_ref(), start::queue(start)).map_err(of_start)?;
-    let plan = start::plan(draft, start, WorkflowIdConflictPolicy::Fail).map_err(of_start)?;
+    start::check(start).map_err(start_error)?;
+    let start = &*start::with_types(draft.namespace, start).map_err(start_error)?;
+    draft.check_override(start.versioning_override.as_ref(), start::queue(start)).map_err(start_error)?;
+    let plan = start::plan(draft, start, WorkflowIdConflictPolicy::Fail).map_err(start_error)?;
     let used = match plan {
         Plan::Repeated(run) | Plan::Use(run) => Some(run),
         Plan::Create | Plan::Replace(_) => None,
     };
-    update::check(draft, used, asked).map_err(of_update)?;
+    update::check(draft, used, asked).map_err(update_error)?;
     let (run, is_started) = match plan {
         Plan::Repeated(run) => (run, true),
         Plan::Use(run) => (run, false),
@@ -75,9 +75,9 @@ pub(super) fn handle(
         draft.transition(run).expect("it was just created").schedule_workflow_task();
     }
     update::admit(draft, run, asked);
-    let mut answer = Box::new(start::answer(draft, run, is_started));
+    let mut response = Box::new(start::start_response(draft, run, is_started));
     if !is_started {
-        answer.first_execution_run_id.clear();
+        response.first_execution_run_id.clear();
     }
-    update::wait(draft, id, run, wanted, Some(answer)).map_err(of_update)
+    update::wait(draft, id, run, params, Some(response)).map_err(update_error)
 }

@@ -84,14 +84,14 @@ fn started_event(run: &Run) -> Option<EventId> {
 }
 
 /// An update's stage and outcome; `None` if the run does not know it.
-pub(super) fn standing(run: &Run, id: &str) -> Option<(UpdateStage, Option<UpdateOutcome>)> {
+pub(super) fn status(run: &Run, id: &str) -> Option<(UpdateStage, Option<UpdateOutcome>)> {
     let Some(update) = run.state.updates.get(id) else {
         return run.updates.get(id).map(|_| (UpdateStage::Admitted, None));
     };
     Some(match update.progress {
         Progress::Admitted { .. } => (UpdateStage::Admitted, None),
         Progress::Accepted if run.state.is_open() => (UpdateStage::Accepted, None),
-        Progress::Accepted => (UpdateStage::Completed, Some(failed(closed_before()))),
+        Progress::Accepted => (UpdateStage::Completed, Some(failed(closed_before_completion()))),
         Progress::Completed { batch } => {
             let view = Box::new(view::view(&run.state));
             (UpdateStage::Completed, Some(UpdateOutcome::Written { view, batch, event: update.event }))
@@ -101,11 +101,11 @@ pub(super) fn standing(run: &Run, id: &str) -> Option<(UpdateStage, Option<Updat
 
 /// The reply for a caller whose update has reached the requested stage. Otherwise registers the caller as waiting and
 /// returns `None`.
-pub(super) fn answer(draft: &mut Draft<'_>, run: RunId, caller: Caller) -> Option<Result<Response, Failure>> {
+pub(super) fn reply_or_wait(draft: &mut Draft<'_>, run: RunId, caller: Caller) -> Option<Result<Response, Failure>> {
     let entry = draft.runs.get_mut(&run)?;
-    match standing(entry, &caller.update) {
+    match status(entry, &caller.update) {
         None => Some(Err(Failure::NotFound(format!("update {:?} not found", caller.update)))),
-        Some((stage, outcome)) if caller.stage <= stage => Some(Ok(told(run, &caller, stage, outcome))),
+        Some((stage, outcome)) if caller.stage <= stage => Some(Ok(response(run, &caller, stage, outcome))),
         Some(_) => {
             entry.updates.callers.push(caller);
             None
@@ -114,7 +114,7 @@ pub(super) fn answer(draft: &mut Draft<'_>, run: RunId, caller: Caller) -> Optio
 }
 
 /// Reply to the callers that were waiting for an update to reach `stage`.
-pub(in crate::workflow) fn tell(
+pub(in crate::workflow) fn notify_callers(
     run: &mut Run,
     id: &str,
     stage: UpdateStage,
@@ -124,11 +124,11 @@ pub(in crate::workflow) fn tell(
     let this = run.state.run.run;
     for caller in run.updates.take_callers(id, stage) {
         let outcome = outcome.cloned().map(Box::new).map(UpdateOutcome::Known);
-        replies.push((caller.request, Ok(told(this, &caller, stage, outcome))));
+        replies.push((caller.request, Ok(response(this, &caller, stage, outcome))));
     }
 }
 
-fn told(run: RunId, caller: &Caller, stage: UpdateStage, outcome: Option<UpdateOutcome>) -> Response {
+fn response(run: RunId, caller: &Caller, stage: UpdateStage, outcome: Option<UpdateOutcome>) -> Response {
     Response::Updated(Box::new(Updated { run, stage, outcome, is_rejected: false, start: caller.start.clone() }))
 }
 
@@ -165,7 +165,7 @@ pub(super) fn abort_sent(run: &mut Run, replies: &mut Vec<(RequestId, Reply)>) {
         }
         for caller in run.updates.take_callers(&id, UpdateStage::Completed) {
             let text = "Unable to perform workflow execution update due to unexpected workflow task failure.";
-            let failure = of_update(&caller, Failure::WorkflowNotReady(text.into()));
+            let failure = update_error(&caller, Failure::WorkflowNotReady(text.into()));
             replies.push((caller.request, Err(failure)));
         }
     }
@@ -180,15 +180,15 @@ pub(super) fn reject_ignored(run: &mut Run, now: Timestamp, replies: &mut Vec<(R
 
 /// Reply to callers whose updates have reached their stage through events that another cluster wrote. If the run has
 /// closed, reply to all.
-pub(super) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
+pub(super) fn release_update_callers(draft: &mut Draft<'_>, run: RunId) {
     let Some(entry) = draft.runs.get_mut(&run) else { return };
     if entry.state.execution.is_running() {
         let known = &entry.state.updates;
         entry.updates.admitted.retain(|update| known.get(id_of(update)).is_none());
         for caller in core::mem::take(&mut entry.updates.callers) {
-            match standing(entry, &caller.update) {
+            match status(entry, &caller.update) {
                 Some((stage, outcome)) if caller.stage <= stage => {
-                    draft.replies.push((caller.request, Ok(told(run, &caller, stage, outcome))));
+                    draft.replies.push((caller.request, Ok(response(run, &caller, stage, outcome))));
                 }
                 _ => entry.updates.callers.push(caller),
             }
@@ -196,22 +196,22 @@ pub(super) fn tell_of_updates(draft: &mut Draft<'_>, run: RunId) {
         return;
     }
     let in_memory = core::mem::take(&mut entry.updates);
-    let goes_on = entry.state.execution.close().is_some_and(|close| close.next_run.is_some());
+    let has_next_run = entry.state.execution.close().is_some_and(|close| close.next_run.is_some());
     for caller in in_memory.callers {
-        let reply = match standing(entry, &caller.update) {
-            Some((UpdateStage::Completed, outcome)) => Ok(told(run, &caller, UpdateStage::Completed, outcome)),
-            _ if goes_on => Err(closing()),
+        let reply = match status(entry, &caller.update) {
+            Some((UpdateStage::Completed, outcome)) => Ok(response(run, &caller, UpdateStage::Completed, outcome)),
+            _ if has_next_run => Err(closing()),
             _ => Err(Failure::NotFound("workflow update was aborted by closing workflow".into())),
         };
-        let reply = reply.map_err(|failure| of_update(&caller, failure));
+        let reply = reply.map_err(|failure| update_error(&caller, failure));
         draft.replies.push((caller.request, reply));
     }
 }
 
 /// The error for an update, wrapped if the caller used update-with-start.
-fn of_update(caller: &Caller, failure: Failure) -> Failure {
+fn update_error(caller: &Caller, failure: Failure) -> Failure {
     match &caller.start {
-        Some(_) => Failure::OfUpdate(Box::new(failure)),
+        Some(_) => Failure::UpdateRejected(Box::new(failure)),
         None => failure,
     }
 }
@@ -229,7 +229,7 @@ fn failed(failure: FailureMessage) -> UpdateOutcome {
 }
 
 /// The failure of an update that the workflow accepted but did not complete before it closed.
-pub(in crate::workflow) fn closed_before() -> FailureMessage {
+pub(in crate::workflow) fn closed_before_completion() -> FailureMessage {
     application(
         "Workflow Update failed because the Workflow completed before the Update completed.",
         "AcceptedUpdateCompletedWorkflow",

@@ -5,9 +5,9 @@ use core::fmt;
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 
 use super::{
-    event_context::{At, Reason},
+    event_context::{EventContext, Reason},
     execution::Phase,
-    items::AnyKind,
+    items::AnyItemCollection,
 };
 use crate::{
     defects::{Defect, planted},
@@ -18,9 +18,9 @@ use crate::{
         MutableState,
         chains::lineage::Reset,
         conflicts::reapplied,
-        external::ties::{Child, What},
+        external::pending::{Child, ExternalKind},
         identity::{RESETTER, SERVER},
-        request::closed_before,
+        request::closed_before_completion,
         views::describe,
     },
 };
@@ -63,7 +63,7 @@ impl MutableState {
     pub fn apply(&mut self, event: &HistoryEvent, batch_first: EventId) -> Result<(), ApplyError> {
         let inconsistent = |reason| ApplyError::Inconsistent { event: EventId(event.event_id), reason };
         let unsupported = || ApplyError::Unsupported { event: EventId(event.event_id), kind: event.event_type };
-        let at = At::of(event, batch_first).map_err(inconsistent)?;
+        let at = EventContext::from_event(event, batch_first).map_err(inconsistent)?;
         self.require_next(at).map_err(inconsistent)?;
         let attributes = event.attributes.as_ref().ok_or_else(unsupported)?;
         if i32::from(event_type(attributes).ok_or_else(unsupported)?) != event.event_type {
@@ -71,26 +71,26 @@ impl MutableState {
         }
         self.workflow_task.forget_speculative();
         self.route(at, event, attributes).map_err(|refused| refused.map_or_else(unsupported, inconsistent))?;
-        self.ties.describe_child(at.event, event.user_metadata.as_ref());
-        if event::closes_run(attributes) && self.is_reported(attributes) {
-            self.ties.report(at, event);
+        self.pending_externals.set_child_metadata(at.event, event.user_metadata.as_ref());
+        if event::closes_run(attributes) && self.must_report_close(attributes) {
+            self.pending_externals.add_parent_notification(at, event);
         }
         self.apply_to_update_callbacks(at, attributes);
-        if !self.callbacks.table.is_empty() && self.has_ended(attributes) {
-            self.callbacks.fail_updates(at.time, &closed_before());
-            if self.is_last(attributes) {
+        if !self.callbacks.table.is_empty() && self.closed_without_replacement(attributes) {
+            self.callbacks.fail_updates(at.time, &closed_before_completion());
+            if self.closes_chain(attributes) {
                 let outcome = self.outcome(attributes);
                 self.callbacks.schedule(None, at.time, outcome);
             }
         }
         self.histories.append(VersionHistoryItem { event_id: at.event, version: at.version });
-        self.clock = TaskId(event.task_id);
+        self.last_event_task_id = TaskId(event.task_id);
         self.reapplied.apply(event);
         self.lineage.apply(event, &self.execution.start.attributes);
         Ok(())
     }
 
-    fn require_next(&self, at: At) -> Result<(), Reason> {
+    fn require_next(&self, at: EventContext) -> Result<(), Reason> {
         if at.event != self.next_event_id() {
             Err("another event is next")
         } else if at.version < self.last_write_version() {
@@ -106,27 +106,31 @@ impl MutableState {
 
     /// Dispatch the event to the sub-state that it concerns. Fails with the reason, or with `None` if the event type is
     /// not supported.
-    fn route(&mut self, at: At, event: &HistoryEvent, attributes: &Attributes) -> Result<(), Option<Reason>> {
+    fn route(&mut self, at: EventContext, event: &HistoryEvent, attributes: &Attributes) -> Result<(), Option<Reason>> {
         use Attributes as A;
         match attributes {
             A::WorkflowExecutionStartedEventAttributes(_) => Err("the run was started before"),
 
-            A::WorkflowExecutionCompletedEventAttributes(a) => self.end(at, Status::Completed, &a.new_execution_run_id),
-            A::WorkflowExecutionFailedEventAttributes(a) => self.end(at, Status::Failed, &a.new_execution_run_id),
-            A::WorkflowExecutionTimedOutEventAttributes(a) => self.end(at, Status::TimedOut, &a.new_execution_run_id),
-            A::WorkflowExecutionCanceledEventAttributes(_) => self.end(at, Status::Canceled, ""),
+            A::WorkflowExecutionCompletedEventAttributes(a) => {
+                self.close_run(at, Status::Completed, &a.new_execution_run_id)
+            }
+            A::WorkflowExecutionFailedEventAttributes(a) => self.close_run(at, Status::Failed, &a.new_execution_run_id),
+            A::WorkflowExecutionTimedOutEventAttributes(a) => {
+                self.close_run(at, Status::TimedOut, &a.new_execution_run_id)
+            }
+            A::WorkflowExecutionCanceledEventAttributes(_) => self.close_run(at, Status::Canceled, ""),
             A::WorkflowExecutionTerminatedEventAttributes(a) => {
                 if a.identity == RESETTER {
-                    self.ties.hand_over();
+                    self.pending_externals.clear();
                 }
-                let ended = self.end(at, Status::Terminated, "");
+                let ended = self.close_run(at, Status::Terminated, "");
                 if let Phase::Closed(close) = &mut self.execution.phase {
-                    close.lost = a.identity == SERVER && a.reason == reapplied::LOST;
+                    close.lost = a.identity == SERVER && a.reason == reapplied::LOST_REASON;
                 }
                 ended
             }
             A::WorkflowExecutionContinuedAsNewEventAttributes(a) => {
-                self.end(at, Status::ContinuedAsNew, &a.new_execution_run_id)
+                self.close_run(at, Status::ContinuedAsNew, &a.new_execution_run_id)
             }
 
             A::WorkflowTaskScheduledEventAttributes(a) => {
@@ -140,15 +144,15 @@ impl MutableState {
                 self.workflow_task.apply_started(at, a)
             }
             A::WorkflowTaskCompletedEventAttributes(a) => {
-                self.note_build(at, a);
-                self.execution.note_version(at.event, a);
+                self.record_build(at, a);
+                self.execution.record_version(at.event, a);
                 self.workflow_task.apply_completed(at, a)
             }
             A::WorkflowTaskFailedEventAttributes(a) => {
                 self.local.sticky = None;
-                if Reset::recorded_by(at, a).is_some_and(|reset| reset.run == self.run.run) {
+                if Reset::from_event(at, a).is_some_and(|reset| reset.run == self.run.run) {
                     self.activities.apply_reset(at);
-                    self.ties.doubt_all();
+                    self.pending_externals.recheck_children();
                 }
                 self.workflow_task.apply_failed(at, a, self.execution.start.task_timeout())
             }
@@ -159,7 +163,7 @@ impl MutableState {
 
             // The timeouts of a standalone activity start when its start delay ends.
             A::ActivityTaskScheduledEventAttributes(a) if self.is_activity() => {
-                self.activities.apply_scheduled(At { time: at.time.max(self.execution_time()), ..at }, a)
+                self.activities.apply_scheduled(EventContext { time: at.time.max(self.execution_time()), ..at }, a)
             }
             A::ActivityTaskScheduledEventAttributes(a) => self.activities.apply_scheduled(at, a),
             A::ActivityTaskStartedEventAttributes(a) => self.activities.apply_started(at, a),
@@ -194,31 +198,31 @@ impl MutableState {
             }
 
             A::StartChildWorkflowExecutionInitiatedEventAttributes(a) => {
-                self.ties.begin(at, What::Child(Child::to_start(a.clone())));
+                self.pending_externals.add(at, ExternalKind::Child(Child::initiated(a.clone())));
                 Ok(())
             }
             A::SignalExternalWorkflowExecutionInitiatedEventAttributes(a) => {
-                self.ties.begin(at, What::Signal(a.clone().into()));
+                self.pending_externals.add(at, ExternalKind::Signal(a.clone().into()));
                 Ok(())
             }
             A::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(a) => {
-                self.ties.begin(at, What::Cancel(a.clone().into()));
+                self.pending_externals.add(at, ExternalKind::Cancel(a.clone().into()));
                 Ok(())
             }
-            attributes if event::of_tie(attributes).is_some() => self.ties.apply(at, attributes),
+            attributes if event::external_event(attributes).is_some() => self.pending_externals.apply(at, attributes),
 
             A::NexusOperationScheduledEventAttributes(a) => {
                 self.operations.apply_scheduled(at, a);
                 Ok(())
             }
             A::NexusOperationCancelRequestedEventAttributes(a) => self.operations.apply_cancel_requested(at, a),
-            attributes if event::of_operation(attributes).is_some() => {
-                self.operations.apply_news(at, attributes, &event.links)
+            attributes if event::operation_event(attributes).is_some() => {
+                self.operations.apply_event(at, attributes, &event.links)
             }
 
             A::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 self.execution.options.apply(at.event, a);
-                self.execution.note_override(at.event, a);
+                self.execution.record_override(at.event, a);
                 self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks, None);
                 Ok(())
             }
@@ -234,42 +238,42 @@ impl MutableState {
     }
 
     /// Notify the parent again that the run closed with this event. Returns whether the run has a parent to notify.
-    pub(in crate::workflow) fn report_again(&mut self, closed: &HistoryEvent) -> bool {
-        let is_child = closed.attributes.as_ref().is_some_and(|attributes| self.is_reported(attributes));
-        let at = At::of(closed, EventId(closed.event_id)).ok().filter(|_| is_child);
+    pub(in crate::workflow) fn renotify_parent(&mut self, closed: &HistoryEvent) -> bool {
+        let is_child = closed.attributes.as_ref().is_some_and(|attributes| self.must_report_close(attributes));
+        let at = EventContext::from_event(closed, EventId(closed.event_id)).ok().filter(|_| is_child);
         at.is_some_and(|at| {
-            self.ties.report(at, closed);
+            self.pending_externals.add_parent_notification(at, closed);
             true
         })
     }
 
     /// Whether the close must be reported to the run's parent, or to the schedule that started it. A parent is also
     /// notified when its child lost: the winner may be an unrelated run that never notifies it.
-    fn is_reported(&self, closed: &Attributes) -> bool {
+    fn must_report_close(&self, closed: &Attributes) -> bool {
         let is_child = self.execution.start.attributes.parent_workflow_execution.is_some();
         let has_lost = is_child && self.execution.close().is_some_and(|close| close.lost);
         let is_awaited = is_child || self.scheduled_by().is_some();
-        is_awaited && !planted(Defect::ParentIsNotTold) && (self.is_last(closed) || has_lost)
+        is_awaited && !planted(Defect::ParentIsNotTold) && (self.closes_chain(closed) || has_lost)
     }
 
     /// Whether this event closed the run and no other run continues it.
-    fn is_last(&self, closed: &Attributes) -> bool {
-        self.has_ended(closed) && self.execution.close().is_some_and(|close| close.next_run.is_none())
+    fn closes_chain(&self, closed: &Attributes) -> bool {
+        self.closed_without_replacement(closed) && self.execution.close().is_some_and(|close| close.next_run.is_none())
     }
 
     /// Whether this event closed the run without passing its inputs to another run, as a reset or a conflict does.
-    fn has_ended(&self, closed: &Attributes) -> bool {
-        let gives_way =
+    fn closed_without_replacement(&self, closed: &Attributes) -> bool {
+        let is_reset =
             matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a) if a.identity == RESETTER);
-        !gives_way && self.execution.close().is_some_and(|close| !close.lost)
+        !is_reset && self.execution.close().is_some_and(|close| !close.lost)
     }
 
     /// Close the run and drop its pending state.
-    fn end(&mut self, at: At, status: Status, next_run: &str) -> Result<(), Reason> {
+    fn close_run(&mut self, at: EventContext, status: Status, next_run: &str) -> Result<(), Reason> {
         self.execution.apply_closed(at, status, next_run)?;
         self.workflow_task.forget_streak();
-        self.local.abandoned = describe::abandoned(self, at.time);
-        self.kinds_mut().for_each(AnyKind::abandon);
+        self.local.abandoned_activities = describe::abandoned(self, at.time);
+        self.collections_mut().for_each(AnyItemCollection::on_run_closed);
         self.local.buffered.clear();
         self.local.sticky = None;
         Ok(())

@@ -6,10 +6,10 @@ use proto::temporal::api::history::v1::WorkflowExecutionStartedEventAttributes;
 
 use super::{
     apply::ApplyError,
-    event_context::At,
+    event_context::EventContext,
     execution::{Execution, Start},
     mutable_state::Local,
-    weight::Stored,
+    size::RowSizes,
 };
 use crate::{
     history::{
@@ -22,14 +22,14 @@ use crate::{
         MutableState,
         activities::activity::Activities,
         chains::lineage::Lineage,
-        conflicts::reapplied::Reapplied,
-        external::ties::Ties,
+        conflicts::reapplied::ReappliedInputs,
+        external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates, updates_in_memory::UpdatesInMemory},
         nexus::{Callbacks, Operations},
         tasks::timer::Timers,
         transaction::{
             draft::{Changes, Draft, Run},
-            transition::{EventMeta, born},
+            transition::{EventMeta, new_event},
         },
         versions::versioning,
         workflow_tasks::workflow_task::WorkflowTasks,
@@ -42,9 +42,14 @@ impl MutableState {
     /// # Errors
     ///
     /// [`ApplyError`] if the event is not a valid first event.
-    pub fn begin(run: RunKey, branch: Branch, request_id: String, event: &HistoryEvent) -> Result<Self, ApplyError> {
+    pub fn from_start_event(
+        run: RunKey,
+        branch: Branch,
+        request_id: String,
+        event: &HistoryEvent,
+    ) -> Result<Self, ApplyError> {
         let inconsistent = |reason| ApplyError::Inconsistent { event: EventId(event.event_id), reason };
-        let at = At::of(event, EventId::FIRST).map_err(inconsistent)?;
+        let at = EventContext::from_event(event, EventId::FIRST).map_err(inconsistent)?;
         let Some(Attributes::WorkflowExecutionStartedEventAttributes(attributes)) = &event.attributes else {
             return Err(inconsistent("a run begins with its start"));
         };
@@ -62,26 +67,26 @@ impl MutableState {
             user_metadata: event.user_metadata.clone(),
             first_run,
             request_id,
-            clock: TaskId(event.task_id),
+            task_id: TaskId(event.task_id),
         };
         let versions = VersionHistory::new(VersionHistoryItem { event_id: at.event, version: at.version });
         let mut callbacks = Callbacks::default();
         callbacks.register(at, "", &attributes.completion_callbacks, None);
         Ok(Self {
             run,
-            execution: Execution::begin(start, versioning::begin(attributes)),
+            execution: Execution::new(start, versioning::begin(attributes)),
             workflow_task: WorkflowTasks { next_attempt: 1, ..WorkflowTasks::default() },
             activities: Activities::default(),
             timers: Timers::default(),
-            ties: Ties::default(),
+            pending_externals: PendingExternals::default(),
             operations: Operations::default(),
             callbacks,
             signals: Signals::default(),
             updates: Updates::default(),
-            reapplied: Reapplied::default(),
+            reapplied: ReappliedInputs::default(),
             lineage: Lineage::default(),
             reset_request_id: String::new(),
-            clock: TaskId(event.task_id),
+            last_event_task_id: TaskId(event.task_id),
             histories: VersionHistories::new(branch, versions),
             local: Local::default(),
         })
@@ -94,18 +99,23 @@ impl Run {
     /// # Errors
     ///
     /// [`ApplyError`] if the batch is not a valid first batch.
-    pub fn received(run: RunKey, branch: Branch, request_id: String, batch: HistoryBatch) -> Result<Self, ApplyError> {
-        let state = MutableState::begin(run, branch, request_id, &batch.events()[0])?;
-        let changes = Changes { created: true, visibility: true, ..Changes::default() };
+    pub fn from_replicated(
+        run: RunKey,
+        branch: Branch,
+        request_id: String,
+        batch: HistoryBatch,
+    ) -> Result<Self, ApplyError> {
+        let state = MutableState::from_start_event(run, branch, request_id, &batch.events()[0])?;
+        let changes = Changes { created: true, visibility_changed: true, ..Changes::default() };
         let mut run = Self {
             state,
             changes,
-            stored: Stored::default(),
+            row_sizes: RowSizes::default(),
             queries: BTreeMap::new(),
             updates: UpdatesInMemory::default(),
-            unwritten: Vec::new(),
+            speculative_tasks: Vec::new(),
         };
-        run.follow_from(batch, 1)?;
+        run.apply_replicated_from(batch, 1)?;
         Ok(run)
     }
 
@@ -114,18 +124,18 @@ impl Run {
     /// # Errors
     ///
     /// [`ApplyError`] if an event cannot be applied. The run is then partially modified and must be dropped.
-    pub fn follow(&mut self, batch: HistoryBatch) -> Result<(), ApplyError> {
-        self.follow_from(batch, 0)
+    pub fn apply_replicated(&mut self, batch: HistoryBatch) -> Result<(), ApplyError> {
+        self.apply_replicated_from(batch, 0)
     }
 
-    fn follow_from(&mut self, batch: HistoryBatch, applied: usize) -> Result<(), ApplyError> {
+    fn apply_replicated_from(&mut self, batch: HistoryBatch, applied: usize) -> Result<(), ApplyError> {
         for event in &batch.events()[applied..] {
             self.state.apply(event, batch.first())?;
-            if event.attributes.as_ref().is_some_and(event::is_of_workflow_task) {
+            if event.attributes.as_ref().is_some_and(event::is_workflow_task_event) {
                 // A worker in another cluster has continued the run, so the local sticky worker's cache is stale.
                 self.state.local.sticky = None;
             }
-            self.changes.note(event);
+            self.changes.track_event(event);
         }
         // The workflow task that carried updates is stale too.
         self.updates.sent.clear();
@@ -138,7 +148,7 @@ impl Run {
 
 impl Draft<'_> {
     /// Start a run and make it current. Its first workflow task is scheduled when the draft is closed, if the run's
-    /// changes request one (`wants_workflow_task`) and no backoff delays it.
+    /// changes request one (`needs_workflow_task`) and no backoff delays it.
     pub fn create_run(
         &mut self,
         run: RunId,
@@ -148,41 +158,41 @@ impl Draft<'_> {
     ) -> RunId {
         let key = RunKey { workflow: self.key.clone(), run };
         let branch = Branch::root(run, self.entropy);
-        let at = At {
+        let at = EventContext {
             event: EventId::FIRST,
             batch: EventId::FIRST,
             time: self.now,
             version: self.namespace.failover_version,
         };
         let attributes = Attributes::WorkflowExecutionStartedEventAttributes(started);
-        let event = born(at, self.task_ids.next(), attributes, meta);
-        let state =
-            MutableState::begin(key, branch, request_id, &event).expect("a locally written start event is valid");
+        let event = new_event(at, self.task_ids.next(), attributes, meta);
+        let state = MutableState::from_start_event(key, branch, request_id, &event)
+            .expect("a locally written start event is valid");
         let changes = Changes {
             events: [event].into(),
             created: true,
             changed: true,
-            wants_workflow_task: true,
-            visibility: true,
+            needs_workflow_task: true,
+            visibility_changed: true,
             ..Changes::default()
         };
         let new = Run {
             state,
             changes,
-            stored: Stored::default(),
+            row_sizes: RowSizes::default(),
             queries: BTreeMap::new(),
             updates: UpdatesInMemory::default(),
-            unwritten: Vec::new(),
+            speculative_tasks: Vec::new(),
         };
         self.runs.insert(run, Box::new(new));
-        self.carry_over(*self.current, run, false);
+        self.carry_over_reapplied(*self.current, run, false);
         *self.current = Some(run);
         run
     }
 
     /// Copy the set of reapplied inputs from the workflow's current run to the next one, so that no input is applied
     /// twice. `lost`: the previous run was open and was suppressed in a conflict.
-    pub fn carry_over(&mut self, before: Option<RunId>, next: RunId, lost: bool) {
+    pub fn carry_over_reapplied(&mut self, before: Option<RunId>, next: RunId, lost: bool) {
         let before = before.filter(|before| *before != next).and_then(|before| self.runs.get(&before));
         let Some(known) = before.map(|before| before.state.reapplied.clone()) else { return };
         if let Some(run) = self.runs.get_mut(&next) {

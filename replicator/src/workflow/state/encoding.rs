@@ -33,11 +33,11 @@ pub(in crate::workflow) fn event_key(event: EventId) -> Bytes {
     Bytes::copy_from_slice(&event.0.to_be_bytes())
 }
 
-pub(in crate::workflow) fn event_of(key: &[u8]) -> Result<EventId, MalformedRun> {
+pub(in crate::workflow) fn event_from_key(key: &[u8]) -> Result<EventId, MalformedRun> {
     key.try_into().map(|bytes| EventId(i64::from_be_bytes(bytes))).map_err(|_| MalformedRun("item key"))
 }
 
-pub(in crate::workflow) fn event(id: i64) -> Option<EventId> {
+pub(in crate::workflow) fn optional_event(id: i64) -> Option<EventId> {
     (id > 0).then_some(EventId(id))
 }
 

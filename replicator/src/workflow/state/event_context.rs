@@ -7,7 +7,7 @@ pub(in crate::workflow) type Reason = &'static str;
 
 /// An event's position, time and version.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::workflow) struct At {
+pub(in crate::workflow) struct EventContext {
     /// The event.
     pub(in crate::workflow) event: EventId,
     /// First event of its batch.
@@ -18,8 +18,8 @@ pub(in crate::workflow) struct At {
     pub(in crate::workflow) version: FailoverVersion,
 }
 
-impl At {
-    pub(in crate::workflow) fn of(event: &HistoryEvent, batch: EventId) -> Result<Self, Reason> {
+impl EventContext {
+    pub(in crate::workflow) fn from_event(event: &HistoryEvent, batch: EventId) -> Result<Self, Reason> {
         let time = event.event_time.as_ref().ok_or("it has no time")?;
         let version = FailoverVersion(event.version);
         if event.event_id < 1 || version < FailoverVersion::EMPTY {

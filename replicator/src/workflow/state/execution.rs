@@ -23,7 +23,7 @@ use proto::{
 };
 
 use super::{
-    event_context::{At, Reason},
+    event_context::{EventContext, Reason},
     options::Options,
 };
 use crate::{
@@ -78,7 +78,7 @@ pub struct Start {
     /// latest run. Replicated alongside the events.
     pub request_id: String,
     /// Task id of the first event, allocated by the cluster that wrote it. Orders starts within one version.
-    pub clock: TaskId,
+    pub task_id: TaskId,
 }
 
 /// Whether a run is open.
@@ -118,7 +118,7 @@ pub struct Close {
 impl Close {
     /// When the retention period ends. If another branch became current after the close (`resolved`), the period starts
     /// then, so that operators have time to find the losing branch.
-    pub(in crate::workflow) fn kept_until(
+    pub(in crate::workflow) fn retention_end(
         &self,
         resolved: Option<Timestamp>,
         retention: core::time::Duration,
@@ -129,7 +129,7 @@ impl Close {
 
 impl Execution {
     /// A run that was just started.
-    pub(in crate::workflow) fn begin(start: Start, versioning: Option<Box<Versioning>>) -> Self {
+    pub(in crate::workflow) fn new(start: Start, versioning: Option<Box<Versioning>>) -> Self {
         Self {
             phase: Phase::Running,
             backoff_pending: !start.backoff().is_zero(),
@@ -146,7 +146,7 @@ impl Execution {
     /// Close the run. `next_run` is the run id as written in the event, empty for none.
     pub(in crate::workflow) fn apply_closed(
         &mut self,
-        at: At,
+        at: EventContext,
         status: WorkflowExecutionStatus,
         next_run: &str,
     ) -> Result<(), Reason> {
@@ -223,14 +223,14 @@ impl Start {
     /// The request id shown to callers. A successor run was not requested by any caller, so it gets its own id, derived
     /// from its run id and identical in every cluster.
     #[must_use]
-    pub fn own_request_id(&self) -> String {
+    pub fn public_request_id(&self) -> String {
         match RunId::parse(&self.attributes.original_execution_run_id) {
             Ok(run) if !self.attributes.continued_execution_run_id.is_empty() => {
                 let seed = run.as_bytes().iter().fold(0_u64, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte));
                 Entropy::new(seed).uuid().to_string()
             }
             // The request id of a schedule's action also names the schedule.
-            _ if schedule::of_request(&self.request_id).is_some() => {
+            _ if schedule::workflow_id_from_request(&self.request_id).is_some() => {
                 self.request_id.split('@').next().unwrap_or_default().into()
             }
             _ => self.request_id.clone(),
@@ -320,7 +320,7 @@ impl Start {
 /// Upsert fields. An empty value removes its key.
 fn merge(fields: &mut Payloads, changes: Option<&Payloads>) {
     for (key, payload) in changes.into_iter().flatten() {
-        if is_nothing(payload) {
+        if is_empty_value(payload) {
             fields.remove(key);
         } else {
             fields.insert(key.clone(), payload.clone());
@@ -329,7 +329,7 @@ fn merge(fields: &mut Payloads, changes: Option<&Payloads>) {
 }
 
 /// Whether a payload is what SDKs write for "no value": null, or an empty list.
-fn is_nothing(payload: &Payload) -> bool {
+fn is_empty_value(payload: &Payload) -> bool {
     match payload.metadata.get("encoding").map(|encoding| &encoding[..]) {
         Some(b"binary/null") => true,
         Some(b"json/plain") => payload.data == "[]",
@@ -343,7 +343,7 @@ mod tests {
     use std::{format, string::ToString, vec::Vec};
 
     #[test]
-    fn empty_fields_remove_what_they_name() {
+    fn empty_values_remove_their_keys() {
         check("a=1 b=2", "b=3 c=4", "a=1 b=3 c=4");
         check("a=1 b=2", "a=null b=[]", "");
         check("", "a=null", "");

@@ -26,8 +26,8 @@ macro_rules! list {
             & $($mut)? $state.timers,
             & $($mut)? $state.signals,
             & $($mut)? $state.reapplied,
-            & $($mut)? $state.local.fates,
-            & $($mut)? $state.ties,
+            & $($mut)? $state.local.input_outcomes,
+            & $($mut)? $state.pending_externals,
             & $($mut)? $state.updates,
             & $($mut)? $state.operations,
             & $($mut)? $state.callbacks,
@@ -36,19 +36,19 @@ macro_rules! list {
 }
 
 /// A run's items of one kind.
-pub trait Kind {
+pub trait ItemCollection {
     /// The key that identifies an item.
     type Key: Ord + Clone;
     /// An item.
     type Item: Item<Self::Key> + PartialEq;
 
     /// The kind of the rows that store the items.
-    const ROWS: ItemKind;
+    const ITEM_KIND: ItemKind;
     /// Whether the items are part of the digest that clusters compare.
-    const COMPARED: Compared;
+    const DIGEST_POLICY: DigestPolicy;
 
     /// Returns this collection from a run's state.
-    fn of(state: &MutableState) -> &Self;
+    fn from_state(state: &MutableState) -> &Self;
 
     /// The table of items.
     fn table(&self) -> &Table<Self::Key, Self::Item>;
@@ -57,7 +57,7 @@ pub trait Kind {
     fn table_mut(&mut self) -> &mut Table<Self::Key, Self::Item>;
 
     /// Encode the key of an item's row.
-    fn key(key: &Self::Key) -> Bytes;
+    fn encode_key(key: &Self::Key) -> Bytes;
 
     /// Encode the value of an item's row.
     fn encode(item: &Self::Item) -> Bytes;
@@ -76,15 +76,15 @@ pub trait Kind {
 
     /// Mark or unmark the item that a buffered event ends. While the event is buffered, the item counts as ended
     /// although the history does not show it yet.
-    fn set_over(&mut self, _event: &Attributes, _is_over: bool) {}
+    fn set_end_buffered(&mut self, _event: &Attributes, _is_buffered: bool) {}
 
     /// How many more events the items can produce without any further request.
-    fn events_to_come(&self) -> usize {
+    fn max_future_events(&self) -> usize {
         0
     }
 
     /// Called when the run closes, to drop the items that no longer matter.
-    fn abandon(&mut self) {}
+    fn on_run_closed(&mut self) {}
 }
 
 /// Whether the items of a kind are part of the run's digest.
@@ -92,7 +92,7 @@ pub trait Kind {
 /// A newly added kind must count only in runs that have such items. Otherwise the digests of all other runs change, and
 /// clusters on different releases report those runs as diverged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Compared {
+pub enum DigestPolicy {
     /// Always included, even when empty. The kind is as old as the digest.
     Always,
     /// Included only in runs that have such items. Other runs keep the digest that earlier releases compute.
@@ -101,78 +101,79 @@ pub enum Compared {
     Never,
 }
 
-/// The object-safe interface to a [`Kind`].
-pub(in crate::workflow) trait AnyKind {
-    fn rows(&self) -> ItemKind;
+/// The object-safe interface to a [`ItemCollection`].
+pub(in crate::workflow) trait AnyItemCollection {
+    fn item_kind(&self) -> ItemKind;
     /// The rows changed since the last call. A row without a value must be deleted.
     fn take_changed(&mut self) -> Vec<(ItemKey, Option<Bytes>)>;
-    fn read(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun>;
+    fn load_row(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun>;
     /// Recompute the changed rows, given that the store holds the rows of `stored`.
-    fn rest_on(&mut self, stored: &MutableState);
+    fn diff_against_stored(&mut self, stored: &MutableState);
     fn digest(&self) -> Option<u64>;
-    fn weight(&self) -> usize;
-    fn set_over(&mut self, event: &Attributes, is_over: bool);
-    fn events_to_come(&self) -> usize;
-    fn abandon(&mut self);
+    fn estimated_size(&self) -> usize;
+    fn set_end_buffered(&mut self, event: &Attributes, is_buffered: bool);
+    fn max_future_events(&self) -> usize;
+    fn on_run_closed(&mut self);
 }
 
-impl<K: Kind> AnyKind for K {
-    fn rows(&self) -> ItemKind {
-        K::ROWS
+impl<K: ItemCollection> AnyItemCollection for K {
+    fn item_kind(&self) -> ItemKind {
+        K::ITEM_KIND
     }
 
     fn take_changed(&mut self) -> Vec<(ItemKey, Option<Bytes>)> {
         let changed = self.table_mut().take_changed().into_iter();
-        let row = |key| (ItemKey { kind: K::ROWS, key: K::key(&key) }, self.table().get(&key).map(K::encode));
+        let row =
+            |key| (ItemKey { kind: K::ITEM_KIND, key: K::encode_key(&key) }, self.table().get(&key).map(K::encode));
         changed.map(row).collect()
     }
 
-    fn read(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun> {
+    fn load_row(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun> {
         let (key, item) = K::decode(key, value)?;
         self.restore(key, item);
         Ok(())
     }
 
-    fn rest_on(&mut self, stored: &MutableState) {
-        self.table_mut().rest_on(K::of(stored).table());
+    fn diff_against_stored(&mut self, stored: &MutableState) {
+        self.table_mut().diff_against_stored(K::from_state(stored).table());
     }
 
     fn digest(&self) -> Option<u64> {
         let digest = self.table().digest();
-        match K::COMPARED {
-            Compared::Always => Some(digest),
-            Compared::IfAny => Some(digest).filter(|digest| *digest != 0),
-            Compared::Never => None,
+        match K::DIGEST_POLICY {
+            DigestPolicy::Always => Some(digest),
+            DigestPolicy::IfAny => Some(digest).filter(|digest| *digest != 0),
+            DigestPolicy::Never => None,
         }
     }
 
-    fn weight(&self) -> usize {
-        self.table().weight()
+    fn estimated_size(&self) -> usize {
+        self.table().estimated_size()
     }
 
-    fn set_over(&mut self, event: &Attributes, is_over: bool) {
-        Kind::set_over(self, event, is_over);
+    fn set_end_buffered(&mut self, event: &Attributes, is_buffered: bool) {
+        ItemCollection::set_end_buffered(self, event, is_buffered);
     }
 
-    fn events_to_come(&self) -> usize {
-        Kind::events_to_come(self)
+    fn max_future_events(&self) -> usize {
+        ItemCollection::max_future_events(self)
     }
 
-    fn abandon(&mut self) {
-        Kind::abandon(self);
+    fn on_run_closed(&mut self) {
+        ItemCollection::on_run_closed(self);
     }
 }
 
 impl MutableState {
     /// All item collections of the run.
-    pub(in crate::workflow) fn kinds(&self) -> impl Iterator<Item = &dyn AnyKind> {
-        let kinds: [&dyn AnyKind; _] = list!(self);
-        kinds.into_iter()
+    pub(in crate::workflow) fn collections(&self) -> impl Iterator<Item = &dyn AnyItemCollection> {
+        let collections: [&dyn AnyItemCollection; _] = list!(self);
+        collections.into_iter()
     }
 
     /// All item collections of the run, mutably.
-    pub(in crate::workflow) fn kinds_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyKind> {
-        let kinds: [&mut dyn AnyKind; _] = list!(self, mut);
-        kinds.into_iter()
+    pub(in crate::workflow) fn collections_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyItemCollection> {
+        let collections: [&mut dyn AnyItemCollection; _] = list!(self, mut);
+        collections.into_iter()
     }
 }

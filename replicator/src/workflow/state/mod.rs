@@ -9,6 +9,6 @@ pub mod items;
 pub mod mutable_state;
 pub mod options;
 pub mod pause;
+pub mod size;
 pub mod stored;
 pub mod table;
-pub mod weight;

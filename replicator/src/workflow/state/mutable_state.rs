@@ -8,7 +8,7 @@ use alloc::{string::String, vec::Vec};
 
 use super::{execution::Execution, table::Table};
 use crate::{
-    divergence::{GaveWay, Origin, Outcome},
+    divergence::{InputResolution, Origin, Suppression},
     history::event::HistoryEvent,
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     time::Timestamp,
@@ -16,12 +16,12 @@ use crate::{
     workflow::{
         activities::activity::Activities,
         chains::lineage::Lineage,
-        comparison::contents::Contents,
-        conflicts::reapplied::{Owed, Reapplied},
-        external::ties::Ties,
+        comparison::checksums::BranchChecksums,
+        conflicts::reapplied::{PendingReapplications, ReappliedInputs},
+        external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
         nexus::{Callbacks, Operations},
-        tasks::{outstanding::Outstanding, timer::Timers},
+        tasks::{outstanding::OutstandingTasks, timer::Timers},
         workflow_tasks::workflow_task::WorkflowTasks,
     },
 };
@@ -40,7 +40,7 @@ pub struct MutableState {
     /// Timers that were started and have not fired.
     pub timers: Timers,
     /// Pending children, signals, cancel requests and parent notifications.
-    pub ties: Ties,
+    pub pending_externals: PendingExternals,
     /// Nexus operations that were scheduled and have not closed.
     pub operations: Operations,
     /// Completion callbacks.
@@ -50,14 +50,14 @@ pub struct MutableState {
     /// Updates that are recorded in the run's events.
     pub updates: Updates,
     /// Inputs of losing branches that have been reapplied to the run.
-    pub reapplied: Reapplied,
+    pub reapplied: ReappliedInputs,
     /// Which runs wrote this run's events, if a reset created it.
     pub lineage: Lineage,
     /// Id of the reset request that created the run; a retry of that request gets the same run. Replicated alongside
     /// the events.
     pub reset_request_id: String,
     /// Task id of the last event, allocated by the cluster that wrote it. Orders runs within one version.
-    pub clock: TaskId,
+    pub last_event_task_id: TaskId,
     /// Branches of the run; the state summarises the current one.
     pub histories: VersionHistories,
     /// Cluster-local state.
@@ -74,21 +74,21 @@ pub struct Local {
     /// Number of state transitions so far.
     pub state_transitions: i64,
     /// Tasks of this run in the shard's queues.
-    pub outstanding: Outstanding,
+    pub outstanding: OutstandingTasks,
     /// The version of the stored record: how many times the run has been written.
-    pub record: RecordVersion,
+    pub record_version: RecordVersion,
     /// Id of the last transaction that appended to the current branch. The next append refers to it.
     pub last_append: TaskId,
     /// Inputs of losing branches that must still be reapplied to the workflow's current run.
-    pub owed: Owed,
+    pub pending_reapplications: PendingReapplications,
     /// The outcomes of the inputs on the run's losing branches, as far as this cluster decided them.
-    pub fates: Table<Origin, Outcome>,
+    pub input_outcomes: Table<Origin, InputResolution>,
     /// What suppressed this run, if anything.
-    pub gave_way: Option<GaveWay>,
+    pub suppressed_by: Option<Suppression>,
     /// When another branch was last made current.
-    pub resolved: Option<Timestamp>,
+    pub conflict_resolved_at: Option<Timestamp>,
     /// The checksum of each branch's stored events.
-    pub contents: Contents,
+    pub branch_checksums: BranchChecksums,
     /// [`MutableState::digest`], as stored.
     pub digest: u64,
     /// The run created by the latest reset of this run.
@@ -96,16 +96,16 @@ pub struct Local {
     /// Whether a caller deleted the run. It is hidden from callers until a task removes it.
     pub is_deleted: bool,
     /// The last event that a peer had when it deleted the run, if the run had progressed further here.
-    pub survived: Option<VersionHistoryItem>,
+    pub survived_deletion: Option<VersionHistoryItem>,
     /// The shard's next task id when this cluster first wrote the run. Zero if unknown, or if the run won over an older
     /// run that another cluster has open.
-    pub born: TaskId,
+    pub first_write_task_id: TaskId,
     /// The replication task that carried the run's close to other clusters. Zero if there was none, or if unknown.
-    pub told: TaskId,
+    pub close_replication_task_id: TaskId,
     /// The sticky queue of the worker that has the run cached, and its timeout.
     pub sticky: Option<Sticky>,
     /// The activities that were pending when the run closed, as shown to operators at that time.
-    pub abandoned: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
+    pub abandoned_activities: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
 }
 
 /// The sticky queue of a worker that has the run cached.

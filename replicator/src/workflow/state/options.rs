@@ -18,7 +18,7 @@ pub struct Options {
     pub priority: Option<Priority>,
     /// Ids of start requests that were attached to this run instead of starting a new one, with the events that record
     /// them.
-    pub attached: BTreeMap<String, EventId>,
+    pub attached_requests: BTreeMap<String, EventId>,
     /// Set while the run is paused and none of its tasks are dispatched.
     pub pause: Option<Box<Pause>>,
 }
@@ -33,7 +33,7 @@ impl Options {
             self.priority = Some(priority.clone());
         }
         if !attributes.attached_request_id.is_empty() {
-            self.attached.insert(attributes.attached_request_id.clone(), event);
+            self.attached_requests.insert(attributes.attached_request_id.clone(), event);
         }
     }
 }
@@ -66,12 +66,12 @@ pub(in crate::workflow) fn change_priority(
     given: Option<&Priority>,
     path: &str,
 ) -> bool {
-    let asked = given.cloned().unwrap_or_default();
+    let requested = given.cloned().unwrap_or_default();
     match path {
         "priority" => *priority = given.cloned(),
-        "priority.priority_key" => priority.get_or_insert_default().priority_key = asked.priority_key,
-        "priority.fairness_key" => priority.get_or_insert_default().fairness_key = asked.fairness_key,
-        "priority.fairness_weight" => priority.get_or_insert_default().fairness_weight = asked.fairness_weight,
+        "priority.priority_key" => priority.get_or_insert_default().priority_key = requested.priority_key,
+        "priority.fairness_key" => priority.get_or_insert_default().fairness_key = requested.fairness_key,
+        "priority.fairness_weight" => priority.get_or_insert_default().fairness_weight = requested.fairness_weight,
         _ => return false,
     }
     true

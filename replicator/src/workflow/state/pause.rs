@@ -11,7 +11,7 @@ use crate::{
     defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     time::Timestamp,
-    workflow::{MutableState, activities::control_state::Pause, state::event_context::At},
+    workflow::{MutableState, activities::control_state::Pause, state::event_context::EventContext},
 };
 
 impl MutableState {
@@ -25,7 +25,7 @@ impl MutableState {
     /// started workflow task, which takes effect when that task ends.
     #[must_use]
     pub fn pause(&self) -> Option<Pause> {
-        let last = self.local.buffered.iter().rev().find_map(change);
+        let last = self.local.buffered.iter().rev().find_map(pause_from_event);
         last.unwrap_or_else(|| self.execution.options.pause.as_deref().cloned())
     }
 
@@ -36,8 +36,8 @@ impl MutableState {
     }
 
     /// Apply a pause or unpause event.
-    pub(in crate::workflow) fn apply_pause(&mut self, at: At, attributes: &Attributes) {
-        self.execution.options.pause = pause_by(at.time, attributes).flatten().map(Box::new);
+    pub(in crate::workflow) fn apply_pause(&mut self, at: EventContext, attributes: &Attributes) {
+        self.execution.options.pause = pause_from_attributes(at.time, attributes).flatten().map(Box::new);
         if self.is_paused() {
             self.workflow_task.forget_transient();
         }
@@ -45,11 +45,11 @@ impl MutableState {
 }
 
 /// Returns `Some(Some(_))` for a pause event, `Some(None)` for an unpause event, and `None` for any other.
-fn change(event: &HistoryEvent) -> Option<Option<Pause>> {
-    pause_by(event.event_time.map_or(Timestamp::ZERO, Timestamp::from), event.attributes.as_ref()?)
+fn pause_from_event(event: &HistoryEvent) -> Option<Option<Pause>> {
+    pause_from_attributes(event.event_time.map_or(Timestamp::ZERO, Timestamp::from), event.attributes.as_ref()?)
 }
 
-fn pause_by(time: Timestamp, attributes: &Attributes) -> Option<Option<Pause>> {
+fn pause_from_attributes(time: Timestamp, attributes: &Attributes) -> Option<Option<Pause>> {
     match attributes {
         Attributes::WorkflowExecutionPausedEventAttributes(paused) => Some(Some(Pause {
             time,

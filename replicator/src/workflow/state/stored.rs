@@ -10,16 +10,16 @@ use prost::Message;
 use proto::meridian::persistence::v1 as wire;
 
 use super::{
-    encoding::{MalformedRun, event, key_from_wire, key_to_wire, run_id},
+    encoding::{MalformedRun, key_from_wire, key_to_wire, optional_event, run_id},
     execution::{Close, Execution, Payloads, Phase, Start},
-    items::AnyKind,
+    items::AnyItemCollection,
     mutable_state::{Local, Sticky},
     options::Options,
     table::Table,
 };
 use crate::{
     defects::{Defect, planted},
-    divergence::GaveWay,
+    divergence::Suppression,
     ids::{EventId, TaskId},
     io::{ItemKey, ItemKind, StoredRun},
     time::Timestamp,
@@ -28,13 +28,13 @@ use crate::{
         MutableState,
         activities::{activity::Activities, control_state::Pause},
         chains::lineage::{Lineage, Reset},
-        comparison::contents::Contents,
-        conflicts::reapplied::{Owed, Reapplied},
-        external::ties::Ties,
+        comparison::checksums::BranchChecksums,
+        conflicts::reapplied::{PendingReapplications, ReappliedInputs},
+        external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
         nexus::{Callbacks, Operations},
         tasks::{
-            outstanding::{Outstanding, WorkflowTaskRef},
+            outstanding::{OutstandingTasks, WorkflowTaskRef},
             timer::Timers,
         },
         versions::builds::Build,
@@ -81,30 +81,30 @@ impl MutableState {
                 schedule_to_start: nanos(sticky.schedule_to_start),
             }),
             outstanding: Some(outstanding_to_wire(&local.outstanding)),
-            clock: self.clock.0,
-            settled: local.owed.paid().iter().map(|event| event.0).collect(),
-            lost: local.owed.lost,
-            contents: local.contents.all().to_vec(),
+            clock: self.last_event_task_id.0,
+            settled: local.pending_reapplications.reapplied_through().iter().map(|event| event.0).collect(),
+            lost: local.pending_reapplications.run_lost,
+            contents: local.branch_checksums.all().to_vec(),
             digest: local.digest,
-            gave_way: local.gave_way.map(|winner| wire::GaveWay {
+            gave_way: local.suppressed_by.map(|winner| wire::GaveWay {
                 run: Bytes::copy_from_slice(winner.run.as_bytes()),
                 version: winner.version.0,
                 time: winner.time.0,
                 kept_event: winner.shared.map_or(0, |shared| shared.event_id.0),
                 kept_version: winner.shared.map_or(0, |shared| shared.version.0),
             }),
-            resolved: local.resolved.map_or(0, |time| time.0),
+            resolved: local.conflict_resolved_at.map_or(0, |time| time.0),
             resets: self.lineage.resets().iter().map(reset_to_wire).collect(),
             reset_request_id: self.reset_request_id.clone(),
             reset_run: local.reset_run.map_or_else(Bytes::new, |run| Bytes::copy_from_slice(run.as_bytes())),
             is_deleted: local.is_deleted,
-            survived_event: local.survived.map_or(0, |last| last.event_id.0),
-            survived_version: local.survived.map_or(0, |last| last.version.0),
-            born: local.born.0,
-            told: local.told.0,
-            abandoned: local.abandoned.clone(),
+            survived_event: local.survived_deletion.map_or(0, |last| last.event_id.0),
+            survived_version: local.survived_deletion.map_or(0, |last| last.version.0),
+            born: local.first_write_task_id.0,
+            told: local.close_replication_task_id.0,
+            abandoned: local.abandoned_activities.clone(),
             priority: execution.options.priority.clone(),
-            attached: execution.options.attached.iter().map(|(id, event)| (id.clone(), event.0)).collect(),
+            attached: execution.options.attached_requests.iter().map(|(id, event)| (id.clone(), event.0)).collect(),
             pause: execution.options.pause.as_deref().map(Pause::to_wire),
             builds: execution.builds.iter().map(Build::to_wire).collect(),
             versioning: execution.versioning.as_deref().cloned(),
@@ -123,7 +123,7 @@ impl MutableState {
             first_run: Bytes::copy_from_slice(start.first_run.as_bytes()),
             request_id: start.request_id.clone(),
             user_metadata: start.user_metadata.clone(),
-            clock: start.clock.0,
+            clock: start.task_id.0,
         };
         (ItemKey { kind: ItemKind::Start, key: Bytes::new() }, value.encode_to_vec().into())
     }
@@ -131,7 +131,7 @@ impl MutableState {
     /// The items to upsert and to delete since the last call.
     pub fn take_changed_items(&mut self) -> (Vec<(ItemKey, Bytes)>, Vec<ItemKey>) {
         let (mut upserts, mut deletes) = (Vec::new(), Vec::new());
-        for (key, value) in self.kinds_mut().flat_map(AnyKind::take_changed) {
+        for (key, value) in self.collections_mut().flat_map(AnyItemCollection::take_changed) {
             match value {
                 Some(value) => upserts.push((key, value)),
                 None => deletes.push(key),
@@ -161,12 +161,12 @@ impl MutableState {
             execution: Execution {
                 phase,
                 backoff_pending: record.backoff_pending,
-                cancel_requested: event(record.cancel_requested),
+                cancel_requested: optional_event(record.cancel_requested),
                 memo: fields(record.memo, start.memo()),
                 search_attributes: fields(record.search_attributes, start.search_attributes()),
                 options: Options {
                     priority: record.priority,
-                    attached: record.attached.into_iter().map(|(id, event)| (id, EventId(event))).collect(),
+                    attached_requests: record.attached.into_iter().map(|(id, event)| (id, EventId(event))).collect(),
                     pause: record.pause.map(|pause| Pause::from_wire(pause).into()),
                 },
                 builds: record.builds.into_iter().map(Build::from_wire).collect(),
@@ -176,15 +176,15 @@ impl MutableState {
             workflow_task: workflow_tasks_from_wire(record.workflow_task.unwrap_or_default()),
             activities: Activities::default(),
             timers: Timers::default(),
-            ties: Ties::default(),
+            pending_externals: PendingExternals::default(),
             operations: Operations::default(),
             callbacks: Callbacks::default(),
             signals: Signals { count: record.signal_count, ..Signals::default() },
             updates: Updates::default(),
-            reapplied: Reapplied::default(),
+            reapplied: ReappliedInputs::default(),
             lineage: Lineage::new(record.resets.iter().map(reset_from_wire).collect::<Result<_, _>>()?),
             reset_request_id: record.reset_request_id,
-            clock: TaskId(record.clock),
+            last_event_task_id: TaskId(record.clock),
             histories: VersionHistories::from_wire(&record.histories.unwrap_or_default())
                 .ok_or(MalformedRun("version histories"))?,
             local: Local {
@@ -192,20 +192,23 @@ impl MutableState {
                 history_size: record.history_size,
                 state_transitions: record.state_transitions,
                 outstanding: outstanding_from_wire(record.outstanding.unwrap_or_default()),
-                record: stored.record,
+                record_version: stored.record,
                 last_append: TaskId(record.last_append),
-                owed: Owed::new(record.settled.into_iter().map(EventId).collect(), record.lost),
-                fates: Table::default(),
-                gave_way: record.gave_way.map(|winner| gave_way_from_wire(&winner)).transpose()?,
-                resolved: Some(Timestamp(record.resolved)).filter(|time| *time != Timestamp::ZERO),
-                contents: Contents::new(record.contents),
+                pending_reapplications: PendingReapplications::new(
+                    record.settled.into_iter().map(EventId).collect(),
+                    record.lost,
+                ),
+                input_outcomes: Table::default(),
+                suppressed_by: record.gave_way.map(|winner| suppression_from_wire(&winner)).transpose()?,
+                conflict_resolved_at: Some(Timestamp(record.resolved)).filter(|time| *time != Timestamp::ZERO),
+                branch_checksums: BranchChecksums::new(record.contents),
                 digest: record.digest,
                 reset_run: run_id(&record.reset_run),
                 is_deleted: record.is_deleted,
-                survived: item(record.survived_event, record.survived_version),
-                born: TaskId(record.born),
-                told: TaskId(record.told),
-                abandoned: record.abandoned,
+                survived_deletion: optional_history_item(record.survived_event, record.survived_version),
+                first_write_task_id: TaskId(record.born),
+                close_replication_task_id: TaskId(record.told),
+                abandoned_activities: record.abandoned,
                 sticky: record.sticky.map(|sticky| Sticky {
                     task_queue: sticky.task_queue,
                     schedule_to_start: from_nanos(sticky.schedule_to_start),
@@ -213,8 +216,8 @@ impl MutableState {
             },
         };
         for (key, value) in stored.items {
-            if let Some(kind) = state.kinds_mut().find(|kind| kind.rows() == key.kind) {
-                kind.read(&key.key, value)?;
+            if let Some(kind) = state.collections_mut().find(|kind| kind.item_kind() == key.kind) {
+                kind.load_row(&key.key, value)?;
             }
         }
         state.mark_buffered()?;
@@ -224,7 +227,7 @@ impl MutableState {
     /// Mark the items that buffered events end, which their stored rows do not show.
     fn mark_buffered(&mut self) -> Result<(), MalformedRun> {
         for event in self.local.buffered.clone() {
-            self.set_over(event.attributes.as_ref().ok_or(MalformedRun("buffered event"))?, true);
+            self.set_end_buffered(event.attributes.as_ref().ok_or(MalformedRun("buffered event"))?, true);
         }
         // These marks are not stored, so they do not count as changes.
         self.take_changed_items();
@@ -244,7 +247,7 @@ fn start_from_wire(value: Bytes) -> Result<Start, MalformedRun> {
         user_metadata: start.user_metadata,
         first_run: run_id(&start.first_run).ok_or(MalformedRun("first run"))?,
         request_id: start.request_id,
-        clock: TaskId(start.clock),
+        task_id: TaskId(start.clock),
     })
 }
 
@@ -278,14 +281,14 @@ fn close_from_wire(close: &wire::Close) -> Result<Close, MalformedRun> {
     })
 }
 
-fn gave_way_from_wire(winner: &wire::GaveWay) -> Result<GaveWay, MalformedRun> {
+fn suppression_from_wire(winner: &wire::GaveWay) -> Result<Suppression, MalformedRun> {
     let run = run_id(&winner.run).ok_or(MalformedRun("run that won"))?;
-    let shared = item(winner.kept_event, winner.kept_version);
-    Ok(GaveWay { run, version: FailoverVersion(winner.version), time: Timestamp(winner.time), shared })
+    let shared = optional_history_item(winner.kept_event, winner.kept_version);
+    Ok(Suppression { run, version: FailoverVersion(winner.version), time: Timestamp(winner.time), shared })
 }
 
-fn item(id: i64, version: i64) -> Option<VersionHistoryItem> {
-    event(id).map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(version) })
+fn optional_history_item(id: i64, version: i64) -> Option<VersionHistoryItem> {
+    optional_event(id).map(|event_id| VersionHistoryItem { event_id, version: FailoverVersion(version) })
 }
 
 fn workflow_tasks_to_wire(tasks: &WorkflowTasks) -> wire::WorkflowTasks {
@@ -350,7 +353,7 @@ fn workflow_tasks_from_wire(tasks: wire::WorkflowTasks) -> WorkflowTasks {
     }
 }
 
-fn outstanding_to_wire(outstanding: &Outstanding) -> wire::Outstanding {
+fn outstanding_to_wire(outstanding: &OutstandingTasks) -> wire::Outstanding {
     let attempt = |task: Option<WorkflowTaskRef>| {
         task.map(|task| wire::WorkflowTaskRef {
             scheduled: task.scheduled.0,
@@ -378,7 +381,7 @@ fn outstanding_to_wire(outstanding: &Outstanding) -> wire::Outstanding {
     }
 }
 
-fn outstanding_from_wire(outstanding: wire::Outstanding) -> Outstanding {
+fn outstanding_from_wire(outstanding: wire::Outstanding) -> OutstandingTasks {
     let attempt = |task: Option<wire::WorkflowTaskRef>| {
         task.map(|task| WorkflowTaskRef {
             scheduled: EventId(task.scheduled),
@@ -388,7 +391,7 @@ fn outstanding_from_wire(outstanding: wire::Outstanding) -> Outstanding {
             key: key_from_wire(task.key.unwrap_or_default()),
         })
     };
-    Outstanding {
+    OutstandingTasks {
         workflow_task: attempt(outstanding.workflow_task),
         workflow_task_start_to_close: attempt(outstanding.workflow_task_start_to_close),
         workflow_task_schedule_to_start: attempt(outstanding.workflow_task_schedule_to_start),
@@ -411,7 +414,7 @@ fn reset_to_wire(reset: &Reset) -> wire::Reset {
         event: reset.event.0,
         time: reset.time.0,
         version: reset.version.0,
-        clock: reset.clock.0,
+        clock: reset.task_id.0,
         base: Bytes::copy_from_slice(reset.base.as_bytes()),
         run: Bytes::copy_from_slice(reset.run.as_bytes()),
     }
@@ -422,7 +425,7 @@ fn reset_from_wire(reset: &wire::Reset) -> Result<Reset, MalformedRun> {
         event: EventId(reset.event),
         time: Timestamp(reset.time),
         version: FailoverVersion(reset.version),
-        clock: TaskId(reset.clock),
+        task_id: TaskId(reset.clock),
         base: run_id(&reset.base).ok_or(MalformedRun("reset"))?,
         run: run_id(&reset.run).ok_or(MalformedRun("reset"))?,
     })

@@ -23,7 +23,7 @@ pub trait Item<K> {
     }
 
     /// Estimated bytes that the item and its key use beyond their inline size.
-    fn weight(&self, key: &K) -> usize;
+    fn estimated_size(&self, key: &K) -> usize;
 }
 
 /// Items by key.
@@ -42,7 +42,7 @@ pub struct Table<K, V> {
     /// Sum of the digests of all items that are not stale.
     digest: u64,
     /// Sum of the estimated sizes of all items that are not stale.
-    weight: usize,
+    estimated_size: usize,
     /// Deadlines of all items that are not stale.
     deadlines: BTreeSet<(Timestamp, K)>,
     /// For each version, the number of items that have it and are not stale.
@@ -53,7 +53,7 @@ pub struct Table<K, V> {
 struct Slot<V> {
     value: V,
     digest: u64,
-    weight: usize,
+    estimated_size: usize,
     deadline: Option<Timestamp>,
     version: Option<FailoverVersion>,
 }
@@ -70,11 +70,11 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         let slot = self.items.get_mut(key)?;
         if self.stale.insert(key.clone()) {
             self.digest = self.digest.wrapping_sub(slot.digest);
-            self.weight -= slot.weight;
+            self.estimated_size -= slot.estimated_size;
             if let Some(deadline) = slot.deadline {
                 self.deadlines.remove(&(deadline, key.clone()));
             }
-            forget_version(&mut self.versions, slot.version);
+            remove_version(&mut self.versions, slot.version);
         }
         self.changed.insert(key.clone());
         Some(&mut slot.value)
@@ -93,11 +93,11 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         let slot = self.items.remove(key)?;
         if !self.stale.remove(key) {
             self.digest = self.digest.wrapping_sub(slot.digest);
-            self.weight -= slot.weight;
+            self.estimated_size -= slot.estimated_size;
             if let Some(deadline) = slot.deadline {
                 self.deadlines.remove(&(deadline, key.clone()));
             }
-            forget_version(&mut self.versions, slot.version);
+            remove_version(&mut self.versions, slot.version);
         }
         self.changed.insert(key.clone());
         Some(slot.value)
@@ -136,11 +136,11 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
             let slot = self.items.get_mut(&key).expect("stale keys are present");
             slot.digest = slot.value.digest(&key);
             slot.deadline = slot.value.deadline();
-            slot.weight = weight(&key, &slot.value);
+            slot.estimated_size = estimated_size(&key, &slot.value);
             slot.version = slot.value.version();
-            note_version(&mut self.versions, slot.version);
+            add_version(&mut self.versions, slot.version);
             self.digest = self.digest.wrapping_add(slot.digest);
-            self.weight += slot.weight;
+            self.estimated_size += slot.estimated_size;
             if let Some(deadline) = slot.deadline {
                 self.deadlines.insert((deadline, key));
             }
@@ -150,12 +150,12 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
 
     /// Insert an item loaded from the store, without marking it as changed. The key must be new.
     pub fn restore(&mut self, key: K, value: V) {
-        let (digest, deadline, weight) = (value.digest(&key), value.deadline(), weight(&key, &value));
+        let (digest, deadline, weight) = (value.digest(&key), value.deadline(), estimated_size(&key, &value));
         let version = value.version();
-        let slot = Box::new(Slot { value, digest, weight, deadline, version });
-        note_version(&mut self.versions, slot.version);
+        let slot = Box::new(Slot { value, digest, estimated_size: weight, deadline, version });
+        add_version(&mut self.versions, slot.version);
         self.digest = self.digest.wrapping_add(slot.digest);
-        self.weight += slot.weight;
+        self.estimated_size += slot.estimated_size;
         if let Some(deadline) = slot.deadline {
             self.deadlines.insert((deadline, key.clone()));
         }
@@ -164,7 +164,7 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
 
     /// Recompute the changed keys, given that the store holds the items of `stored`: only items that differ must be
     /// written, and those missing from this table must be deleted.
-    pub fn rest_on(&mut self, stored: &Self)
+    pub fn diff_against_stored(&mut self, stored: &Self)
     where
         V: PartialEq,
     {
@@ -194,8 +194,8 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
 
     /// Estimated size of the items in bytes, excluding those that a transaction is changing.
     #[must_use]
-    pub fn weight(&self) -> usize {
-        self.weight
+    pub fn estimated_size(&self) -> usize {
+        self.estimated_size
     }
 
     /// The earliest deadline, and the item that has it.
@@ -233,20 +233,20 @@ impl<K, V> Default for Table<K, V> {
             changed: BTreeSet::new(),
             stale: BTreeSet::new(),
             digest: 0,
-            weight: 0,
+            estimated_size: 0,
             deadlines: BTreeSet::new(),
             versions: BTreeMap::new(),
         }
     }
 }
 
-fn note_version(versions: &mut BTreeMap<FailoverVersion, usize>, version: Option<FailoverVersion>) {
+fn add_version(versions: &mut BTreeMap<FailoverVersion, usize>, version: Option<FailoverVersion>) {
     if let Some(version) = version {
         *versions.entry(version).or_default() += 1;
     }
 }
 
-fn forget_version(versions: &mut BTreeMap<FailoverVersion, usize>, version: Option<FailoverVersion>) {
+fn remove_version(versions: &mut BTreeMap<FailoverVersion, usize>, version: Option<FailoverVersion>) {
     if let Some(version) = version
         && let Some(count) = versions.get_mut(&version)
     {
@@ -259,8 +259,8 @@ fn forget_version(versions: &mut BTreeMap<FailoverVersion, usize>, version: Opti
 
 /// An item's estimated size in the table: its own size, its key, a second copy of the key in the deadline index, and
 /// the maps' spare capacity.
-fn weight<K, V: Item<K>>(key: &K, value: &V) -> usize {
-    (size_of::<Slot<V>>() + 2 * size_of::<K>() + size_of::<Timestamp>()) * 3 / 2 + value.weight(key)
+fn estimated_size<K, V: Item<K>>(key: &K, value: &V) -> usize {
+    (size_of::<Slot<V>>() + 2 * size_of::<K>() + size_of::<Timestamp>()) * 3 / 2 + value.estimated_size(key)
 }
 
 /// Two tables are equal if their items are equal, regardless of change tracking.
@@ -272,7 +272,7 @@ impl<K: PartialEq, V: PartialEq> PartialEq for Table<K, V> {
 }
 
 /// Size of an entry in a map from names to keys, excluding the name.
-pub(in crate::workflow) const NAME: usize = 64;
+pub(in crate::workflow) const NAME_INDEX_OVERHEAD: usize = 64;
 
 #[cfg(test)]
 mod tests {
@@ -295,13 +295,13 @@ mod tests {
             (self.0 > 3).then_some(FailoverVersion((self.0 / 4) as i64))
         }
 
-        fn weight(&self, _: &i64) -> usize {
+        fn estimated_size(&self, _: &i64) -> usize {
             self.0 as usize
         }
     }
 
     #[test]
-    fn of_what_rests_in_the_store_only_what_differs_is_written() {
+    fn only_items_that_differ_from_the_store_are_written() {
         let table = |items: [(i64, u64); 3]| {
             let mut table = Table::default();
             for (key, value) in items {
@@ -311,23 +311,23 @@ mod tests {
         };
         let mut stored = table([(1, 7), (2, 8), (3, 9)]);
         stored.take_changed();
-        let mut again = table([(1, 7), (2, 80), (4, 9)]);
-        again.rest_on(&stored);
-        assert_eq!(again.take_changed(), BTreeSet::from([2, 3, 4]));
+        let mut rebuilt = table([(1, 7), (2, 80), (4, 9)]);
+        rebuilt.diff_against_stored(&stored);
+        assert_eq!(rebuilt.take_changed(), BTreeSet::from([2, 3, 4]));
         let unwritten = table([(1, 7), (2, 8), (3, 9)]);
-        let mut again = table([(1, 7), (2, 8), (3, 9)]);
-        again.take_changed();
-        again.rest_on(&unwritten);
-        assert_eq!(again.take_changed(), BTreeSet::from([1, 2, 3]), "it is not stored yet");
+        let mut rebuilt = table([(1, 7), (2, 8), (3, 9)]);
+        rebuilt.take_changed();
+        rebuilt.diff_against_stored(&unwritten);
+        assert_eq!(rebuilt.take_changed(), BTreeSet::from([1, 2, 3]), "it is not stored yet");
     }
 
     proptest! {
         /// After any sequence of changes, the aggregates and indexes match the items.
         #[test]
-        fn what_is_derived_follows_the_items(steps in prop::collection::vec((0u8..5, 0i64..6, 0u64..30), 0..60)) {
+        fn aggregates_and_indexes_match_the_items(steps in prop::collection::vec((0u8..5, 0i64..6, 0u64..30), 0..60)) {
             let mut table = Table::<i64, Note>::default();
-            for (what, key, value) in steps {
-                match what {
+            for (operation, key, value) in steps {
+                match operation {
                     0 | 1 => drop(table.insert(key, Note(value))),
                     2 => drop(table.remove(&key)),
                     3 => if let Some(note) = table.get_mut(&key) { note.0 = value },
@@ -338,8 +338,8 @@ mod tests {
                 let versions = || table.iter().filter_map(|(_, note)| note.version());
                 prop_assert_eq!(table.versions(), versions().min().zip(versions().max()));
                 let stale: Vec<i64> = table.stale().map(|(key, _)| *key).collect();
-                let weighed = table.iter().filter(|(key, _)| !stale.contains(key));
-                prop_assert_eq!(table.weight(), weighed.map(|(key, note)| weight(key, note)).sum::<usize>());
+                let counted = table.iter().filter(|(key, _)| !stale.contains(key));
+                prop_assert_eq!(table.estimated_size(), counted.map(|(key, note)| estimated_size(key, note)).sum::<usize>());
                 let mut all: Vec<_> =
                     table.iter().filter_map(|(key, note)| Some((note.deadline()?, *key))).collect();
                 all.sort();

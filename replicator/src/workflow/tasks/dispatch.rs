@@ -2,7 +2,7 @@
 
 use crate::{
     io::{Dispatch, DispatchQueue},
-    routing::{Directions, inherit_priority},
+    routing::{DispatchDirective, inherit_priority},
     task::{HistoryTask, TaskKind, TransferTask},
     workflow::{MutableState, activities::activity::Activity, workflow_tasks::workflow_task::WorkflowTask},
 };
@@ -22,35 +22,35 @@ pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
         TransferTask::Reapply | TransferTask::Delete | TransferTask::Call => return None,
     };
     if matches!(transfer, TransferTask::Workflow { .. }) {
-        let is_named =
+        let is_match =
             |task: &&WorkflowTask| (task.scheduled, task.attempt, task.version) == (scheduled, attempt, version);
-        of_workflow_task(state, state.workflow_task.pending.as_ref().filter(is_named)?)
+        workflow_task_offer(state, state.workflow_task.pending.as_ref().filter(is_match)?)
     } else {
-        let is_named = |activity: &&Activity| activity.attempt == attempt && activity.version == version;
-        of_activity(state, state.activities.table.get(&scheduled).filter(is_named)?)
+        let is_match = |activity: &&Activity| activity.attempt == attempt && activity.version == version;
+        activity_offer(state, state.activities.table.get(&scheduled).filter(is_match)?)
     }
 }
 
 /// The offers for all of a run's tasks that are waiting for a worker.
-pub fn waiting(state: &MutableState) -> impl Iterator<Item = Dispatch> {
-    let task = state.workflow_task.pending.as_ref().and_then(|task| of_workflow_task(state, task));
+pub fn pending_offers(state: &MutableState) -> impl Iterator<Item = Dispatch> {
+    let task = state.workflow_task.pending.as_ref().and_then(|task| workflow_task_offer(state, task));
     let due = state.activities.table.iter().filter(|(_, activity)| activity.task.is_some_and(|task| !task.is_retry));
-    let all = task.into_iter().chain(due.filter_map(|(_, activity)| of_activity(state, activity)));
-    all.filter(|offer| is_wanted(state, offer))
+    let all = task.into_iter().chain(due.filter_map(|(_, activity)| activity_offer(state, activity)));
+    all.filter(|offer| is_needed(state, offer))
 }
 
-fn of_workflow_task(state: &MutableState, task: &WorkflowTask) -> Option<Dispatch> {
+fn workflow_task_offer(state: &MutableState, task: &WorkflowTask) -> Option<Dispatch> {
     task.started.is_none().then(|| Dispatch {
         run: state.run.clone(),
         scheduled: task.scheduled,
         attempt: task.attempt,
         queue: workflow_queue(state, task),
         scheduled_time: task.scheduled_time,
-        directions: Directions { affinity: state.affinity_of_task(), ..state.directions() },
+        directive: DispatchDirective { affinity: state.affinity_of_task(), ..state.directive() },
     })
 }
 
-fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
+fn activity_offer(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
     let attributes = &activity.attributes;
     activity.waits_for_worker().then(|| Dispatch {
         run: state.run.clone(),
@@ -58,7 +58,7 @@ fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
         attempt: activity.attempt,
         queue: DispatchQueue::Activity(activity.task_queue().into()),
         scheduled_time: activity.scheduled_time,
-        directions: Directions {
+        directive: DispatchDirective {
             priority: inherit_priority(attributes.priority.as_ref(), state.execution.priority()),
             affinity: state.affinity_of_activity(activity),
         },
@@ -67,9 +67,9 @@ fn of_activity(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
 
 /// Whether the run still needs an offer to be dispatched.
 #[must_use]
-pub fn is_wanted(state: &MutableState, offer: &Dispatch) -> bool {
+pub fn is_needed(state: &MutableState, offer: &Dispatch) -> bool {
     let is_open = state.execution.is_running() && !state.is_paused();
-    let waits_for = match &offer.queue {
+    let waiting_attempt = match &offer.queue {
         DispatchQueue::Activity(_) => {
             let activity = state.activities.table.get(&offer.scheduled);
             activity.filter(|activity| activity.waits_for_worker()).map(|activity| activity.attempt)
@@ -79,7 +79,7 @@ pub fn is_wanted(state: &MutableState, offer: &Dispatch) -> bool {
             pending.filter(|task| task.scheduled == offer.scheduled && task.started.is_none()).map(|task| task.attempt)
         }
     };
-    is_open && waits_for == Some(offer.attempt)
+    is_open && waiting_attempt == Some(offer.attempt)
 }
 
 /// The sticky queue of the worker that has the run cached, or else the normal task queue.

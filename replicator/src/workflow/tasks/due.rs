@@ -34,7 +34,7 @@ use crate::{
 
 /// The effect of a timer task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Fired {
+pub enum TimerOutcome {
     /// The run changed.
     Changed,
     /// Nothing was due.
@@ -44,42 +44,43 @@ pub enum Fired {
 }
 
 /// Execute a timer task that is due. The task leaves its queue regardless of the result.
-pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
+pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
     let run = task.run.run;
-    let TaskKind::Timer(timer) = task.kind else { return Fired::Stale };
+    let TaskKind::Timer(timer) = task.kind else { return TimerOutcome::Stale };
     let (now, retention) = (draft.now, draft.namespace.retention);
     let is_active = draft.require_active_for(run).is_ok();
-    let Some(entry) = draft.runs.get_mut(&run) else { return Fired::Stale };
+    let Some(entry) = draft.runs.get_mut(&run) else { return TimerOutcome::Stale };
     // The task is no longer in a queue.
-    let is_known = entry.state.forget_task(task);
+    let was_outstanding = entry.state.forget_task(task);
     entry.changes.changed = true;
     if let TimerTask::Archive = timer {
-        return Fired::Changed;
+        return TimerOutcome::Changed;
     }
     if let TimerTask::Retention = timer {
-        let is_recent = entry.state.execution.close().is_some_and(|close| now < close.time + STANDBY_PATIENCE);
-        let has_news = entry.state.ties.wanting().next().is_some() || entry.state.callbacks.are_fresh();
-        let owes = (is_active || is_recent) && has_news
+        let is_recent = entry.state.execution.close().is_some_and(|close| now < close.time + STANDBY_GRACE_PERIOD);
+        let has_pending_calls =
+            entry.state.pending_externals.needing_call().next().is_some() || entry.state.callbacks.blocks_removal();
+        let must_retain = (is_active || is_recent) && has_pending_calls
             || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
-        let resolved = entry.state.local.resolved;
+        let resolved = entry.state.local.conflict_resolved_at;
         return match &mut entry.state.execution.phase {
             // The retention period was increased after the run closed.
-            Phase::Closed(close) if close.delete_after <= now && now < close.kept_until(resolved, retention) => {
-                close.delete_after = close.kept_until(resolved, retention);
-                Fired::Stale
+            Phase::Closed(close) if close.delete_after <= now && now < close.retention_end(resolved, retention) => {
+                close.delete_after = close.retention_end(resolved, retention);
+                TimerOutcome::Stale
             }
             // The run still has to notify its parent, close a child or deliver a callback, or it has not been archived
             // yet.
-            Phase::Closed(close) if close.delete_after <= now && owes => {
-                close.delete_after = now + AGAIN;
-                Fired::Stale
+            Phase::Closed(close) if close.delete_after <= now && must_retain => {
+                close.delete_after = now + DELETION_RETRY_INTERVAL;
+                TimerOutcome::Stale
             }
-            Phase::Closed(close) if close.delete_after <= now => Fired::Delete,
-            _ => Fired::Stale,
+            Phase::Closed(close) if close.delete_after <= now => TimerOutcome::Delete,
+            _ => TimerOutcome::Stale,
         };
     }
     if !entry.state.execution.is_running() {
-        return Fired::Stale;
+        return TimerOutcome::Stale;
     }
     let mut transition = draft.transition(run).expect("the run is loaded");
     let failed_over = failover::on_version_change(&mut transition);
@@ -87,28 +88,30 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     let mut transition = draft.transition(run).expect("the run is loaded");
     let changed = match timer {
         // The timer belonged to a speculative task that was lost. The next task has the same id and its own timer.
-        TimerTask::WorkflowTaskStartToClose { .. } | TimerTask::WorkflowTaskScheduleToStart { .. } if !is_known => {
+        TimerTask::WorkflowTaskStartToClose { .. } | TimerTask::WorkflowTaskScheduleToStart { .. }
+            if !was_outstanding =>
+        {
             false
         }
         TimerTask::WorkflowTaskStartToClose { scheduled, attempt } => {
             let is_due = |pending: &WorkflowTask| pending.started.is_some();
-            end_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::StartToClose, is_due)
+            time_out_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::StartToClose, is_due)
         }
         TimerTask::WorkflowTaskScheduleToStart { scheduled, attempt } => {
             let is_due = |pending: &WorkflowTask| pending.started.is_none() && pending.sticky;
-            end_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::ScheduleToStart, is_due)
+            time_out_workflow_task(&mut transition, task, (scheduled, attempt), TimeoutType::ScheduleToStart, is_due)
         }
-        TimerTask::ActivityTimeout => end_activities(&mut transition),
+        TimerTask::ActivityTimeout => time_out_activities(&mut transition),
         // The attempt is due. With the retry timer gone, task generation adds a transfer task.
         TimerTask::ActivityRetry { scheduled, attempt } => {
-            transition.run.changes.uncounted = !failed_over;
+            transition.run.changes.is_bookkeeping = !failed_over;
             transition.activity(scheduled).is_some_and(|activity| activity.attempt == attempt)
         }
         TimerTask::UserTimer => fire_timers(&mut transition) | transition.time_out_operations(),
         TimerTask::WorkflowBackoff => {
             let is_pending = transition.run.state.execution.backoff_pending;
             if is_pending {
-                transition.schedule_workflow_task_now();
+                transition.schedule_workflow_task_ignoring_backoff();
             }
             is_pending
         }
@@ -122,10 +125,10 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> Fired {
     }
     request::enforce_limit(draft, run);
     request::release_callers(draft, run);
-    if changed || failed_over { Fired::Changed } else { Fired::Stale }
+    if changed || failed_over { TimerOutcome::Changed } else { TimerOutcome::Stale }
 }
 
-fn end_workflow_task(
+fn time_out_workflow_task(
     transition: &mut Transition<'_>,
     task: &HistoryTask,
     (scheduled, attempt): (EventId, i32),
@@ -133,20 +136,20 @@ fn end_workflow_task(
     is_due: impl Fn(&WorkflowTask) -> bool,
 ) -> bool {
     let pending = transition.run.state.workflow_task.pending.as_ref();
-    let is_meant = pending.is_some_and(|pending| {
-        let is_named = pending.scheduled == scheduled && pending.attempt == attempt;
-        is_named && pending.version == task.version && is_due(pending)
+    let is_applicable = pending.is_some_and(|pending| {
+        let is_same_attempt = pending.scheduled == scheduled && pending.attempt == attempt;
+        is_same_attempt && pending.version == task.version && is_due(pending)
     });
     // The clock may have gone back since the timer fired.
-    let is_meant = is_meant && task.key.fire_time <= transition.now;
-    if is_meant {
+    let is_applicable = is_applicable && task.key.fire_time <= transition.now;
+    if is_applicable {
         task_failure::time_out(transition, kind);
     }
-    is_meant
+    is_applicable
 }
 
 /// Process all expired activity timeouts, in order.
-fn end_activities(transition: &mut Transition<'_>) -> bool {
+fn time_out_activities(transition: &mut Transition<'_>) -> bool {
     let due = transition.run.state.activities.due(transition.now);
     for &(time, scheduled, kind) in &due {
         // An earlier timeout may have ended the attempt.
@@ -162,8 +165,8 @@ fn time_out_activity(transition: &mut Transition<'_>, scheduled: EventId, kind: 
     let activity = transition.activity(scheduled).expect("a pending activity");
     let failure = failure::timeout(kind);
     match request::decide_activity(activity, &failure, transition.now) {
-        Decision::Again(delay) => transition.retry_attempt(scheduled, &failure, delay),
-        Decision::Over(retry_state) => {
+        Decision::Retry(delay) => transition.retry_attempt(scheduled, &failure, delay),
+        Decision::GiveUp(retry_state) => {
             let is_out_of_time = retry_state == RetryState::Timeout && kind != TimeoutType::ScheduleToStart;
             let mut failure = if is_out_of_time { failure::out_of_time() } else { failure };
             if let Some(FailureInfo::TimeoutFailureInfo(info)) = &mut failure.failure_info {
@@ -186,7 +189,7 @@ fn fire_timers(transition: &mut Transition<'_>) -> bool {
     for &started in &due {
         let Some(timer) = transition.timer(started) else { continue };
         let attributes = TimerFiredEventAttributes { timer_id: timer.id.clone(), started_event_id: started.0 };
-        transition.receive(Attributes::TimerFiredEventAttributes(attributes), EventMeta::default());
+        transition.record_or_buffer(Attributes::TimerFiredEventAttributes(attributes), EventMeta::default());
     }
     !due.is_empty()
 }
@@ -203,10 +206,11 @@ fn time_out_run(draft: &mut Draft<'_>, run: RunId) -> bool {
     let retried = succession::retry(&mut transition, &failure);
     let retry_state = retried.as_ref().map_or_else(|state| *state, |_| RetryState::InProgress);
     let has_time = transition.run.state.execution_expiration().is_none_or(|end| transition.now < end);
-    let successor = retried.ok().or_else(|| has_time.then(|| succession::repeat(&mut transition, Err(&failure)))?);
+    let successor =
+        retried.ok().or_else(|| has_time.then(|| succession::next_cron_run(&mut transition, Err(&failure)))?);
     close_timed_out(&mut transition, retry_state, succession::run_id(successor.as_ref()));
     if let Some(successor) = successor {
-        succession::begin(draft, run, successor);
+        succession::start_successor(draft, run, successor);
     }
     true
 }
@@ -222,13 +226,13 @@ fn time_out_chain(transition: &mut Transition<'_>) -> bool {
 }
 
 fn close_timed_out(transition: &mut Transition<'_>, retry_state: RetryState, new_execution_run_id: String) {
-    request::make_way(transition);
+    request::prepare_to_close(transition);
     let attributes = WorkflowExecutionTimedOutEventAttributes { retry_state: retry_state.into(), new_execution_run_id };
     transition.record(Attributes::WorkflowExecutionTimedOutEventAttributes(attributes));
 }
 
 /// How much longer a run is retained each time its deletion is postponed for a pending call.
-const AGAIN: Duration = Duration::from_secs(60);
+const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// A standby does not learn whether a parent or child was notified, or that a callback failed. Instead it retains the
 /// run for this long after the close.
-const STANDBY_PATIENCE: Duration = Duration::from_secs(120);
+const STANDBY_GRACE_PERIOD: Duration = Duration::from_secs(120);

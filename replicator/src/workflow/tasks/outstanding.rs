@@ -13,7 +13,7 @@ use crate::{
 
 /// A run's outstanding tasks, except for per-activity tasks, which are tracked in the activities' entries.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Outstanding {
+pub struct OutstandingTasks {
     /// Dispatches the workflow task to matching.
     pub workflow_task: Option<WorkflowTaskRef>,
     /// Times out the started workflow task.
@@ -59,7 +59,7 @@ pub struct WorkflowTaskRef {
     pub key: TaskKey,
 }
 
-impl Outstanding {
+impl OutstandingTasks {
     /// All tasks tracked here. [`MutableState::outstanding`] also includes the per-activity tasks.
     pub fn all(&self) -> impl Iterator<Item = (Category, TaskKey)> {
         let attempt = |task: Option<WorkflowTaskRef>| task.map(|task| task.key);

@@ -16,7 +16,7 @@ use crate::{
     workflow::{
         MutableState,
         activities::activity::{Activity, ActivityTaskRef},
-        conflicts::fates,
+        conflicts::input_outcomes,
         nexus,
         transaction::draft::TaskIds,
     },
@@ -53,15 +53,15 @@ pub enum Scope {
 impl MutableState {
     /// Reconcile the outstanding tasks with those that the state needs.
     pub fn generate_tasks(&mut self, now: Timestamp, scope: Scope, ids: &mut TaskIds) -> TaskDiff {
-        let mut plan = Plan { run: self.run.clone(), ids, diff: TaskDiff::default() };
-        plan.activities(self, now, scope);
-        plan.workflow_task(self);
-        plan.timers(self);
-        plan.reapplication(self);
-        plan.divergence(self);
-        plan.deletion(self);
-        plan.calls(self);
-        plan.diff
+        let mut generator = TaskGenerator { run: self.run.clone(), ids, diff: TaskDiff::default() };
+        generator.activities(self, now, scope);
+        generator.workflow_task(self);
+        generator.timers(self);
+        generator.reapplication(self);
+        generator.divergence(self);
+        generator.deletion(self);
+        generator.calls(self);
+        generator.diff
     }
 
     /// Add every task that the run needs but lacks, for whatever reason. The cost depends on how much is pending. A run
@@ -72,12 +72,17 @@ impl MutableState {
 
     /// Schedule archival of the closed run. A task for a close on a losing branch is replaced, even if it is in
     /// progress.
-    pub(in crate::workflow) fn archive_at(&mut self, time: Timestamp, ids: &mut TaskIds, diff: TaskDiff) -> TaskDiff {
-        let mut plan = Plan { run: self.run.clone(), ids, diff };
-        let wanted = Wanted::timer(time, self.last_write_version(), TimerTask::Archive);
-        plan.keep_timer(&mut self.local.outstanding.archive, None, false);
-        plan.keep_timer(&mut self.local.outstanding.archive, wanted, false);
-        plan.diff
+    pub(in crate::workflow) fn schedule_archival(
+        &mut self,
+        time: Timestamp,
+        ids: &mut TaskIds,
+        diff: TaskDiff,
+    ) -> TaskDiff {
+        let mut generator = TaskGenerator { run: self.run.clone(), ids, diff };
+        let desired = DesiredTask::timer(time, self.last_write_version(), TimerTask::Archive);
+        generator.reconcile_timer(&mut self.local.outstanding.archive, None, false);
+        generator.reconcile_timer(&mut self.local.outstanding.archive, desired, false);
+        generator.diff
     }
 
     /// Whether the run generates tasks for its own progress. A zombie does not: only replication changes it.
@@ -86,36 +91,36 @@ impl MutableState {
     }
 
     /// Whether a deadline is no later than the run's expiration.
-    fn within_life(&self, deadline: Timestamp) -> bool {
+    fn is_before_expiration(&self, deadline: Timestamp) -> bool {
         let ends = self.run_expiration().into_iter().chain(self.execution_expiration()).min();
         ends.is_none_or(|end| deadline <= end)
     }
 }
 
 /// A task that the state needs.
-struct Wanted {
+struct DesiredTask {
     fire_time: Timestamp,
     version: FailoverVersion,
     kind: TaskKind,
 }
 
-impl Wanted {
+impl DesiredTask {
     fn timer(fire_time: Timestamp, version: FailoverVersion, timer: TimerTask) -> Option<Self> {
         // A task with the maximum timestamp would never fire.
         (fire_time < Timestamp::MAX).then_some(Self { fire_time, version, kind: TaskKind::Timer(timer) })
     }
 }
 
-struct Plan<'i> {
+struct TaskGenerator<'i> {
     run: RunKey,
     ids: &'i mut TaskIds,
     diff: TaskDiff,
 }
 
-impl Plan<'_> {
-    fn add(&mut self, wanted: Wanted) -> TaskKey {
-        let key = TaskKey { fire_time: wanted.fire_time, id: self.ids.next() };
-        self.diff.added.push(HistoryTask { key, run: self.run.clone(), version: wanted.version, kind: wanted.kind });
+impl TaskGenerator<'_> {
+    fn add(&mut self, desired: DesiredTask) -> TaskKey {
+        let key = TaskKey { fire_time: desired.fire_time, id: self.ids.next() };
+        self.diff.added.push(HistoryTask { key, run: self.run.clone(), version: desired.version, kind: desired.kind });
         key
     }
 
@@ -125,12 +130,12 @@ impl Plan<'_> {
         }
     }
 
-    /// Reconcile one timer task. If `lazy` is set, an existing task that fires early is kept.
-    fn keep_timer(&mut self, slot: &mut Option<TaskKey>, wanted: Option<Wanted>, lazy: bool) {
+    /// Reconcile one timer task. If `may_fire_early` is set, an existing task that fires early is kept.
+    fn reconcile_timer(&mut self, slot: &mut Option<TaskKey>, desired: Option<DesiredTask>, may_fire_early: bool) {
         let fits = |key: &TaskKey| {
-            wanted
-                .as_ref()
-                .is_some_and(|wanted| key.fire_time == wanted.fire_time || lazy && key.fire_time < wanted.fire_time)
+            desired.as_ref().is_some_and(|desired| {
+                key.fire_time == desired.fire_time || may_fire_early && key.fire_time < desired.fire_time
+            })
         };
         if slot.as_ref().is_some_and(fits) {
             return;
@@ -138,29 +143,29 @@ impl Plan<'_> {
         if let Some(key) = slot.take() {
             self.complete(Category::Timer, key);
         }
-        *slot = wanted.map(|wanted| self.add(wanted));
+        *slot = desired.map(|desired| self.add(desired));
     }
 
     /// Reconcile one task for a workflow task attempt. Returns whether a task for a different attempt was removed.
-    fn keep_attempt(
+    fn reconcile_attempt(
         &mut self,
         category: Category,
         slot: &mut Option<WorkflowTaskRef>,
-        wanted: Option<(EventId, i32, bool, Wanted)>,
+        desired: Option<(EventId, i32, bool, DesiredTask)>,
     ) -> bool {
         let fits = |known: &WorkflowTaskRef| {
-            wanted.as_ref().is_some_and(|(scheduled, attempt, sticky, wanted)| {
+            desired.as_ref().is_some_and(|(scheduled, attempt, sticky, desired)| {
                 (known.scheduled, known.attempt, known.sticky, known.version, known.key.fire_time)
-                    == (*scheduled, *attempt, *sticky, wanted.version, wanted.fire_time)
+                    == (*scheduled, *attempt, *sticky, desired.version, desired.fire_time)
             })
         };
         if slot.as_ref().is_some_and(fits) {
             return false;
         }
         let old = slot.take();
-        *slot = wanted.map(|(scheduled, attempt, sticky, wanted)| {
-            let version = wanted.version;
-            let key = self.add(wanted);
+        *slot = desired.map(|(scheduled, attempt, sticky, desired)| {
+            let version = desired.version;
+            let key = self.add(desired);
             WorkflowTaskRef { scheduled, attempt, sticky, version, key }
         });
         if let Some(old) = &old {
@@ -172,95 +177,98 @@ impl Plan<'_> {
     fn workflow_task(&mut self, state: &mut MutableState) {
         let sticky_timeout = state.local.sticky.as_ref().map(|sticky| sticky.schedule_to_start);
         let task = state.workflow_task.pending.as_ref().filter(|_| state.has_own_tasks());
-        let (mut waits, mut waits_sticky, mut runs) = (None, None, None);
+        let (mut transfer, mut schedule_to_start, mut start_to_close) = (None, None, None);
         if let Some(task) = task {
             let (scheduled, attempt, version) = (task.scheduled, task.attempt, task.version);
             let sticky_timeout = sticky_timeout.filter(|_| task.sticky);
             let sticky = sticky_timeout.is_some();
-            let about = |wanted| (scheduled, attempt, sticky, wanted);
+            let for_attempt = |desired| (scheduled, attempt, sticky, desired);
             if let Some(start) = &task.started {
                 let kind = TimerTask::WorkflowTaskStartToClose { scheduled, attempt };
-                runs = Wanted::timer(start.time + task.timeout, version, kind).map(about);
+                start_to_close = DesiredTask::timer(start.time + task.timeout, version, kind).map(for_attempt);
             } else {
                 let kind = TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt });
-                waits = Some(about(Wanted { fire_time: Timestamp::ZERO, version, kind }));
+                transfer = Some(for_attempt(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
                 let kind = TimerTask::WorkflowTaskScheduleToStart { scheduled, attempt };
-                waits_sticky = sticky_timeout
-                    .and_then(|timeout| Wanted::timer(task.scheduled_time + timeout, version, kind))
-                    .map(about);
+                schedule_to_start = sticky_timeout
+                    .and_then(|timeout| DesiredTask::timer(task.scheduled_time + timeout, version, kind))
+                    .map(for_attempt);
             }
         }
         let started = task.filter(|task| task.started.is_some()).map(|task| (task.scheduled, task.attempt));
         let outstanding = &mut state.local.outstanding;
         let old = outstanding.workflow_task.map(|task| (task.scheduled, task.attempt));
-        if self.keep_attempt(Category::Transfer, &mut outstanding.workflow_task, waits) && old != started {
+        if self.reconcile_attempt(Category::Transfer, &mut outstanding.workflow_task, transfer) && old != started {
             self.diff.withdrawn.extend(old.map(|(scheduled, _)| scheduled));
         }
-        self.keep_attempt(Category::Timer, &mut outstanding.workflow_task_schedule_to_start, waits_sticky);
-        self.keep_attempt(Category::Timer, &mut outstanding.workflow_task_start_to_close, runs);
+        self.reconcile_attempt(Category::Timer, &mut outstanding.workflow_task_schedule_to_start, schedule_to_start);
+        self.reconcile_attempt(Category::Timer, &mut outstanding.workflow_task_start_to_close, start_to_close);
     }
 
     fn timers(&mut self, state: &mut MutableState) {
         let running = state.has_own_tasks();
         let start = &state.execution.start;
         let at = |time: Option<Timestamp>, timer| {
-            time.filter(|_| running).and_then(|time| Wanted::timer(time, start.version, timer))
+            time.filter(|_| running).and_then(|time| DesiredTask::timer(time, start.version, timer))
         };
         // A paused run gets no workflow task, and neither does a standalone activity. Their timers would fire again and again.
         let is_delayed = state.execution.backoff_pending && !state.is_paused() && !state.is_activity();
         let backoff = at(is_delayed.then(|| state.execution_time()), TimerTask::WorkflowBackoff);
         let run_timeout = at(state.run_expiration(), TimerTask::RunTimeout);
         let execution_timeout = at(state.execution_expiration(), TimerTask::ExecutionTimeout);
-        let activity = state.activities.table.earliest().filter(|(time, _)| running && state.within_life(*time));
+        let activity =
+            state.activities.table.earliest().filter(|(time, _)| running && state.is_before_expiration(*time));
         let activity = activity.and_then(|(time, scheduled)| {
             let version = state.activities.table.get(&scheduled)?.version;
-            Wanted::timer(time, version, TimerTask::ActivityTimeout)
+            DesiredTask::timer(time, version, TimerTask::ActivityTimeout)
         });
-        let timer = state.timers.table.earliest().filter(|(time, _)| running && state.within_life(*time));
+        let timer = state.timers.table.earliest().filter(|(time, _)| running && state.is_before_expiration(*time));
         let timer = timer.and_then(|(time, started)| {
             let version = state.timers.table.get(&started)?.version;
-            Wanted::timer(time, version, TimerTask::UserTimer)
+            DesiredTask::timer(time, version, TimerTask::UserTimer)
         });
-        let operation = state.operations.table.earliest().filter(|(time, _)| running && state.within_life(*time));
+        let operation =
+            state.operations.table.earliest().filter(|(time, _)| running && state.is_before_expiration(*time));
         let operation = operation.and_then(|(time, scheduled)| {
-            Wanted::timer(time, state.operations.table.get(&scheduled)?.version, TimerTask::UserTimer)
+            DesiredTask::timer(time, state.operations.table.get(&scheduled)?.version, TimerTask::UserTimer)
         });
-        let timer = timer.into_iter().chain(operation).min_by_key(|wanted| wanted.fire_time);
+        let timer = timer.into_iter().chain(operation).min_by_key(|desired| desired.fire_time);
         let close = state.execution.close();
-        let retention = close.and_then(|close| Wanted::timer(close.delete_after, close.version, TimerTask::Retention));
+        let retention =
+            close.and_then(|close| DesiredTask::timer(close.delete_after, close.version, TimerTask::Retention));
 
         let outstanding = &mut state.local.outstanding;
-        self.keep_timer(&mut outstanding.activity_timeout, activity, true);
-        self.keep_timer(&mut outstanding.user_timer, timer, true);
-        self.keep_timer(&mut outstanding.backoff, backoff, false);
-        self.keep_timer(&mut outstanding.run_timeout, run_timeout, false);
-        self.keep_timer(&mut outstanding.execution_timeout, execution_timeout, false);
-        self.keep_timer(&mut outstanding.retention, retention, false);
+        self.reconcile_timer(&mut outstanding.activity_timeout, activity, true);
+        self.reconcile_timer(&mut outstanding.user_timer, timer, true);
+        self.reconcile_timer(&mut outstanding.backoff, backoff, false);
+        self.reconcile_timer(&mut outstanding.run_timeout, run_timeout, false);
+        self.reconcile_timer(&mut outstanding.execution_timeout, execution_timeout, false);
+        self.reconcile_timer(&mut outstanding.retention, retention, false);
         if close.is_none() {
-            self.keep_timer(&mut outstanding.archive, None, false);
+            self.reconcile_timer(&mut outstanding.archive, None, false);
         }
     }
 
     /// Inputs of losing branches, including those of a zombie, wait for the active cluster to reapply them.
     fn reapplication(&mut self, state: &mut MutableState) {
         let slot = &mut state.local.outstanding.reapply;
-        let (had, owes) = (*slot, state.local.owed.owes(&state.histories));
-        if owes && had.is_none() {
+        let (existing, is_pending) = (*slot, state.local.pending_reapplications.has_pending(&state.histories));
+        if is_pending && existing.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Reapply);
             let version = state.histories.current().versions.last().version;
-            *slot = Some(self.add(Wanted { fire_time: Timestamp::ZERO, version, kind }));
-        } else if !owes && let Some(key) = slot.take() {
+            *slot = Some(self.add(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
+        } else if !is_pending && let Some(key) = slot.take() {
             self.complete(Category::Transfer, key);
         }
     }
 
     /// Operators can find a diverged run for as long as it is retained.
     fn divergence(&mut self, state: &mut MutableState) {
-        let diverged = fates::has_diverged(state);
+        let diverged = input_outcomes::has_diverged(state);
         let slot = &mut state.local.outstanding.diverged;
         if diverged && slot.is_none() {
             let version = state.histories.current().versions.last().version;
-            *slot = Some(self.add(Wanted { fire_time: Timestamp::ZERO, version, kind: TaskKind::Diverged }));
+            *slot = Some(self.add(DesiredTask { fire_time: Timestamp::ZERO, version, kind: TaskKind::Diverged }));
         } else if !diverged && let Some(key) = slot.take() {
             self.complete(Category::Divergence, key);
         }
@@ -272,20 +280,21 @@ impl Plan<'_> {
         if state.local.is_deleted && slot.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Delete);
             let version = state.histories.current().versions.last().version;
-            *slot = Some(self.add(Wanted { fire_time: Timestamp::ZERO, version, kind }));
+            *slot = Some(self.add(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
         }
     }
 
     /// A single task covers all of the run's pending calls to other workflows, Nexus handlers and callback receivers.
     fn calls(&mut self, state: &mut MutableState) {
-        let wants = state.ties.wanting().next().is_some() || nexus::wanted(state).next().is_some();
-        let wants = wants && !state.execution.is_zombie();
+        let needs_call =
+            state.pending_externals.needing_call().next().is_some() || nexus::pending_outbound(state).next().is_some();
+        let needs_call = needs_call && !state.execution.is_zombie();
         let slot = &mut state.local.outstanding.call;
-        if wants && slot.is_none() {
+        if needs_call && slot.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Call);
             let version = state.histories.current().versions.last().version;
-            *slot = Some(self.add(Wanted { fire_time: Timestamp::ZERO, version, kind }));
-        } else if !wants && let Some(key) = slot.take() {
+            *slot = Some(self.add(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
+        } else if !needs_call && let Some(key) = slot.take() {
             self.complete(Category::Transfer, key);
         }
     }
@@ -302,28 +311,28 @@ impl Plan<'_> {
         };
         for scheduled in keys {
             let Some(activity) = table.get(&scheduled) else { continue };
-            let wanted = wanted_activity(activity, now).filter(|_| running);
-            let (had, is_taken) = (activity.task, activity.started.is_some());
+            let desired = desired_activity_task(activity, now).filter(|_| running);
+            let (existing, is_started) = (activity.task, activity.started.is_some());
             let changes = activity.control.changes;
-            let fits = match (&had, &wanted) {
-                (Some(task), Some((is_retry, attempt, wanted))) => {
-                    let is_about = (task.attempt, task.version, task.changes)
-                        == (*attempt, wanted.version, activity.control.changes);
+            let fits = match (&existing, &desired) {
+                (Some(task), Some((is_retry, attempt, desired))) => {
+                    let is_same_attempt = (task.attempt, task.version, task.changes)
+                        == (*attempt, desired.version, activity.control.changes);
                     // A retry timer that is due fires shortly, so the dispatch waits for it.
                     let is_timely = task.key.fire_time == activity.scheduled_time;
-                    is_about && if task.is_retry { is_timely } else { !is_retry }
+                    is_same_attempt && if task.is_retry { is_timely } else { !is_retry }
                 }
-                (had, wanted) => had.is_none() && wanted.is_none(),
+                (existing, desired) => existing.is_none() && desired.is_none(),
             };
             if fits {
                 continue;
             }
-            if let Some(task) = had {
-                self.complete_activity(scheduled, task, is_taken);
+            if let Some(task) = existing {
+                self.complete_activity(scheduled, task, is_started);
             }
-            let task = wanted.map(|(is_retry, attempt, wanted)| {
-                let version = wanted.version;
-                ActivityTaskRef { is_retry, attempt, version, changes, key: self.add(wanted) }
+            let task = desired.map(|(is_retry, attempt, desired)| {
+                let version = desired.version;
+                ActivityTaskRef { is_retry, attempt, version, changes, key: self.add(desired) }
             });
             if let Some(activity) = table.get_mut(&scheduled) {
                 activity.task = task;
@@ -331,25 +340,25 @@ impl Plan<'_> {
         }
     }
 
-    fn complete_activity(&mut self, scheduled: EventId, task: ActivityTaskRef, is_taken: bool) {
+    fn complete_activity(&mut self, scheduled: EventId, task: ActivityTaskRef, is_started: bool) {
         let category = if task.is_retry { Category::Timer } else { Category::Transfer };
         self.complete(category, task.key);
-        if !task.is_retry && !is_taken {
+        if !task.is_retry && !is_started {
             self.diff.withdrawn.push(scheduled);
         }
     }
 }
 
 /// The task that dispatches an activity to a worker: immediately, or when its next attempt is due.
-fn wanted_activity(activity: &Activity, now: Timestamp) -> Option<(bool, i32, Wanted)> {
+fn desired_activity_task(activity: &Activity, now: Timestamp) -> Option<(bool, i32, DesiredTask)> {
     if !activity.waits_for_worker() {
         return None;
     }
     let (scheduled, attempt, version) = (activity.scheduled, activity.attempt, activity.version);
     if activity.scheduled_time > now {
         let timer = TimerTask::ActivityRetry { scheduled, attempt };
-        return Wanted::timer(activity.scheduled_time, version, timer).map(|wanted| (true, attempt, wanted));
+        return DesiredTask::timer(activity.scheduled_time, version, timer).map(|desired| (true, attempt, desired));
     }
     let kind = TaskKind::Transfer(TransferTask::Activity { scheduled, attempt });
-    Some((false, attempt, Wanted { fire_time: Timestamp::ZERO, version, kind }))
+    Some((false, attempt, DesiredTask { fire_time: Timestamp::ZERO, version, kind }))
 }

@@ -18,9 +18,9 @@ use crate::{
         comparison::digest::Digest,
         state::{
             encoding::{self, MalformedRun},
-            event_context::{At, Reason},
-            items::{Compared, Kind},
-            table::{Item, NAME, Table},
+            event_context::{EventContext, Reason},
+            items::{DigestPolicy, ItemCollection},
+            table::{Item, NAME_INDEX_OVERHEAD, Table},
         },
     },
 };
@@ -53,7 +53,7 @@ pub struct Timer {
 impl Timers {
     pub(in crate::workflow) fn apply_started(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &TimerStartedEventAttributes,
     ) -> Result<(), Reason> {
         if self.by_id.contains_key(&attributes.timer_id) {
@@ -94,14 +94,14 @@ impl Timers {
     }
 }
 
-impl Kind for Timers {
+impl ItemCollection for Timers {
     type Key = EventId;
     type Item = Timer;
 
-    const ROWS: ItemKind = ItemKind::Timer;
-    const COMPARED: Compared = Compared::Always;
+    const ITEM_KIND: ItemKind = ItemKind::Timer;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::Always;
 
-    fn of(state: &MutableState) -> &Self {
+    fn from_state(state: &MutableState) -> &Self {
         &state.timers
     }
 
@@ -113,7 +113,7 @@ impl Kind for Timers {
         &mut self.table
     }
 
-    fn key(started: &EventId) -> Bytes {
+    fn encode_key(started: &EventId) -> Bytes {
         encoding::event_key(*started)
     }
 
@@ -123,7 +123,7 @@ impl Kind for Timers {
     }
 
     fn decode(key: &[u8], value: Bytes) -> Result<(EventId, Timer), MalformedRun> {
-        let started = encoding::event_of(key)?;
+        let started = encoding::event_from_key(key)?;
         let timer = wire::Timer::decode(value).map_err(|_| MalformedRun("timer"))?;
         let timer = Timer {
             id: timer.id,
@@ -140,19 +140,19 @@ impl Kind for Timers {
         self.table.restore(started, timer);
     }
 
-    fn set_over(&mut self, event: &Attributes, is_over: bool) {
+    fn set_end_buffered(&mut self, event: &Attributes, is_buffered: bool) {
         if let Attributes::TimerFiredEventAttributes(fired) = event
             && let Some(timer) = self.table.get_mut(&EventId(fired.started_event_id))
         {
-            timer.is_firing = is_over;
+            timer.is_firing = is_buffered;
         }
     }
 
-    fn events_to_come(&self) -> usize {
+    fn max_future_events(&self) -> usize {
         self.table.len()
     }
 
-    fn abandon(&mut self) {
+    fn on_run_closed(&mut self) {
         let all: Vec<_> = self.table.keys().map(|started| started.0).collect();
         for started in all {
             self.apply_ended(started).expect("a key of the table");
@@ -169,8 +169,8 @@ impl Item<EventId> for Timer {
         (!self.is_firing).then_some(self.expiry)
     }
 
-    fn weight(&self, _: &EventId) -> usize {
+    fn estimated_size(&self, _: &EventId) -> usize {
         // The id is stored twice: in the item and in `by_id`.
-        2 * self.id.len() + NAME
+        2 * self.id.len() + NAME_INDEX_OVERHEAD
     }
 }

@@ -28,15 +28,15 @@ use proto::temporal::api::{
 
 use crate::{
     entropy::Entropy,
-    history::{Stretches, event::Attributes},
+    history::{LoadedRanges, event::Attributes},
     ids::{ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, WorkflowKey},
     io::{ItemKey, RunChange, StoredRun},
     namespace::Namespace,
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
     time::{Timestamp, proto_duration},
-    version::{Announced, FailoverVersion, Feature, Topology},
+    version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
     workflow::{
-        Closed, EventMeta, MutableState,
+        ClosedDraft, EventMeta, MutableState,
         activities::activity::{Activity, ActivityStart, Heartbeat},
         transaction::{
             draft::{Draft, Run, TaskIds, Transition},
@@ -56,8 +56,8 @@ pub(super) struct Cluster {
     /// The tasks in the queues.
     pub(super) tasks: BTreeMap<(Category, TaskKey), HistoryTask>,
     topology: Topology,
-    pub(super) announced: Announced,
-    read: Stretches,
+    pub(super) announced: AnnouncedFeatures,
+    read: LoadedRanges,
     key: WorkflowKey,
     entropy: Entropy,
     task_ids: TaskIds,
@@ -81,10 +81,10 @@ impl Cluster {
             topology: topology(),
             announced: announced(),
             limits: RunLimits::default(),
-            read: Stretches::new(),
+            read: LoadedRanges::new(),
             key: WorkflowKey { namespace: namespace.id, workflow: "order-7".into() },
             entropy: Entropy::new(seed),
-            task_ids: TaskIds::of_range(RangeId(1)),
+            task_ids: TaskIds::for_range(RangeId(1)),
             pointer: None,
             rows: BTreeMap::new(),
             namespace,
@@ -92,8 +92,8 @@ impl Cluster {
     }
 
     /// Run one transaction and store its result.
-    pub(super) fn transact(&mut self, work: impl FnOnce(&mut Draft<'_>)) -> Closed {
-        for task in self.runs.values().flat_map(|run| &run.unwritten) {
+    pub(super) fn transact(&mut self, work: impl FnOnce(&mut Draft<'_>)) -> ClosedDraft {
+        for task in self.runs.values().flat_map(|run| &run.speculative_tasks) {
             self.tasks.remove(&(task.kind.category(), task.key));
         }
         let mut draft = Draft {
@@ -101,23 +101,23 @@ impl Cluster {
             namespace: &self.namespace,
             namespaces: &BTreeMap::new(),
             topology: &self.topology,
-            announced: &self.announced,
+            peer_features: &self.announced,
             limits: &self.limits,
             endpoints: &BTreeMap::new(),
             routing: crate::routing::Routing::NONE,
-            read: &self.read,
+            loaded_ranges: &self.read,
             absent: &BTreeSet::new(),
-            recovers: false,
-            answered: &BTreeMap::new(),
+            is_recovering: false,
+            fetched_gaps: &BTreeMap::new(),
             quarantined: &BTreeSet::new(),
-            buried: None,
-            deleted: None,
+            tombstoned_version: None,
+            deleted_clock: None,
             now: self.now,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,
             runs: &mut self.runs,
             current: &mut self.current,
-            was_current: self.pointer,
+            stored_current: self.pointer,
             replies: Vec::new(),
             reports: Vec::new(),
         };
@@ -128,12 +128,12 @@ impl Cluster {
     }
 
     /// Run one transaction on the current run.
-    pub(super) fn step(&mut self, work: impl FnOnce(&mut Transition<'_>)) -> Closed {
+    pub(super) fn step(&mut self, work: impl FnOnce(&mut Transition<'_>)) -> ClosedDraft {
         let run = self.current.expect("a run was started");
         self.transact(|draft| work(&mut draft.transition(run).expect("the current run is loaded")))
     }
 
-    pub(super) fn start(&mut self, attributes: WorkflowExecutionStartedEventAttributes) -> Closed {
+    pub(super) fn start(&mut self, attributes: WorkflowExecutionStartedEventAttributes) -> ClosedDraft {
         let run = self.entropy.run_id();
         self.transact(|draft| {
             draft.create_run(run, "start".to_string(), attributes, EventMeta::default());
@@ -159,7 +159,7 @@ impl Cluster {
         }
     }
 
-    fn store(&mut self, closed: &Closed) {
+    fn store(&mut self, closed: &ClosedDraft) {
         if let Some(current) = &closed.current {
             assert_eq!(current.expected, self.pointer);
             self.pointer = current.next;
@@ -183,7 +183,7 @@ impl Cluster {
         for place in &closed.completed {
             assert!(self.tasks.remove(place).is_some(), "only what is in a queue is completed: {place:?}");
         }
-        for task in closed.tasks.iter().chain(self.runs.values().flat_map(|run| &run.unwritten)) {
+        for task in closed.tasks.iter().chain(self.runs.values().flat_map(|run| &run.speculative_tasks)) {
             if !matches!(task.kind, TaskKind::Replication(_)) {
                 let old = self.tasks.insert((task.kind.category(), task.key), task.clone());
                 assert!(old.is_none(), "every task has a place of its own");
@@ -197,7 +197,7 @@ impl Cluster {
     fn check_stored(&self) {
         for (id, run) in &self.runs {
             let mut loaded = MutableState::decode(self.stored(*id)).expect("what was encoded can be decoded");
-            if !run.unwritten.is_empty() {
+            if !run.speculative_tasks.is_empty() {
                 assert_eq!(loaded.workflow_task.pending, None, "only a speculative task is not stored");
                 loaded.workflow_task.pending.clone_from(&run.state.workflow_task.pending);
                 loaded.local.outstanding = run.state.local.outstanding.clone();
@@ -303,17 +303,17 @@ impl Transition<'_> {
             request_id: request_id.to_string(),
             ..Default::default()
         };
-        self.receive(Attributes::WorkflowExecutionSignaledEventAttributes(signal), EventMeta::default());
+        self.record_or_buffer(Attributes::WorkflowExecutionSignaledEventAttributes(signal), EventMeta::default());
     }
 
     pub(super) fn fire_timer(&mut self, started: EventId) {
         let timer_id = self.timer(started).expect("it is pending").id.clone();
         let fired = TimerFiredEventAttributes { timer_id, started_event_id: started.0 };
-        self.receive(Attributes::TimerFiredEventAttributes(fired), EventMeta::default());
+        self.record_or_buffer(Attributes::TimerFiredEventAttributes(fired), EventMeta::default());
     }
 
     /// Close an activity, after writing its started event if it had started.
-    pub(super) fn close_activity(&mut self, scheduled: EventId, how: u8) {
+    pub(super) fn close_activity(&mut self, scheduled: EventId, outcome: u8) {
         let activity = self.activity(scheduled).expect("it is pending").clone();
         let scheduled_event_id = scheduled.0;
         if let Some(start) = activity.started {
@@ -325,10 +325,10 @@ impl Transition<'_> {
                 ..Default::default()
             };
             let started = Attributes::ActivityTaskStartedEventAttributes(started);
-            self.receive_at(start.time, started, EventMeta::default());
+            self.record_or_buffer_at(start.time, started, EventMeta::default());
         }
         use Attributes as A;
-        let closed = match how % 4 {
+        let closed = match outcome % 4 {
             0 => A::ActivityTaskCompletedEventAttributes(ActivityTaskCompletedEventAttributes {
                 scheduled_event_id,
                 ..Default::default()
@@ -346,7 +346,7 @@ impl Transition<'_> {
                 ..Default::default()
             }),
         };
-        self.receive(closed, EventMeta::default());
+        self.record_or_buffer(closed, EventMeta::default());
     }
 
     pub(super) fn terminate(&mut self) {
@@ -355,7 +355,7 @@ impl Transition<'_> {
 
     pub(super) fn request_cancel(&mut self) {
         let attributes = Attributes::WorkflowExecutionCancelRequestedEventAttributes(Default::default());
-        self.receive(attributes, EventMeta::default());
+        self.record_or_buffer(attributes, EventMeta::default());
     }
 
     pub(super) fn request_cancel_activity(&mut self, scheduled: EventId) {
@@ -443,7 +443,7 @@ impl Transition<'_> {
         let (last, base) = (state.next_event_id().previous(), state.execution.start.task_timeout());
         state.workflow_task.schedule_transient(last, now, version, base);
         self.run.changes.changed = true;
-        self.run.changes.wants_workflow_task = true;
+        self.run.changes.needs_workflow_task = true;
     }
 
     pub(super) fn start_activity(&mut self, scheduled: EventId) {
@@ -503,9 +503,9 @@ fn topology() -> Topology {
 }
 
 /// Cluster `b` supports all features of this release.
-fn announced() -> Announced {
-    let mut announced = Announced::default();
-    announced.note(ClusterId(2), Feature::ALL.into());
+fn announced() -> AnnouncedFeatures {
+    let mut announced = AnnouncedFeatures::default();
+    announced.set(ClusterId(2), Feature::ALL.into());
     announced
 }
 
@@ -513,7 +513,7 @@ fn announced() -> Announced {
 pub(super) fn namespace() -> Namespace {
     Namespace {
         resumed_in: None,
-        partner: None,
+        sync_replica: None,
         kept_until: None,
         id: NamespaceId(Entropy::new(1).uuid()),
         name: "shop".to_string(),
@@ -522,9 +522,9 @@ pub(super) fn namespace() -> Namespace {
         owner_email: String::new(),
         data: BTreeMap::new(),
         retention: Duration::from_secs(86_400),
-        carried: crate::namespace::Carried {
+        extra_config: crate::namespace::ExtraConfig {
             search_attribute_aliases: [("Keyword01".to_string(), "Colour".to_string())].into(),
-            ..crate::namespace::Carried::default()
+            ..crate::namespace::ExtraConfig::default()
         },
         is_global: true,
         active: "a".into(),
@@ -537,9 +537,9 @@ pub(super) fn namespace() -> Namespace {
 }
 
 /// The event types of a history, abbreviated: `Sched2` is a WORKFLOW_TASK_SCHEDULED of attempt 2.
-pub(super) fn story(closed: &Closed) -> String {
+pub(super) fn event_summary(closed: &ClosedDraft) -> String {
     let batches = closed.history.iter().map(|write| {
-        let batch = crate::history::HistoryBatch::received(write.events.clone()).expect("a batch");
+        let batch = crate::history::HistoryBatch::from_bytes(write.events.clone()).expect("a batch");
         let events = batch.events().iter().map(|event| {
             let name = match event.attributes.as_ref().expect("attributes") {
                 Attributes::WorkflowTaskScheduledEventAttributes(a) => std::format!("Sched{}", a.attempt),

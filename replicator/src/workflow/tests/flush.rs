@@ -2,24 +2,24 @@
 
 use std::string::ToString;
 
-use super::cluster::{Cluster, namespace, start, story};
+use super::cluster::{Cluster, event_summary, namespace, start};
 use crate::{ids::EventId, workflow::transaction::draft::Transition};
 
 #[test]
 fn first_transaction_schedules_the_first_task() {
     let mut cluster = Cluster::new(namespace(), 1);
-    assert_eq!(story(&cluster.start(start(0, 0))), "1:WorkflowExecutionStarted 2:Sched1");
+    assert_eq!(event_summary(&cluster.start(start(0, 0))), "1:WorkflowExecutionStarted 2:Sched1");
 }
 
 #[test]
-fn what_comes_before_the_task_starts_is_written_at_once() {
+fn events_before_the_task_starts_are_not_buffered() {
     let mut cluster = Cluster::new(namespace(), 1);
     cluster.start(start(0, 0));
-    assert_eq!(story(&cluster.step(|t| t.signal("a"))), "3:Signal");
+    assert_eq!(event_summary(&cluster.step(|t| t.signal("a"))), "3:Signal");
 }
 
 #[test]
-fn ends_are_written_after_everything_else() {
+fn closing_events_are_flushed_last() {
     check(
         |t| {
             t.close_activity(EventId(5), 0);
@@ -32,7 +32,7 @@ fn ends_are_written_after_everything_else() {
 }
 
 #[test]
-fn an_end_names_the_start_of_its_own_activity() {
+fn a_closing_event_names_the_started_event_of_its_own_activity() {
     check(
         |t| {
             t.close_activity(EventId(6), 0);
@@ -57,11 +57,11 @@ fn a_cancelled_timer_takes_back_its_firing() {
 }
 
 #[test]
-fn what_is_buffered_is_known() {
+fn lookups_see_buffered_events() {
     check(
         |t| {
             t.signal("a");
-            assert!(t.signal_request_known("a") && !t.signal_request_known("b") && !t.signal_request_known(""));
+            assert!(t.has_signal_request("a") && !t.has_signal_request("b") && !t.has_signal_request(""));
             t.close_activity(EventId(5), 0);
             assert!(t.activity(EventId(5)).is_none() && t.activity(EventId(6)).is_some());
             assert!(!t.flush_buffered(), "the task is started");
@@ -71,13 +71,13 @@ fn what_is_buffered_is_known() {
 }
 
 #[test]
-fn unbuffered_ends_name_their_starts() {
+fn unbuffered_closing_events_name_their_started_events() {
     let mut cluster = two_activities_and_a_timer();
     let closed = cluster.step(|t| {
         t.complete_task();
         t.close_activity(EventId(5), 0);
     });
-    assert_eq!(story(&closed), "11:Completed 12:Began5 13:Done5(12) 14:Sched1");
+    assert_eq!(event_summary(&closed), "11:Completed 12:Began5 13:Done5(12) 14:Sched1");
 }
 
 #[test]
@@ -92,25 +92,25 @@ fn a_buffer_has_a_limit() {
 }
 
 #[test]
-fn a_transient_task_gives_way_to_what_waited() {
+fn a_retry_after_buffered_events_is_not_transient() {
     let mut cluster = two_activities_and_a_timer();
     let closed = cluster.step(|t| {
         t.signal("a");
         t.fail_task(14);
     });
-    assert_eq!(story(&closed), "11:Failed 12:Signal 13:Sched1");
+    assert_eq!(event_summary(&closed), "11:Failed 12:Signal 13:Sched1");
     cluster.step(|t| t.start_task());
-    assert_eq!(story(&cluster.step(|t| t.fail_task(14))), "15:Failed");
+    assert_eq!(event_summary(&cluster.step(|t| t.fail_task(14))), "15:Failed");
     let task = cluster.state().workflow_task.pending.clone().unwrap();
     assert!(task.is_transient());
     assert_eq!((task.scheduled, task.attempt), (EventId(16), 2));
 }
 
 #[test]
-fn a_failover_or_reset_begins_a_new_streak() {
+fn a_failover_or_reset_restarts_the_attempt_count() {
     for cause in [18, 20] {
         let mut cluster = two_activities_and_a_timer();
-        assert_eq!(story(&cluster.step(|t| t.fail_task(cause))), "11:Failed 12:Sched1");
+        assert_eq!(event_summary(&cluster.step(|t| t.fail_task(cause))), "11:Failed 12:Sched1");
     }
 }
 
@@ -122,7 +122,7 @@ fn a_batch_ends_where_a_workflow_task_starts() {
         t.start_task();
         t.complete_task();
     });
-    assert_eq!(story(&closed), "3:Start | 4:Completed");
+    assert_eq!(event_summary(&closed), "3:Start | 4:Completed");
 }
 
 /// Sets up a run whose second workflow task is started, with activities 5 (started) and 6, and timer 7. Runs `work`,
@@ -134,7 +134,7 @@ fn check(work: impl FnOnce(&mut Transition<'_>), expected: &str) {
     let closed = cluster.step(|t| {
         t.complete_task();
     });
-    assert_eq!(story(&closed), expected);
+    assert_eq!(event_summary(&closed), expected);
 }
 
 fn two_activities_and_a_timer() -> Cluster {
@@ -147,9 +147,9 @@ fn two_activities_and_a_timer() -> Cluster {
         t.schedule_activity("y".to_string(), [60, 0, 0, 0]);
         t.start_timer("t".to_string(), 30);
     });
-    assert!(story(&closed).starts_with("4:Completed 5:"));
+    assert!(event_summary(&closed).starts_with("4:Completed 5:"));
     cluster.step(|t| t.start_activity(EventId(5)));
     cluster.step(|t| t.signal(""));
-    assert_eq!(story(&cluster.step(|t| t.start_task())), "10:Start");
+    assert_eq!(event_summary(&cluster.step(|t| t.start_task())), "10:Start");
     cluster
 }

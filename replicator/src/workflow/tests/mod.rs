@@ -1,8 +1,8 @@
 //! Tests that take runs through whole transactions, in an active cluster and in a passive one.
 
 mod cluster;
+mod convergence;
 mod flush;
-mod life;
 mod peers;
 mod refusals;
 mod requests;

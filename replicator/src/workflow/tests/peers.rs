@@ -20,42 +20,42 @@ use crate::{
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
-    workflow::{Closed, EventMeta, activities::sync_activity},
+    workflow::{ClosedDraft, EventMeta, activities::sync_activity},
 };
 
 #[test]
-fn a_local_namespace_tells_nobody() {
+fn a_local_namespace_replicates_nothing() {
     let mut local = namespace();
     (local.is_global, local.failover_version) = (false, FailoverVersion::EMPTY);
     let mut cluster = Cluster::new(local, 1);
-    assert_eq!(told(&cluster.start(start(0, 0))), "");
+    assert_eq!(replicated(&cluster.start(start(0, 0))), "");
 }
 
 #[test]
-fn every_batch_is_told_and_every_activity_that_changed_without_one() {
+fn every_batch_and_every_activity_change_without_events_is_replicated() {
     let mut cluster = Cluster::new(namespace(), 1);
-    assert_eq!(told(&cluster.start(start(0, 0))), "1-2!");
+    assert_eq!(replicated(&cluster.start(start(0, 0))), "1-2!");
     cluster.step(|t| t.start_task());
     let closed = cluster.step(|t| {
         t.complete_task();
         t.schedule_activity("a".to_string(), [60, 0, 0, 0]);
     });
-    assert_eq!(told(&closed), "4-5!");
-    assert_eq!(told(&cluster.step(|t| t.start_activity(EventId(5)))), "activity5");
+    assert_eq!(replicated(&closed), "4-5!");
+    assert_eq!(replicated(&cluster.step(|t| t.start_activity(EventId(5)))), "activity5");
     let closed = cluster.step(|t| {
         t.signal("");
         t.heartbeat(EventId(5));
     });
-    assert_eq!(told(&closed), "6-7 activity5", "the digest would be that of both");
+    assert_eq!(replicated(&closed), "6-7 activity5", "the digest would be that of both");
     let closed = cluster.step(|t| {
         t.heartbeat(EventId(5));
         t.close_activity(EventId(5), 0);
     });
-    assert_eq!(told(&closed), "8-9!", "its end tells all");
+    assert_eq!(replicated(&closed), "8-9!", "its end tells all");
 }
 
 #[test]
-fn a_run_that_goes_on_is_told_with_its_successor() {
+fn a_continued_run_is_replicated_with_its_successor() {
     let mut cluster = Cluster::new(namespace(), 1);
     cluster.start(start(0, 0));
     let old = cluster.current.unwrap();
@@ -70,7 +70,7 @@ fn a_run_that_goes_on_is_told_with_its_successor() {
         t.record(Attributes::WorkflowExecutionContinuedAsNewEventAttributes(attributes));
         t.run.changes.new_run = Some(next);
     });
-    assert_eq!(told(&closed), "3-3!+1-2!next");
+    assert_eq!(replicated(&closed), "3-3!+1-2!next");
     assert_eq!(closed.current.map(|write| (write.expected, write.next)), Some((Some(old), Some(next))));
     let statuses: Vec<_> = cluster.runs.values().map(|run| run.state.is_open()).collect();
     assert_eq!(statuses.iter().filter(|open| **open).count(), 1);
@@ -78,7 +78,7 @@ fn a_run_that_goes_on_is_told_with_its_successor() {
 }
 
 #[test]
-fn a_run_that_is_replaced_is_told_before_what_replaces_it() {
+fn a_replaced_run_is_replicated_before_its_replacement() {
     for seed in 20..28 {
         let mut cluster = Cluster::new(namespace(), 1);
         cluster.start(start(0, 0));
@@ -88,13 +88,13 @@ fn a_run_that_is_replaced_is_told_before_what_replaces_it() {
             draft.create_run(next, "next".to_string(), start(0, 0), EventMeta::default());
             draft.transition(old).unwrap().terminate();
         });
-        assert_eq!(told(&closed), "3-3! 1-2!", "seed {seed}");
+        assert_eq!(replicated(&closed), "3-3! 1-2!", "seed {seed}");
     }
 }
 
 /// Activities as `version attempt started@ heartbeat@`, `-` for none.
 #[test]
-fn of_two_activity_states_the_later_counts() {
+fn the_newer_of_two_activity_states_wins() {
     check("1 1 - -", "1 1 - -", false);
     check("1 1 - -", "1 1 5 -", true);
     check("1 1 5 -", "1 1 - -", false);
@@ -107,7 +107,7 @@ fn of_two_activity_states_the_later_counts() {
 }
 
 #[track_caller]
-fn check(known: &str, told: &str, applies: bool) {
+fn check(known: &str, incoming: &str, applies: bool) {
     let mut cluster = Cluster::new(namespace(), 1);
     cluster.start(start(0, 0));
     cluster.step(|t| {
@@ -116,11 +116,11 @@ fn check(known: &str, told: &str, applies: bool) {
     let mut state = cluster.state().clone();
     sync_activity::apply(&mut state, &sync(known), last(&cluster));
     let before = state.digest();
-    assert_eq!(sync_activity::apply(&mut state, &sync(told), last(&cluster)), applies, "{known} then {told}");
+    assert_eq!(sync_activity::apply(&mut state, &sync(incoming), last(&cluster)), applies, "{known} then {incoming}");
     assert_eq!(state.digest() != before, applies);
     // The order of arrival does not matter.
     let mut other = cluster.state().clone();
-    sync_activity::apply(&mut other, &sync(told), last(&cluster));
+    sync_activity::apply(&mut other, &sync(incoming), last(&cluster));
     sync_activity::apply(&mut other, &sync(known), last(&cluster));
     assert_eq!(other.digest(), state.digest());
 }
@@ -129,7 +129,7 @@ fn check(known: &str, told: &str, applies: bool) {
 /// kept. A different start does not inherit it.
 #[test]
 fn the_request_of_a_start_belongs_to_that_start() {
-    for (told, expected) in [("1 1 5 8", "poll"), ("1 2 5 -", ""), ("1 2 9 -", ""), ("11 1 5 -", "")] {
+    for (incoming, expected) in [("1 1 5 8", "poll"), ("1 2 5 -", ""), ("1 2 9 -", ""), ("11 1 5 -", "")] {
         let mut cluster = Cluster::new(namespace(), 1);
         cluster.start(start(0, 0));
         cluster.step(|t| {
@@ -139,9 +139,9 @@ fn the_request_of_a_start_belongs_to_that_start() {
         sync_activity::apply(&mut state, &sync("1 1 5 -"), last(&cluster));
         let activity = state.activities.table.get_mut(&EventId(3)).unwrap();
         activity.started.as_mut().unwrap().request_id = "poll".to_string();
-        assert!(sync_activity::apply(&mut state, &sync(told), last(&cluster)), "{told}");
+        assert!(sync_activity::apply(&mut state, &sync(incoming), last(&cluster)), "{incoming}");
         let activity = state.activities.table.get(&EventId(3)).unwrap();
-        assert_eq!(activity.started.as_ref().unwrap().request_id, expected, "{told}");
+        assert_eq!(activity.started.as_ref().unwrap().request_id, expected, "{incoming}");
     }
 }
 
@@ -180,15 +180,15 @@ fn a_digest_is_the_same_everywhere_and_always() {
 
 /// The replication tasks. An event range is `first-last`, with `!` if it has a digest, and `+` before the new run's
 /// range and request id. SyncActivity is `activity` and the scheduled event id.
-fn told(closed: &Closed) -> String {
+fn replicated(closed: &ClosedDraft) -> String {
     let tasks = closed.tasks.iter().filter_map(|task| match &task.kind {
-        TaskKind::Replication(ReplicationTask::History(stretch)) => {
+        TaskKind::Replication(ReplicationTask::History(history)) => {
             let batch = |batch: &crate::task::WrittenBatch| {
                 let digest = if batch.digest.is_some() { "!" } else { "" };
                 format!("{}-{}{digest}", batch.first, batch.next.previous())
             };
-            let new = stretch.new_run.as_ref().map(|(_, new)| format!("+{}{}", batch(new), new.start_request_id));
-            Some(batch(&stretch.batch) + &new.unwrap_or_default())
+            let new = history.new_run.as_ref().map(|(_, new)| format!("+{}{}", batch(new), new.start_request_id));
+            Some(batch(&history.batch) + &new.unwrap_or_default())
         }
         TaskKind::Replication(ReplicationTask::SyncActivity { scheduled, .. }) => Some(format!("activity{scheduled}")),
         _ => None,

@@ -14,10 +14,10 @@ use crate::workflow::state::execution::{Close, Phase};
 
 /// Rows as named tests: what may be written, and what must not.
 macro_rules! rows {
-    ($($(#[$doc:meta])* $name:ident: [$($good:literal),*] and not [$($bad:literal),*];)*) => {
+    ($($(#[$doc:meta])* $name:ident: [$($good:literal),*] and not [$($bad_request:literal),*];)*) => {
         $($(#[$doc])* #[test] fn $name() {
             $(assert!(is_written($good), "{}", $good);)*
-            $(assert!(!is_written($bad), "{}", $bad);)*
+            $(assert!(!is_written($bad_request), "{}", $bad_request);)*
         })*
     };
 }

@@ -34,7 +34,7 @@ fn a_delayed_run_waits_for_its_delay_and_its_end() {
     check(&cluster, "backoff@20 run@120");
     cluster.step(|t| t.signal("a"));
     check(&cluster, "backoff@20 run@120");
-    cluster.step(|t| t.schedule_workflow_task_now());
+    cluster.step(|t| t.schedule_workflow_task_ignoring_backoff());
     check(&cluster, "run@120 wft3#1");
 }
 
@@ -141,23 +141,23 @@ fn a_sticky_task_moves_to_the_normal_queue_when_the_worker_is_forgotten() {
 }
 
 #[test]
-fn a_zombie_wants_nothing_and_a_revived_run_everything() {
+fn a_zombie_loses_its_tasks_and_a_revived_run_regains_them() {
     let mut cluster = worker(&[[60, 20, 30, 5]]);
     cluster.step(|t| {
         t.start_timer("a".to_string(), 30);
     });
     cluster.step(|t| t.signal(""));
-    let before = picture(&cluster);
+    let before = task_summary(&cluster);
     let mut become_phase = |phase: Phase| {
         let run = *cluster.runs.keys().next().unwrap();
         cluster.transact(|draft| {
             *draft.current = (phase == Phase::Running).then_some(run);
             let t = draft.transition(run).unwrap();
             t.run.state.execution.phase = phase;
-            t.run.changes.regenerate = true;
+            t.run.changes.regenerate_tasks = true;
             t.run.changes.changed = true;
         });
-        picture(&cluster)
+        task_summary(&cluster)
     };
     assert_eq!(become_phase(Phase::Zombie), "diverged");
     assert_eq!(become_phase(Phase::Running), before);
@@ -169,15 +169,15 @@ fn regeneration_heals_what_is_missing() {
     cluster.step(|t| {
         t.start_timer("a".to_string(), 30);
     });
-    let before = picture(&cluster);
+    let before = task_summary(&cluster);
     cluster.tasks.clear();
     cluster.step(|t| {
         t.run.state.local.outstanding = Default::default();
         t.run.state.activities.table.get_mut(&EventId(5)).unwrap().task = None;
         t.run.state.activities.table.take_changed();
-        t.run.changes.regenerate = true;
+        t.run.changes.regenerate_tasks = true;
     });
-    assert_eq!(picture(&cluster), before);
+    assert_eq!(task_summary(&cluster), before);
 }
 
 #[test]
@@ -208,11 +208,11 @@ fn worker(activities: &[[u64; 4]]) -> Cluster {
 
 #[track_caller]
 fn check(cluster: &Cluster, expected: &str) {
-    assert_eq!(picture(cluster), expected);
+    assert_eq!(task_summary(cluster), expected);
 }
 
 /// The tasks, sorted by name; times are in seconds after the start.
-fn picture(cluster: &Cluster) -> String {
+fn task_summary(cluster: &Cluster) -> String {
     let begin = cluster.runs.values().next().unwrap().state.execution.start.time;
     let seconds = |time: Timestamp| time.since(begin).as_secs();
     let mut tasks: Vec<String> = cluster

@@ -6,7 +6,7 @@ use prost::Message;
 
 use super::{
     draft::{Changes, Draft, Run, TaskIds},
-    growth::Grown,
+    growth::HistoryStats,
 };
 use crate::{
     defects::{Defect, planted},
@@ -14,7 +14,7 @@ use crate::{
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     io::{CurrentWrite, HistoryWrite, Notification, Reply, Report, RequestId, RunChange, RunWrite, VisibilityWrite},
     namespace::archival,
-    task::{Category, HistoryStretch, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
+    task::{Category, HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
     version::FailoverVersion,
     workflow::{
@@ -30,7 +30,7 @@ use crate::{
 
 /// The writes of a closed draft, and the outputs that may leave the shard once they are durable.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Closed {
+pub struct ClosedDraft {
     /// The current-run pointer, if it changes.
     pub current: Option<CurrentWrite>,
     /// Runs that change.
@@ -40,7 +40,7 @@ pub struct Closed {
     /// Tasks that are added.
     pub tasks: Vec<HistoryTask>,
     /// Tasks that are added only in memory: those of a speculative workflow task.
-    pub unwritten: Vec<HistoryTask>,
+    pub speculative_tasks: Vec<HistoryTask>,
     /// Tasks that are no longer needed.
     pub completed: Vec<(Category, TaskKey)>,
     /// Visibility records that change.
@@ -60,7 +60,7 @@ impl Draft<'_> {
     /// Turn the draft's changes into writes. The runs are left in their post-transaction state, with no pending
     /// changes.
     #[must_use]
-    pub fn close(mut self) -> Closed {
+    pub fn close(mut self) -> ClosedDraft {
         self.decide_schedules();
         // Existing runs come first: peers must receive a run's close before the run that replaces it.
         let (created, older): (Vec<RunId>, Vec<RunId>) =
@@ -70,35 +70,35 @@ impl Draft<'_> {
         for run in &order {
             self.finish(*run);
         }
-        self.vacate();
-        let carried = self.carried(&order);
+        self.clear_stale_current();
+        let piggybacked = self.piggybacked_runs(&order);
 
-        let mut closed = Closed {
+        let mut closed = ClosedDraft {
             replies: core::mem::take(&mut self.replies),
             reports: core::mem::take(&mut self.reports),
-            ..Closed::default()
+            ..ClosedDraft::default()
         };
         self.check_phases();
         for id in &order {
             let run = self.runs.get_mut(id).expect("a key of the map");
-            let replicates = !run.changes.passive && self.namespace.has_others_than(self.topology.current());
-            let before = (!run.changes.passive).then(|| Grown::stored(run));
-            closed.write(run, self.now, self.task_ids, replicates.then_some(&carried));
+            let replicates = !run.changes.passive && self.namespace.has_members_other_than(self.topology.current());
+            let before = (!run.changes.passive).then(|| HistoryStats::stored(run));
+            closed.write_run(run, self.now, self.task_ids, replicates.then_some(&piggybacked));
             closed.reports.extend(before.into_iter().flat_map(|before| self.limits.warnings(run, before)));
         }
-        if *self.current != self.was_current && !planted(Defect::PointerStays) {
+        if *self.current != self.stored_current && !planted(Defect::PointerStays) {
             closed.current =
-                Some(CurrentWrite { workflow: self.key.clone(), expected: self.was_current, next: *self.current });
+                Some(CurrentWrite { workflow: self.key.clone(), expected: self.stored_current, next: *self.current });
         }
         closed
     }
 
     /// A workflow whose current run was deleted has no current run. An older closed run neither stays nor becomes
     /// current, even in a cluster that never had the deleted run.
-    fn vacate(&mut self) {
-        let Some(deleted) = self.deleted.filter(|_| !planted(Defect::OlderRunStaysCurrent)) else { return };
-        let is_past = |run: &Run| !run.state.is_open() && RunClock::of(&run.state) < deleted;
-        self.current.take_if(|current| self.runs.get(current).is_some_and(|run| is_past(run)));
+    fn clear_stale_current(&mut self) {
+        let Some(deleted) = self.deleted_clock.filter(|_| !planted(Defect::OlderRunStaysCurrent)) else { return };
+        let precedes_deleted = |run: &Run| !run.state.is_open() && RunClock::from_state(&run.state) < deleted;
+        self.current.take_if(|current| self.runs.get(current).is_some_and(|run| precedes_deleted(run)));
     }
 
     /// Asserts that at most one run of the workflow is running, and that it is the current run.
@@ -121,7 +121,7 @@ impl Draft<'_> {
         let mut transition = self.transition(id).expect("a key of the map");
         if !transition.run.changes.passive {
             transition.flush_buffered();
-            if transition.run.changes.wants_workflow_task {
+            if transition.run.changes.needs_workflow_task {
                 transition.schedule_workflow_task();
             }
         }
@@ -137,7 +137,7 @@ impl Draft<'_> {
         if let Phase::Closed(close) = &mut run.state.execution.phase
             && close.delete_after == Timestamp::MAX
         {
-            close.delete_after = close.kept_until(run.state.local.resolved, retention);
+            close.delete_after = close.retention_end(run.state.local.conflict_resolved_at, retention);
             run.changes.archive_at = archive_at;
             run.changes.changed = true;
         }
@@ -146,7 +146,7 @@ impl Draft<'_> {
     }
 
     /// The new runs whose first batch is replicated in the task of the run that started them.
-    fn carried(&self, order: &[RunId]) -> BTreeMap<RunId, WrittenBatch> {
+    fn piggybacked_runs(&self, order: &[RunId]) -> BTreeMap<RunId, WrittenBatch> {
         let started = order.iter().filter_map(|run| {
             let changes = &self.runs[run].changes;
             changes.new_run.filter(|_| !changes.batches.is_empty())
@@ -155,7 +155,7 @@ impl Draft<'_> {
             let run = self.runs.get(&id).filter(|run| run.changes.created)?;
             let batches = &run.changes.batches;
             let digest = (batches.len() == 1).then(|| run.state.digest());
-            Some((id, written(&run.state, batches.first()?, digest)))
+            Some((id, describe_batch(&run.state, batches.first()?, digest)))
         };
         started.filter_map(first_batch).collect()
     }
@@ -165,15 +165,15 @@ impl Changes {
     /// Whether there may be anything to write.
     #[must_use]
     pub fn is_touched(&self) -> bool {
-        self.speculated || self.is_lasting()
+        self.has_speculative_task || self.needs_write()
     }
 
     /// Whether anything other than a speculative workflow task changed.
-    fn is_lasting(&self) -> bool {
+    fn needs_write(&self) -> bool {
         self.created
             || self.changed
-            || self.regenerate
-            || self.wants_workflow_task
+            || self.regenerate_tasks
+            || self.needs_workflow_task
             || !self.events.is_empty()
             || !self.batches.is_empty()
             || !self.backfill.is_empty()
@@ -181,7 +181,7 @@ impl Changes {
 
     /// Select the activities to replicate. The first write under a new version replicates the state of all pending
     /// activities, which has no events: peers whose branch lost to this one have discarded that state, or never had it.
-    fn send_activities(&mut self, state: &mut MutableState) {
+    fn select_activities_to_sync(&mut self, state: &mut MutableState) {
         let versions = &state.histories.current().versions;
         let last = versions.last();
         for scheduled in &self.synced_activities {
@@ -192,7 +192,7 @@ impl Changes {
                 activity.changed_at = Some(last);
             }
         }
-        self.synced_activities.append(&mut self.retold_activities);
+        self.synced_activities.append(&mut self.resent_activities);
         let before = self.batches.first().and_then(|batch| versions.version_of(batch.first().previous()));
         if !self.passive && before.is_some_and(|before| before < last.version) {
             let attempted = state.activities.table.iter().filter(|(_, activity)| activity.changed_at.is_some());
@@ -201,38 +201,38 @@ impl Changes {
     }
 }
 
-impl Closed {
-    /// Add the writes for one run. `carried` holds the new runs that need no replication task of their own, or is
+impl ClosedDraft {
+    /// Add the writes for one run. `piggybacked` holds the new runs that need no replication task of their own, or is
     /// `None` if nothing is replicated.
-    fn write(
+    fn write_run(
         &mut self,
         run: &mut Run,
         now: Timestamp,
         ids: &mut TaskIds,
-        carried: Option<&BTreeMap<RunId, WrittenBatch>>,
+        piggybacked: Option<&BTreeMap<RunId, WrittenBatch>>,
     ) {
         let changes = core::mem::take(&mut run.changes);
         let withdrawn = speculative::drop_unwritten(run);
         let state = &mut run.state;
         if changes.created {
-            state.local.born = ids.peek();
+            state.local.first_write_task_id = ids.peek();
         }
         if changes.is_winner {
-            state.local.born = TaskId(0);
+            state.local.first_write_task_id = TaskId(0);
         }
-        let scope = if changes.regenerate { Scope::All } else { Scope::Changed };
+        let scope = if changes.regenerate_tasks { Scope::All } else { Scope::Changed };
         let mut diff = match changes.passive && planted(Defect::StandbyKeepsNoTasks) {
             false => state.generate_tasks(now, scope, ids),
             true => TaskDiff::default(),
         };
         if let Some(time) = changes.archive_at {
-            diff = state.archive_at(time, ids, diff);
+            diff = state.schedule_archival(time, ids, diff);
         }
         diff.withdrawn.extend(withdrawn);
         // A shard renews its task id range only after a write, so it must write before the ids run out.
-        if !changes.is_lasting() && diff.completed.is_empty() && diff.withdrawn.is_empty() && !ids.are_few() {
-            self.unwritten.extend_from_slice(&diff.added);
-            run.unwritten = diff.added;
+        if !changes.needs_write() && diff.completed.is_empty() && diff.withdrawn.is_empty() && !ids.is_running_low() {
+            self.speculative_tasks.extend_from_slice(&diff.added);
+            run.speculative_tasks = diff.added;
             return;
         }
         let is_same = changes.batches.is_empty() && changes.backfill.is_empty() && diff.is_empty();
@@ -243,32 +243,34 @@ impl Closed {
             self.history.push(append(state, batch, ids.next()));
         }
         for (index, batch) in &changes.backfill {
-            state.local.contents.add(*index, batch);
+            state.local.branch_checksums.add(*index, batch);
             let branch = &state.histories.all()[*index].branch;
             // There is no previous transaction: the last append was to another branch.
             self.history.push(write(branch, batch, ids.next(), TaskId(0)));
         }
         let mut changes = changes;
-        changes.send_activities(state);
+        changes.select_activities_to_sync(state);
         state.local.digest = state.digest();
-        if let Some(carried) = carried {
-            self.replicate(state, &changes, ids, now, carried);
-            let told = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
-            state.local.told = told.map_or(state.local.told, |task| task.key.id);
+        if let Some(piggybacked) = piggybacked {
+            self.replicate(state, &changes, ids, now, piggybacked);
+            let close_task = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
+            state.local.close_replication_task_id =
+                close_task.map_or(state.local.close_replication_task_id, |task| task.key.id);
         }
         self.tasks.extend(diff.added);
         self.completed.extend(diff.completed);
         self.withdrawn.extend(diff.withdrawn.into_iter().map(|scheduled| (state.run.clone(), scheduled)));
 
-        let expected = (!changes.created).then_some(state.local.record);
-        state.local.record = RecordVersion(state.local.record.0 + 1);
-        state.local.state_transitions += i64::from(!changes.uncounted || !changes.batches.is_empty());
-        let change = put(state, changes.created);
-        run.stored.note(&change);
+        let expected = (!changes.created).then_some(state.local.record_version);
+        state.local.record_version = RecordVersion(state.local.record_version.0 + 1);
+        state.local.state_transitions += i64::from(!changes.is_bookkeeping || !changes.batches.is_empty());
+        let change = put_run(state, changes.created);
+        run.row_sizes.update(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
         let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
-        let has_news = changes.batches.first().is_some_and(|batch| state.has_news_for_lists_since(batch.first()));
-        if changes.created || changes.visibility || pauses_changed || has_news {
+        let has_visibility_changes =
+            changes.batches.first().is_some_and(|batch| state.has_visibility_changes_since(batch.first()));
+        if changes.created || changes.visibility_changed || pauses_changed || has_visibility_changes {
             self.visibility.push(state.visibility());
         }
         self.notifications.push(Notification {
@@ -285,58 +287,62 @@ impl Closed {
         changes: &Changes,
         ids: &mut TaskIds,
         now: Timestamp,
-        carried: &BTreeMap<RunId, WrittenBatch>,
+        piggybacked: &BTreeMap<RunId, WrittenBatch>,
     ) {
-        let mut tell = |version: FailoverVersion, task: ReplicationTask| {
+        let mut add_task = |version: FailoverVersion, task: ReplicationTask| {
             let key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
             let kind = TaskKind::Replication(task);
             self.tasks.push(HistoryTask { key, run: state.run.clone(), version, kind });
         };
-        let is_carried = changes.created && carried.contains_key(&state.run.run);
-        let mut new_run = changes.new_run.and_then(|run| Some((run, carried.get(&run)?.clone())));
+        let is_piggybacked = changes.created && piggybacked.contains_key(&state.run.run);
+        let mut new_run = changes.new_run.and_then(|run| Some((run, piggybacked.get(&run)?.clone())));
         let synced = || changes.synced_activities.iter().filter_map(|scheduled| state.activities.table.get(scheduled));
         // Attempts with a higher version came from a newer active cluster. A third cluster may lack them, so its digest
         // may differ.
         let has_later_attempts = state.last_write_version() < state.newest_version();
         let last = changes.batches.len().saturating_sub(1);
-        for (index, batch) in changes.batches.iter().enumerate().skip(usize::from(is_carried)) {
+        for (index, batch) in changes.batches.iter().enumerate().skip(usize::from(is_piggybacked)) {
             let is_end = index == last;
-            let is_told = is_end && synced().next().is_none() && state.is_comparable() && !has_later_attempts;
-            let digest = is_told.then_some(state.local.digest);
-            let mut batch_told = written(state, batch, digest);
+            let sends_digest = is_end && synced().next().is_none() && state.is_comparable() && !has_later_attempts;
+            let digest = sends_digest.then_some(state.local.digest);
+            let mut written_batch = describe_batch(state, batch, digest);
             let new_run = if is_end { new_run.take() } else { None };
             let base = changes.base.clone().filter(|_| index == 0);
             if base.is_some() {
-                batch_told.start_request_id = state.execution.start.request_id.clone();
+                written_batch.start_request_id = state.execution.start.request_id.clone();
             }
-            let stretch = HistoryStretch { written: now, batch: batch_told, new_run, base, is_past: false, to: None };
-            tell(batch.version(), ReplicationTask::History(Box::new(stretch)));
+            let history_task =
+                HistoryReplicationTask { written: now, batch: written_batch, new_run, base, is_past: false, to: None };
+            add_task(batch.version(), ReplicationTask::History(Box::new(history_task)));
         }
-        if changes.ended_callback
-            && let Some(task) = state.news_of_callbacks(now, None)
+        if changes.callback_finished
+            && let Some(task) = state.callback_sync_task(now, None)
         {
-            tell(state.last_write_version(), task);
+            add_task(state.last_write_version(), task);
         }
         for activity in synced() {
             let scheduled = activity.scheduled;
-            if let Some(told) = sync_activity::message(state, scheduled) {
-                let attributes = told.encode_to_vec().into();
-                tell(activity.version, ReplicationTask::SyncActivity { written: now, scheduled, attributes, to: None });
+            if let Some(message) = sync_activity::message(state, scheduled) {
+                let attributes = message.encode_to_vec().into();
+                add_task(
+                    activity.version,
+                    ReplicationTask::SyncActivity { written: now, scheduled, attributes, to: None },
+                );
             }
         }
     }
 }
 
 /// Describes a batch of the current branch for its replication task.
-fn written(state: &MutableState, batch: &HistoryBatch, digest: Option<u64>) -> WrittenBatch {
+fn describe_batch(state: &MutableState, batch: &HistoryBatch, digest: Option<u64>) -> WrittenBatch {
     let current = state.histories.current();
-    let begins = batch.first() == EventId::FIRST;
+    let is_first_batch = batch.first() == EventId::FIRST;
     WrittenBatch {
         branch: current.branch.clone(),
         versions: current.versions.clone(),
         first: batch.first(),
         next: batch.last().next(),
-        start_request_id: if begins { state.execution.start.request_id.clone() } else { String::new() },
+        start_request_id: if is_first_batch { state.execution.start.request_id.clone() } else { String::new() },
         reset_request_id: String::new(),
         digest,
     }
@@ -348,7 +354,7 @@ fn append(state: &mut MutableState, batch: &HistoryBatch, transaction: TaskId) -
     state.local.last_append = transaction;
     state.local.history_size += batch.size();
     let branch = state.histories.current_index();
-    state.local.contents.add(branch, batch);
+    state.local.branch_checksums.add(branch, batch);
     write
 }
 
@@ -365,13 +371,13 @@ fn write(branch: &Branch, batch: &HistoryBatch, transaction: TaskId, previous: T
 }
 
 /// The write for the run's record and its changed items. The start item is written only once.
-fn put(state: &mut MutableState, created: bool) -> RunChange {
+fn put_run(state: &mut MutableState, created: bool) -> RunChange {
     let (mut upserts, deletes) = state.take_changed_items();
     if created {
         upserts.push(state.start_item());
     }
     RunChange::Put {
-        record: state.local.record,
+        record: state.local.record_version,
         state: state.encode_record(),
         upserts,
         deletes: if created { Vec::new() } else { deletes },

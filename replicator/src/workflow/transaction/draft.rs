@@ -19,7 +19,7 @@ use super::limits::RunLimits;
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    history::{HistoryBatch, Stretch, Stretches, event::HistoryEvent},
+    history::{EventRange, HistoryBatch, LoadedRanges, event::HistoryEvent},
     ids::{EventId, NamespaceId, RunId, TaskId, WorkflowKey},
     io::{Failure, Reply, Report, RequestId},
     namespace::Namespace,
@@ -27,9 +27,9 @@ use crate::{
     routing::Routing,
     task::HistoryTask,
     time::Timestamp,
-    version::{Announced, Base, ClusterName, FailoverVersion, Feature, Gap, Topology},
+    version::{AnnouncedFeatures, Base, ClusterName, FailoverVersion, Feature, Gap, Topology},
     workflow::{
-        MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::weight::Stored,
+        MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::size::RowSizes,
     },
 };
 
@@ -45,7 +45,7 @@ pub struct Draft<'a> {
     /// The clusters.
     pub topology: &'a Topology,
     /// The features that the other clusters have announced.
-    pub announced: &'a Announced,
+    pub peer_features: &'a AnnouncedFeatures,
     /// The limits that apply to changes made by this cluster.
     pub limits: &'a RunLimits,
     /// The Nexus endpoints that runs may call.
@@ -63,23 +63,23 @@ pub struct Draft<'a> {
     /// The current run, as of this draft.
     pub current: &'a mut Option<RunId>,
     /// The current run, as it is stored.
-    pub was_current: Option<RunId>,
+    pub stored_current: Option<RunId>,
     /// Runs that were looked up and do not exist.
     pub absent: &'a BTreeSet<RunId>,
     /// Whether the store was restored from a backup and lacks its latest state. If so, nothing may be written under a
     /// previously used version.
-    pub recovers: bool,
+    pub is_recovering: bool,
     /// By run, the gap most recently fetched from a peer, until the fetched events have closed it.
-    pub answered: &'a BTreeMap<RunId, Gap>,
+    pub fetched_gaps: &'a BTreeMap<RunId, Gap>,
     /// Runs with quarantined tasks that may be applied at any moment.
     pub quarantined: &'a BTreeSet<RunId>,
     /// The highest version of the workflow's deleted runs.
-    pub buried: Option<FailoverVersion>,
+    pub tombstoned_version: Option<FailoverVersion>,
     /// The clock of the newest run that a caller deleted while it was current. No older closed run can be current. If a
     /// resync only reports that a run has a removed successor, this is the next clock after that run's.
-    pub deleted: Option<RunClock>,
+    pub deleted_clock: Option<RunClock>,
     /// The event ranges that were read for this draft.
-    pub read: &'a Stretches,
+    pub loaded_ranges: &'a LoadedRanges,
     /// Replies to earlier requests that this transaction completes (buffered queries).
     pub replies: Vec<(RequestId, Reply)>,
     /// Reports for operators.
@@ -92,7 +92,7 @@ pub enum Need {
     /// A run of the workflow.
     Run(RunId),
     /// An event range.
-    Stretch(Stretch),
+    Events(EventRange),
 }
 
 /// A loaded run.
@@ -103,24 +103,24 @@ pub struct Run {
     /// The draft's changes to the run.
     pub changes: Changes,
     /// The sizes of its rows.
-    pub stored: Stored,
+    pub row_sizes: RowSizes,
     /// Queries waiting for a workflow task. They exist only in memory; if they are lost, their callers get UNAVAILABLE.
     pub queries: BTreeMap<String, BufferedQuery>,
     /// The in-memory state of the run's updates.
     pub updates: UpdatesInMemory,
     /// The tasks of a speculative workflow task, which exists only in memory.
-    pub unwritten: Vec<HistoryTask>,
+    pub speculative_tasks: Vec<HistoryTask>,
 }
 
 impl Run {
     /// The requests that are waiting in memory for this run.
     pub fn callers(&self) -> impl Iterator<Item = RequestId> {
-        let asking = self.queries.values().map(|query| query.request);
-        asking.chain(self.updates.callers.iter().map(|caller| caller.request))
+        let queries = self.queries.values().map(|query| query.request);
+        queries.chain(self.updates.callers.iter().map(|caller| caller.request))
     }
 
     /// Drop the in-memory queries and updates. Returns the requests that were waiting for them.
-    pub fn forget_callers(&mut self) -> Vec<RequestId> {
+    pub fn take_callers(&mut self) -> Vec<RequestId> {
         let callers = self.callers().collect();
         self.queries.clear();
         self.updates = UpdatesInMemory::default();
@@ -155,32 +155,32 @@ pub struct Changes {
     /// Whether the state changed, with or without an event.
     pub changed: bool,
     /// Whether a speculative workflow task was scheduled or started. That alone needs no write.
-    pub speculated: bool,
+    pub has_speculative_task: bool,
     /// Whether the change is only bookkeeping and does not count as a state transition.
-    pub uncounted: bool,
+    pub is_bookkeeping: bool,
     /// Whether something happened that requires a workflow task.
-    pub wants_workflow_task: bool,
+    pub needs_workflow_task: bool,
     /// Activities that changed without an event and must be replicated.
     pub synced_activities: BTreeSet<EventId>,
     /// Activities whose state must be replicated again.
-    pub retold_activities: BTreeSet<EventId>,
+    pub resent_activities: BTreeSet<EventId>,
     /// Whether a callback was delivered or abandoned, which must be replicated.
-    pub ended_callback: bool,
+    pub callback_finished: bool,
     /// A run that this one started in the same transaction.
     pub new_run: Option<RunId>,
     /// The base run, if a reset created this run in this draft.
     pub base: Option<Base>,
     /// Whether the run's visibility record changed.
-    pub visibility: bool,
+    pub visibility_changed: bool,
     /// Whether the draft applies replicated changes to the run. No decisions are made locally then, so closing the
     /// draft neither flushes buffered events nor schedules a workflow task.
     pub passive: bool,
     /// Whether to reconcile the tasks of everything that is pending, not only of what changed. Set on the first change
     /// after a promotion, after a rebuild, and when the run becomes or stops being a zombie. Missing tasks are added;
     /// existing ones stay.
-    pub regenerate: bool,
+    pub regenerate_tasks: bool,
     /// Whether matching dispatched a task to the wrong workers, so that the run's tasks must be offered again.
-    pub is_misdirected: bool,
+    pub needs_redispatch: bool,
     /// Whether the run won over an older run that another cluster has open and must terminate.
     pub is_winner: bool,
 }
@@ -195,7 +195,7 @@ pub struct TaskIds {
 impl TaskIds {
     /// The sequence for a range id. All ids of a later range are higher than those of an earlier one.
     #[must_use]
-    pub fn of_range(range: crate::ids::RangeId) -> Self {
+    pub fn for_range(range: crate::ids::RangeId) -> Self {
         Self { next: range.0 << RANGE_BITS, end: (range.0 + 1) << RANGE_BITS }
     }
 
@@ -217,13 +217,13 @@ impl TaskIds {
 
     /// How many ids are left in the range.
     #[must_use]
-    pub fn left(&self) -> i64 {
+    pub fn remaining(&self) -> i64 {
         self.end - self.next
     }
 
     /// Whether less than a sixteenth of the range remains.
-    pub(in crate::workflow) fn are_few(&self) -> bool {
-        self.left() < 1 << (RANGE_BITS - 4)
+    pub(in crate::workflow) fn is_running_low(&self) -> bool {
+        self.remaining() < 1 << (RANGE_BITS - 4)
     }
 }
 
@@ -246,7 +246,7 @@ pub struct Transition<'d> {
     /// The clusters.
     pub topology: &'d Topology,
     /// The features that the other clusters have announced.
-    pub announced: &'d Announced,
+    pub peer_features: &'d AnnouncedFeatures,
     /// The run's limits.
     pub limits: &'d RunLimits,
     /// The Nexus endpoints that the run may call.
@@ -263,29 +263,31 @@ impl Transition<'_> {
     /// A cluster of the namespace that does not support a feature, or has not announced support yet. While there is
     /// one, the feature's events must not be written.
     #[must_use]
-    pub fn lacks(&self, feature: Feature) -> Option<&ClusterName> {
-        lacks(self.namespace, self.topology, self.announced, feature)
+    pub fn cluster_lacking(&self, feature: Feature) -> Option<&ClusterName> {
+        cluster_lacking(self.namespace, self.topology, self.peer_features, feature)
     }
 }
 
-fn lacks<'n>(
+fn cluster_lacking<'n>(
     namespace: &'n Namespace,
     topology: &Topology,
-    announced: &Announced,
+    peer_features: &AnnouncedFeatures,
     feature: Feature,
 ) -> Option<&'n ClusterName> {
     let mut others = namespace.members().filter(|name| *name != topology.current());
-    others.find(|name| topology.id_of(name).is_none_or(|id| !announced.knows(id, feature)))
+    others.find(|name| topology.id_of(name).is_none_or(|id| !peer_features.supports(id, feature)))
 }
 
 impl Draft<'_> {
-    /// Require that every cluster of the namespace supports a feature ([`Transition::lacks`]).
+    /// Require that every cluster of the namespace supports a feature ([`Transition::cluster_lacking`]).
     ///
     /// # Errors
     ///
     /// [`Failure::FailedPrecondition`], naming a cluster that does not.
-    pub fn require_known(&self, feature: Feature) -> Result<(), Failure> {
-        let Some(cluster) = lacks(self.namespace, self.topology, self.announced, feature) else { return Ok(()) };
+    pub fn require_feature(&self, feature: Feature) -> Result<(), Failure> {
+        let Some(cluster) = cluster_lacking(self.namespace, self.topology, self.peer_features, feature) else {
+            return Ok(());
+        };
         let text = format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it");
         Err(Failure::FailedPrecondition(text))
     }
@@ -334,7 +336,7 @@ impl Draft<'_> {
             namespace: self.namespace,
             namespaces: self.namespaces,
             topology: self.topology,
-            announced: self.announced,
+            peer_features: self.peer_features,
             limits: self.limits,
             endpoints: self.endpoints,
             routing: self.routing,
@@ -346,7 +348,7 @@ impl Draft<'_> {
     /// The given run, or else the current run, unless it was deleted.
     #[must_use]
     pub fn resolve(&self, run: Option<RunId>) -> Option<RunId> {
-        let is_here = |run: &RunId| self.runs.get(run).is_some_and(|run| !run.state.local.is_deleted);
-        run.or(*self.current).filter(is_here)
+        let exists = |run: &RunId| self.runs.get(run).is_some_and(|run| !run.state.local.is_deleted);
+        run.or(*self.current).filter(exists)
     }
 }

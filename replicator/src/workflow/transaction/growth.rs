@@ -8,25 +8,25 @@ use crate::{
 
 impl RunLimits {
     /// The operator warnings for a run whose history has just crossed a warning threshold.
-    pub(in crate::workflow) fn warnings(&self, run: &Run, before: Grown) -> impl Iterator<Item = Report> {
-        let now = Grown::stored(run);
+    pub(in crate::workflow) fn warnings(&self, run: &Run, before: HistoryStats) -> impl Iterator<Item = Report> {
+        let now = HistoryStats::stored(run);
         let measures = [
             (Measure::Size, self.history_size.warning, before.size, now.size),
             (Measure::Count, self.history_count.warning, before.count, now.count),
         ];
-        let passed = measures.into_iter().filter(|(_, warning, before, now)| before <= warning && warning < now);
-        passed.map(|(measure, _, _, now)| Report::Grown { run: run.state.run.clone(), measure, now })
+        let crossed = measures.into_iter().filter(|(_, warning, before, now)| before <= warning && warning < now);
+        crossed.map(|(measure, _, _, now)| Report::HistoryLimitWarning { run: run.state.run.clone(), measure, now })
     }
 }
 
 /// The size and event count of a run's history.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::workflow) struct Grown {
+pub(in crate::workflow) struct HistoryStats {
     size: i64,
     count: i64,
 }
 
-impl Grown {
+impl HistoryStats {
     /// The stored size, excluding the current draft.
     pub(in crate::workflow) fn stored(run: &Run) -> Self {
         let (state, changes) = (&run.state, &run.changes);

@@ -26,11 +26,11 @@ pub struct RunLimits {
     /// Maximum number of callbacks per run.
     pub callbacks: usize,
     /// Maximum size of the payloads in one command, in bytes. A run whose worker sends more is terminated.
-    pub blob: usize,
+    pub blob_size: usize,
     /// Maximum size of a memo in bytes, enforced in the same way.
-    pub memo: usize,
+    pub memo_size: usize,
     /// Whether a workflow may start, signal and cancel workflows of other namespaces.
-    pub other_namespaces: bool,
+    pub cross_namespace_commands: bool,
     /// Whether activities may be dispatched eagerly, in response to the workflow task completion that schedules them.
     pub eager_activities: bool,
     /// Maximum number of signals per run; 0 means unlimited.
@@ -71,18 +71,18 @@ impl Default for RetryDefaults {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct HistoryLimit {
     /// A run above this limit is terminated instead of making its next change.
-    pub most: i64,
+    pub max: i64,
     /// Operators are warned about a run above this threshold.
     pub warning: i64,
     /// Continue-as-new is suggested to workers once a run reaches this threshold.
-    pub suggestion: i64,
+    pub suggest_continue_as_new: i64,
 }
 
 /// Limits by namespace name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Limits {
     /// The default limits.
-    pub usual: RunLimits,
+    pub defaults: RunLimits,
     /// Per-namespace overrides.
     pub by_namespace: BTreeMap<String, RunLimits>,
 }
@@ -90,8 +90,8 @@ pub struct Limits {
 impl Limits {
     /// The limits of a namespace.
     #[must_use]
-    pub fn of(&self, namespace: &str) -> &RunLimits {
-        self.by_namespace.get(namespace).unwrap_or(&self.usual)
+    pub fn for_namespace(&self, namespace: &str) -> &RunLimits {
+        self.by_namespace.get(namespace).unwrap_or(&self.defaults)
     }
 }
 
@@ -99,17 +99,17 @@ impl Default for RunLimits {
     /// Temporal's defaults.
     fn default() -> Self {
         Self {
-            history_size: HistoryLimit { most: 50 << 20, warning: 10 << 20, suggestion: 4 << 20 },
-            history_count: HistoryLimit { most: 50 << 10, warning: 10 << 10, suggestion: 4 << 10 },
+            history_size: HistoryLimit { max: 50 << 20, warning: 10 << 20, suggest_continue_as_new: 4 << 20 },
+            history_count: HistoryLimit { max: 50 << 10, warning: 10 << 10, suggest_continue_as_new: 4 << 10 },
             pending_activities: 2000,
             pending_children: 2000,
             pending_signals: 2000,
             pending_cancels: 2000,
             pending_operations: 30,
             callbacks: 2000,
-            blob: 2 << 20,
-            memo: 2 << 20,
-            other_namespaces: false,
+            blob_size: 2 << 20,
+            memo_size: 2 << 20,
+            cross_namespace_commands: false,
             eager_activities: true,
             signals: 10_000,
             updates: 2000,
@@ -128,12 +128,23 @@ mod tests {
     /// The values listed in `docs/configuration.md`. The simulator's checkers read their limits from here, so they
     /// cannot detect a wrong default.
     #[test]
-    fn the_usual_limits_are_temporals() {
-        let usual = RunLimits::default();
-        assert_eq!(usual.history_count, HistoryLimit { most: 51_200, warning: 10_240, suggestion: 4_096 });
-        assert_eq!(usual.history_size, HistoryLimit { most: 52_428_800, warning: 10_485_760, suggestion: 4_194_304 });
-        let pending = [usual.pending_activities, usual.pending_children, usual.pending_signals, usual.pending_cancels];
-        assert_eq!((pending, usual.pending_operations, usual.callbacks), ([2_000; 4], 30, 2_000));
-        assert_eq!([usual.blob, usual.memo], [2_097_152; 2]);
+    fn the_default_limits_match_temporals() {
+        let defaults = RunLimits::default();
+        assert_eq!(
+            defaults.history_count,
+            HistoryLimit { max: 51_200, warning: 10_240, suggest_continue_as_new: 4_096 }
+        );
+        assert_eq!(
+            defaults.history_size,
+            HistoryLimit { max: 52_428_800, warning: 10_485_760, suggest_continue_as_new: 4_194_304 }
+        );
+        let pending = [
+            defaults.pending_activities,
+            defaults.pending_children,
+            defaults.pending_signals,
+            defaults.pending_cancels,
+        ];
+        assert_eq!((pending, defaults.pending_operations, defaults.callbacks), ([2_000; 4], 30, 2_000));
+        assert_eq!([defaults.blob_size, defaults.memo_size], [2_097_152; 2]);
     }
 }

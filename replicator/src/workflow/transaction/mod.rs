@@ -4,5 +4,5 @@ pub mod close;
 pub mod draft;
 mod growth;
 pub mod limits;
+mod size;
 pub mod transition;
-mod weight;

@@ -12,13 +12,13 @@ use super::draft::{Changes, Transition};
 use crate::{
     history::{
         HistoryBatch,
-        event::{self, Attributes, EventType, HistoryEvent, OperationNews, TieNews},
+        event::{self, Attributes, EventType, ExternalEvent, HistoryEvent, OperationEvent},
     },
     ids::{EventId, TaskId},
     time::{Timestamp, proto_duration},
     workflow::{
-        ExecutionKind, MutableState, activities::activity::Activity, state::event_context::At, tasks::timer::Timer,
-        workflow_tasks::speculative,
+        ExecutionKind, MutableState, activities::activity::Activity, state::event_context::EventContext,
+        tasks::timer::Timer, workflow_tasks::speculative,
     },
 };
 
@@ -51,14 +51,14 @@ impl Transition<'_> {
     /// Record an event that originates outside the workflow, or buffer it while a workflow task is started. Either way,
     /// the workflow gets a task for it. For an event that closes an activity, leave `started_event_id` 0; it is filled
     /// in once the deferred started event has its id.
-    pub fn receive(&mut self, attributes: Attributes, meta: EventMeta) {
-        self.receive_event(self.now, attributes, meta);
+    pub fn record_or_buffer(&mut self, attributes: Attributes, meta: EventMeta) {
+        self.record_or_buffer_event(self.now, attributes, meta);
     }
 
-    /// Like [`Transition::receive`], but with an earlier timestamp, for the deferred started event of an activity. That
+    /// Like [`Transition::record_or_buffer`], but with an earlier timestamp, for the deferred started event of an activity. That
     /// event alone does not schedule a workflow task.
-    pub fn receive_at(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) {
-        self.receive_event(time, attributes, meta);
+    pub fn record_or_buffer_at(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) {
+        self.record_or_buffer_event(time, attributes, meta);
     }
 
     fn record_event(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) -> EventId {
@@ -69,20 +69,25 @@ impl Transition<'_> {
         }
         let id = state.next_event_id();
         let batch = changes.events.first().map_or(id, event::id);
-        let event = born(At { event: id, batch, time, version: self.version }, self.task_ids.next(), attributes, meta);
+        let event = new_event(
+            EventContext { event: id, batch, time, version: self.version },
+            self.task_ids.next(),
+            attributes,
+            meta,
+        );
         if let Err(error) = state.apply(&event, batch) {
             panic!("a locally written event does not apply: {error}: {event:?}");
         }
-        changes.note(&event);
+        changes.track_event(&event);
         changes.changed = true;
         changes.events.push(event);
         id
     }
 
-    fn receive_event(&mut self, time: Timestamp, mut attributes: Attributes, meta: EventMeta) {
+    fn record_or_buffer_event(&mut self, time: Timestamp, mut attributes: Attributes, meta: EventMeta) {
         if self.is_buffering() && event::is_bufferable(&attributes) {
             speculative::record(self, "");
-            self.keep(time, attributes, meta);
+            self.buffer_event(time, attributes, meta);
             return;
         }
         if let Some(scheduled) = event::closes_activity(&attributes) {
@@ -94,24 +99,25 @@ impl Transition<'_> {
             }
         }
         // The child's started event may have arrived together with its close.
-        if let Some((initiated, TieNews::ChildClosed)) = event::of_tie(&attributes)
-            && let Some((started, _)) = self.run.state.ties.child(initiated).and_then(|child| child.started)
+        if let Some((initiated, ExternalEvent::ChildClosed)) = event::external_event(&attributes)
+            && let Some((started, _)) =
+                self.run.state.pending_externals.child(initiated).and_then(|child| child.started)
         {
             event::set_child_started(&mut attributes, started);
         }
-        self.run.changes.wants_workflow_task |= tells_workflow(&attributes);
+        self.run.changes.needs_workflow_task |= triggers_workflow_task(&attributes);
         self.record_event(time, attributes, meta);
     }
 
     /// Buffer an event caused by a command until all commands of the workflow task completion have been processed.
-    pub fn receive_after_commands(&mut self, attributes: Attributes) {
-        self.keep(self.now, attributes, EventMeta::default());
+    pub fn buffer_after_commands(&mut self, attributes: Attributes) {
+        self.buffer_event(self.now, attributes, EventMeta::default());
     }
 
-    fn keep(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) {
-        self.set_over(&attributes, true);
-        let at = At { event: EventId::NONE, batch: EventId::NONE, time, version: self.version };
-        self.run.state.local.buffered.push(born(at, TaskId(0), attributes, meta));
+    fn buffer_event(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) {
+        self.set_end_buffered(&attributes, true);
+        let at = EventContext { event: EventId::NONE, batch: EventId::NONE, time, version: self.version };
+        self.run.state.local.buffered.push(new_event(at, TaskId(0), attributes, meta));
         self.run.changes.changed = true;
     }
 
@@ -135,17 +141,17 @@ impl Transition<'_> {
             return false;
         }
         let (mut started, mut children) = (BTreeMap::new(), BTreeMap::new());
-        for mut event in in_order_of_flush(core::mem::take(&mut self.run.state.local.buffered)) {
+        for mut event in in_flush_order(core::mem::take(&mut self.run.state.local.buffered)) {
             let attributes = event.attributes.as_mut().expect("a buffered event has attributes");
             // The caller sent the same update to both clusters, and the worker has already accepted the copy sent here.
-            if event::brings_update(attributes).is_some_and(|id| self.update_known(id)) {
+            if event::delivered_update_id(attributes).is_some_and(|id| self.has_update(id)) {
                 continue;
             }
             if let Some(scheduled) = event::closes_activity(attributes) {
                 event::set_activity_started(attributes, started.remove(&scheduled).unwrap_or(EventId::NONE));
             }
-            let of_tie = event::of_tie(attributes);
-            if let Some(child) = of_tie.and_then(|(initiated, _)| children.get(&initiated)) {
+            let external_event = event::external_event(attributes);
+            if let Some(child) = external_event.and_then(|(initiated, _)| children.get(&initiated)) {
                 event::set_child_started(attributes, *child);
             }
             let starts = event::starts_activity(attributes);
@@ -156,12 +162,12 @@ impl Transition<'_> {
             if let Some(scheduled) = starts {
                 started.insert(scheduled, id);
             }
-            if let Some((initiated, TieNews::ChildStarted)) = of_tie {
+            if let Some((initiated, ExternalEvent::ChildStarted)) = external_event {
                 children.insert(initiated, id);
             }
         }
         self.run.state.workflow_task.forget_transient();
-        self.run.changes.wants_workflow_task = true;
+        self.run.changes.needs_workflow_task = true;
         true
     }
 
@@ -169,13 +175,13 @@ impl Transition<'_> {
     /// elapsed.
     pub fn schedule_workflow_task(&mut self) {
         if !self.run.state.execution.backoff_pending {
-            self.schedule_workflow_task_now();
+            self.schedule_workflow_task_ignoring_backoff();
         }
     }
 
     /// Schedule a workflow task, unless one is pending or the run is closed. Ignores the first workflow task backoff:
     /// it has elapsed, or a cancel request or a signal-with-start ends it early.
-    pub fn schedule_workflow_task_now(&mut self) {
+    pub fn schedule_workflow_task_ignoring_backoff(&mut self) {
         let state = &self.run.state;
         if !state.is_open() || state.is_paused() || state.workflow_task.pending.is_some() {
             return;
@@ -185,7 +191,7 @@ impl Transition<'_> {
             ExecutionKind::StandaloneActivity | ExecutionKind::StandaloneOperation => return,
             // A schedule makes its decisions when the draft is closed.
             ExecutionKind::Schedule => {
-                self.run.changes.wants_workflow_task = true;
+                self.run.changes.needs_workflow_task = true;
                 return;
             }
         }
@@ -230,7 +236,7 @@ impl Transition<'_> {
     /// Whether a signal with this request id was already received, even if its event is only buffered. An empty id
     /// never matches.
     #[must_use]
-    pub fn signal_request_known(&self, request_id: &str) -> bool {
+    pub fn has_signal_request(&self, request_id: &str) -> bool {
         let state = &self.run.state;
         let buffered = |event: &HistoryEvent| match &event.attributes {
             Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => signal.request_id == request_id,
@@ -242,10 +248,11 @@ impl Transition<'_> {
 
     /// Whether an event records an update with this id, even if the event is only buffered.
     #[must_use]
-    pub fn update_known(&self, id: &str) -> bool {
+    pub fn has_update(&self, id: &str) -> bool {
         let state = &self.run.state;
-        let brings = |event: &HistoryEvent| event.attributes.as_ref().and_then(event::brings_update) == Some(id);
-        state.updates.table.get(&id.to_string()).is_some() || state.local.buffered.iter().any(brings)
+        let delivers_update =
+            |event: &HistoryEvent| event.attributes.as_ref().and_then(event::delivered_update_id) == Some(id);
+        state.updates.table.get(&id.to_string()).is_some() || state.local.buffered.iter().any(delivers_update)
     }
 
     /// Whether cancellation of the run was requested, even if the event is only buffered.
@@ -268,7 +275,7 @@ impl Transition<'_> {
         };
         let Some(index) = state.local.buffered.iter().position(is_firing) else { return false };
         if let Some(firing) = state.local.buffered.remove(index).attributes {
-            state.set_over(&firing, false);
+            state.set_end_buffered(&firing, false);
         }
         self.run.changes.changed = true;
         true
@@ -280,8 +287,8 @@ impl Transition<'_> {
         self.run.state.buffer_is_full()
     }
 
-    fn set_over(&mut self, attributes: &Attributes, is_over: bool) {
-        self.run.state.set_over(attributes, is_over);
+    fn set_end_buffered(&mut self, attributes: &Attributes, is_buffered: bool) {
+        self.run.state.set_end_buffered(attributes, is_buffered);
     }
 }
 
@@ -290,19 +297,20 @@ impl MutableState {
     #[must_use]
     pub fn buffer_is_full(&self) -> bool {
         let buffered = &self.local.buffered;
-        buffered.len() > MAX_BUFFERED || buffered.iter().map(Message::encoded_len).sum::<usize>() > MAX_BUFFERED_BYTES
+        buffered.len() > MAX_BUFFERED_EVENTS
+            || buffered.iter().map(Message::encoded_len).sum::<usize>() > MAX_BUFFERED_BYTES
     }
 
     /// Drop the buffered events: another cluster has written them.
-    pub fn forget_buffered(&mut self) {
+    pub fn discard_buffered(&mut self) {
         for attributes in core::mem::take(&mut self.local.buffered).into_iter().filter_map(|event| event.attributes) {
-            self.set_over(&attributes, false);
+            self.set_end_buffered(&attributes, false);
         }
     }
 
     /// Mark or unmark the item, such as an activity or a timer, that a buffered event ends.
-    pub(in crate::workflow) fn set_over(&mut self, attributes: &Attributes, is_over: bool) {
-        self.kinds_mut().for_each(|kind| kind.set_over(attributes, is_over));
+    pub(in crate::workflow) fn set_end_buffered(&mut self, attributes: &Attributes, is_buffered: bool) {
+        self.collections_mut().for_each(|kind| kind.set_end_buffered(attributes, is_buffered));
     }
 }
 
@@ -310,14 +318,14 @@ impl Changes {
     /// Close the open batch, if it has events.
     pub fn finish_batch(&mut self) {
         if !self.events.is_empty() {
-            self.batches.push(HistoryBatch::born(core::mem::take(&mut self.events)));
+            self.batches.push(HistoryBatch::from_events(core::mem::take(&mut self.events)));
         }
     }
 
     /// Update the change flags for an event's effects outside the mutable state.
-    pub(in crate::workflow) fn note(&mut self, event: &HistoryEvent) {
+    pub(in crate::workflow) fn track_event(&mut self, event: &HistoryEvent) {
         let Some(attributes) = &event.attributes else { return };
-        self.visibility |= event::closes_run(attributes)
+        self.visibility_changed |= event::closes_run(attributes)
             || matches!(
                 attributes,
                 Attributes::UpsertWorkflowSearchAttributesEventAttributes(_)
@@ -325,17 +333,17 @@ impl Changes {
             );
         match attributes {
             Attributes::WorkflowTaskFailedEventAttributes(_) | Attributes::WorkflowTaskTimedOutEventAttributes(_) => {
-                self.wants_workflow_task = true;
+                self.needs_workflow_task = true;
             }
             // The workflow task covers all earlier events.
             Attributes::WorkflowTaskScheduledEventAttributes(_) | Attributes::WorkflowTaskStartedEventAttributes(_) => {
-                self.wants_workflow_task = false;
+                self.needs_workflow_task = false;
             }
             // Activities waiting for a worker must be withdrawn from matching, or offered to it again.
             Attributes::WorkflowExecutionPausedEventAttributes(_)
             | Attributes::WorkflowExecutionUnpausedEventAttributes(_) => {
-                self.regenerate = true;
-                self.visibility = true;
+                self.regenerate_tasks = true;
+                self.visibility_changed = true;
             }
             _ => {}
         }
@@ -343,7 +351,12 @@ impl Changes {
 }
 
 /// Build an event that this cluster writes.
-pub(in crate::workflow) fn born(at: At, task_id: TaskId, attributes: Attributes, meta: EventMeta) -> HistoryEvent {
+pub(in crate::workflow) fn new_event(
+    at: EventContext,
+    task_id: TaskId,
+    attributes: Attributes,
+    meta: EventMeta,
+) -> HistoryEvent {
     let kind = event::event_type(&attributes).expect("only supported event types are written");
     HistoryEvent {
         event_id: at.event.0,
@@ -367,20 +380,21 @@ pub(in crate::workflow) fn born(at: At, task_id: TaskId, attributes: Attributes,
 }
 
 /// Close events are flushed last, so that a worker sees causes before their effects.
-fn in_order_of_flush(buffered: Vec<HistoryEvent>) -> impl Iterator<Item = HistoryEvent> {
+fn in_flush_order(buffered: Vec<HistoryEvent>) -> impl Iterator<Item = HistoryEvent> {
     let is_last = |event: &HistoryEvent| {
         let attributes = event.attributes.as_ref();
-        let closes_child = |attributes| matches!(event::of_tie(attributes), Some((_, TieNews::ChildClosed)));
+        let closes_child =
+            |attributes| matches!(event::external_event(attributes), Some((_, ExternalEvent::ChildClosed)));
         attributes.and_then(event::closes_activity).is_some()
             || attributes.is_some_and(closes_child)
-            || matches!(attributes.and_then(event::of_operation), Some((_, OperationNews::Closed(_))))
+            || matches!(attributes.and_then(event::operation_event), Some((_, OperationEvent::Closed(_))))
     };
     let (last, first): (Vec<_>, Vec<_>) = buffered.into_iter().partition(is_last);
     first.into_iter().chain(last)
 }
 
 /// Whether the event requires a workflow task immediately.
-fn tells_workflow(attributes: &Attributes) -> bool {
+fn triggers_workflow_task(attributes: &Attributes) -> bool {
     match attributes {
         Attributes::ActivityTaskStartedEventAttributes(_)
         | Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(_)
@@ -401,6 +415,6 @@ fn ends_batch(event: &HistoryEvent) -> bool {
 }
 
 /// Maximum number of buffered events.
-const MAX_BUFFERED: usize = 100;
+const MAX_BUFFERED_EVENTS: usize = 100;
 /// Maximum total size of the buffered events, in bytes.
 const MAX_BUFFERED_BYTES: usize = 2 << 20;

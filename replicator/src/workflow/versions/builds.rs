@@ -20,7 +20,7 @@ use proto::{
 use crate::{
     ids::EventId,
     time::Timestamp,
-    workflow::{MutableState, state::event_context::At},
+    workflow::{MutableState, state::event_context::EventContext},
 };
 
 /// The first workflow task that a build completed.
@@ -35,25 +35,35 @@ pub struct Build {
     /// The worker's build id; may be empty.
     pub id: String,
     /// Whether the run had no pending externals at that point.
-    pub is_alone: bool,
+    pub is_resettable: bool,
 }
 
 impl MutableState {
     /// Record the build of a worker that completed a workflow task, if it is new.
-    pub(in crate::workflow) fn note_build(&mut self, at: At, completed: &WorkflowTaskCompletedEventAttributes) {
+    pub(in crate::workflow) fn record_build(
+        &mut self,
+        at: EventContext,
+        completed: &WorkflowTaskCompletedEventAttributes,
+    ) {
         let versioned = completed.deployment_version.as_ref().filter(|_| completed.versioning_behavior != 0);
         let stamped = completed.worker_version.as_ref().map_or("", |version| &version.build_id);
         let id = versioned.map_or(stamped, |version| &version.build_id);
         let checksum = &completed.binary_checksum;
-        let knows = |build: &Build| build.id == id && build.checksum == *checksum;
-        let knew = |point: &ResetPointInfo| point.build_id == id && point.binary_checksum == *checksum;
-        if self.execution.builds.iter().any(knows) || self.earlier_points().iter().any(knew) {
+        let matches_build = |build: &Build| build.id == id && build.checksum == *checksum;
+        let matches_point = |point: &ResetPointInfo| point.build_id == id && point.binary_checksum == *checksum;
+        if self.execution.builds.iter().any(matches_build) || self.earlier_points().iter().any(matches_point) {
             return;
         }
-        let is_alone = self.ties.table.is_empty();
+        let is_resettable = self.pending_externals.table.is_empty();
         let builds = &mut self.execution.builds;
-        builds.push(Build { event: at.event, time: at.time, checksum: checksum.clone(), id: id.to_string(), is_alone });
-        if builds.len() > MOST_BUILDS {
+        builds.push(Build {
+            event: at.event,
+            time: at.time,
+            checksum: checksum.clone(),
+            id: id.to_string(),
+            is_resettable,
+        });
+        if builds.len() > MAX_BUILDS {
             builds.remove(0);
         }
     }
@@ -68,15 +78,15 @@ impl MutableState {
             first_workflow_task_completed_id: build.event.0,
             create_time: Some(build.time.into()),
             expire_time: None,
-            resettable: build.is_alone,
+            resettable: build.is_resettable,
         });
         let all: Vec<_> = self.earlier_points().iter().cloned().chain(own).collect();
-        let dropped = all.len().saturating_sub(MOST_BUILDS);
+        let dropped = all.len().saturating_sub(MAX_BUILDS);
         all.into_iter().skip(dropped).collect()
     }
 
     /// The reset points for the next run. This run's points expire at `expire`, when it is removed.
-    pub(in crate::workflow) fn points_to_pass_on(&self, expire: Timestamp) -> Option<ResetPoints> {
+    pub(in crate::workflow) fn points_for_next_run(&self, expire: Timestamp) -> Option<ResetPoints> {
         let mut points = self.reset_points();
         for point in points.iter_mut().filter(|point| point.expire_time.is_none()) {
             point.expire_time = Some(expire.into());
@@ -88,12 +98,12 @@ impl MutableState {
     /// any new build counts, because it may have evicted an older one.
     pub(in crate::workflow) fn has_new_build_since(&self, event: EventId) -> bool {
         let mut new = self.execution.builds.iter().rev().take_while(|build| event <= build.event);
-        let is_full = self.execution.builds.len() == MOST_BUILDS;
+        let is_full = self.execution.builds.len() == MAX_BUILDS;
         new.any(|build| is_full || !(build.id.is_empty() && build.checksum.is_empty()))
     }
 
     /// Search attributes for visibility: the run's build ids, and the checksums of older workers.
-    pub(in crate::workflow) fn build_marks(&self) -> [(&'static str, Vec<String>); 2] {
+    pub(in crate::workflow) fn build_search_attributes(&self) -> [(&'static str, Vec<String>); 2] {
         let builds = &self.execution.builds;
         let ids = builds.iter().filter(|build| !build.id.is_empty()).map(|build| format!("unversioned:{}", build.id));
         // A run that follows another may have been processed only by builds that were already known.
@@ -110,9 +120,9 @@ impl MutableState {
 }
 
 /// The values in order, without duplicates. Builds may share an id or a checksum.
-pub(in crate::workflow) fn distinct(marks: impl Iterator<Item = String>) -> Vec<String> {
+pub(in crate::workflow) fn distinct(values: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
-    marks.filter(|mark| seen.insert(mark.clone())).collect()
+    values.filter(|value| seen.insert(value.clone())).collect()
 }
 
 impl Build {
@@ -122,7 +132,7 @@ impl Build {
             time: self.time.0,
             checksum: self.checksum.clone(),
             id: self.id.clone(),
-            is_alone: self.is_alone,
+            is_alone: self.is_resettable,
         }
     }
 
@@ -132,10 +142,10 @@ impl Build {
             time: Timestamp(build.time),
             checksum: build.checksum,
             id: build.id,
-            is_alone: build.is_alone,
+            is_resettable: build.is_alone,
         }
     }
 }
 
 /// Maximum number of builds that are tracked.
-const MOST_BUILDS: usize = 20;
+const MAX_BUILDS: usize = 20;

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Convert an override to the newest form of the API. A pinned override without a version pins to the `present` one.
-pub(in crate::workflow) fn normal(
+pub(in crate::workflow) fn normalize(
     given: &VersioningOverride,
     present: Option<Version>,
 ) -> Result<VersioningOverride, String> {
@@ -42,10 +42,10 @@ pub(in crate::workflow) fn normal(
     };
     let needs_version = !matches!(kind, Override::AutoUpgrade(_));
     let normal = VersioningOverride { r#override: Some(kind), ..VersioningOverride::default() };
-    let is_proper = |version: Version| {
+    let is_valid = |version: Version| {
         !version.build().is_empty() && !version.deployment().is_empty() && !version.deployment().contains([':', '.'])
     };
-    if needs_version && !version(&normal).is_some_and(is_proper) {
+    if needs_version && !version(&normal).is_some_and(is_valid) {
         return Err("versioning_override needs the name of a deployment and a build id".into());
     }
     Ok(normal)
@@ -70,7 +70,7 @@ pub(in crate::workflow) fn behavior(given: &VersioningOverride) -> Behavior {
 }
 
 /// The override with the deprecated fields filled in as well.
-pub(in crate::workflow) fn shown(given: &VersioningOverride) -> VersioningOverride {
+pub(in crate::workflow) fn with_deprecated_fields(given: &VersioningOverride) -> VersioningOverride {
     let pinned = version(given).filter(|_| behavior(given) == Behavior::Pinned);
     let pinned_version = pinned.map(|version| version.dotted()).unwrap_or_default();
     VersioningOverride { behavior: behavior(given).into(), pinned_version, ..given.clone() }
@@ -98,8 +98,8 @@ impl Draft<'_> {
         queue: &str,
     ) -> Result<(), Failure> {
         let Some(given) = given else { return Ok(()) };
-        let given = normal(given, None).map_err(Failure::InvalidArgument)?;
+        let given = normalize(given, None).map_err(Failure::InvalidArgument)?;
         check_polled(&given, self.routing, queue).map_err(Failure::FailedPrecondition)?;
-        self.require_known(Feature::WorkerVersions)
+        self.require_feature(Feature::WorkerVersions)
     }
 }

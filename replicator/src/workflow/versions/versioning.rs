@@ -31,7 +31,7 @@ use crate::{
     defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
-    routing::{Affinity, Directions, Routing, Version},
+    routing::{Affinity, DispatchDirective, Routing, Version},
     search::value::{keyword, keywords},
     workflow::{
         MutableState,
@@ -69,7 +69,7 @@ pub(in crate::workflow) fn affinity(versioning: Option<&Versioning>) -> Affinity
     let pinned = match &versioning.overridden {
         Some(overridden) if !planted(Defect::OverrideIsIgnored) => overrides::version(overridden),
         _ if !versioning.build_id.is_empty() && !planted(Defect::BuildIsForgotten) => {
-            return Affinity::Build(Version::of_build(&versioning.build_id));
+            return Affinity::Build(Version::from_build_id(&versioning.build_id));
         }
         _ if versioning.prefers_ramp => return Affinity::Ramp,
         _ => versioning.version.as_ref().filter(|_| versioning.behavior() == Behavior::Pinned).map(Version::from),
@@ -79,24 +79,30 @@ pub(in crate::workflow) fn affinity(versioning: Option<&Versioning>) -> Affinity
 
 /// A child or successor run inherits the version of the run on `queue` that starts it, if that version polls its task
 /// queue.
-pub(in crate::workflow) fn inherit(heir: &mut Started, from: &Versioning, queue: &str, routing: &Routing, wish: Next) {
-    heir.inherited_build_id.clone_from(&from.build_id);
-    let own = heir.task_queue.as_ref().map_or("", |queue| &queue.name);
+pub(in crate::workflow) fn inherit(
+    new_run: &mut Started,
+    from: &Versioning,
+    queue: &str,
+    routing: &Routing,
+    initial_behavior: Next,
+) {
+    new_run.inherited_build_id.clone_from(&from.build_id);
+    let own = new_run.task_queue.as_ref().map_or("", |queue| &queue.name);
     let polls = |version: &Version| own == queue || routing.polls(version, Workflow, own);
     let (behavior, version) = effective(from);
     let Some(version) = version.filter(polls).filter(|_| !planted(Defect::PinIsNotInherited)) else { return };
-    if heir.versioning_override.is_none() {
-        heir.versioning_override =
+    if new_run.versioning_override.is_none() {
+        new_run.versioning_override =
             from.overridden.clone().filter(|given| overrides::behavior(given) == Behavior::Pinned);
     }
-    if behavior == Behavior::Pinned && wish == Next::Unspecified {
-        heir.inherited_pinned_version = Some(version.to_wire());
+    if behavior == Behavior::Pinned && initial_behavior == Next::Unspecified {
+        new_run.inherited_pinned_version = Some(version.to_wire());
     } else {
         let config = routing.deployment(version.deployment()).and_then(|deployment| deployment.routing.as_ref());
-        heir.inherited_auto_upgrade_info = Some(InheritedAutoUpgradeInfo {
+        new_run.inherited_auto_upgrade_info = Some(InheritedAutoUpgradeInfo {
             source_deployment_version: Some(version.to_wire()),
             source_deployment_revision_number: config.map_or(0, |config| config.revision_number),
-            continue_as_new_initial_versioning_behavior: wish.into(),
+            continue_as_new_initial_versioning_behavior: initial_behavior.into(),
         });
     }
 }
@@ -117,9 +123,9 @@ fn change_of(updated: &OptionsUpdated) -> Option<Option<&VersioningOverride>> {
 
 impl Execution {
     /// Record the version and versioning behavior that a worker reports when it completes a workflow task.
-    pub(in crate::workflow) fn note_version(&mut self, event: EventId, completed: &Completed) {
+    pub(in crate::workflow) fn record_version(&mut self, event: EventId, completed: &Completed) {
         let is_versioned = completed.versioning_behavior() != Behavior::Unspecified;
-        let build = Version::of_stamp(completed.worker_version.as_ref()).filter(|_| !is_versioned);
+        let build = Version::from_stamp(completed.worker_version.as_ref()).filter(|_| !is_versioned);
         if !is_versioned && build.is_none() && self.versioning.is_none() {
             return;
         }
@@ -137,14 +143,14 @@ impl Execution {
         let name = version.filter(|_| is_versioned).map(|version| version.to_string());
         if let Some(name) = name.filter(|name| !versioning.used.contains(name)) {
             versioning.used.push(name);
-            versioning.used.drain(..versioning.used.len().saturating_sub(MOST_USED));
+            versioning.used.drain(..versioning.used.len().saturating_sub(MAX_USED_VERSIONS));
         }
         if *versioning != before {
             versioning.changed = event.0;
         }
     }
 
-    pub(in crate::workflow) fn note_override(&mut self, event: EventId, updated: &OptionsUpdated) {
+    pub(in crate::workflow) fn record_override(&mut self, event: EventId, updated: &OptionsUpdated) {
         if let Some(given) = change_of(updated).filter(|given| given.is_some() || self.versioning.is_some()) {
             let versioning = self.versioning.get_or_insert_default();
             (versioning.overridden, versioning.changed) = (given.cloned(), event.0);
@@ -169,24 +175,24 @@ impl Execution {
     }
 
     /// Add the versioning search attributes for visibility.
-    pub(in crate::workflow) fn mark_version(&self, fields: &mut Payloads) {
+    pub(in crate::workflow) fn add_version_search_attributes(&self, fields: &mut Payloads) {
         let Some(versioning) = &self.versioning else { return };
-        let mut mark = |name: &str, value| fields.insert(name.into(), value);
+        let mut set_field = |name: &str, value| fields.insert(name.into(), value);
         if !versioning.used.is_empty() {
-            mark("TemporalUsedWorkerDeploymentVersions", keywords(versioning.used.iter().map(String::as_str)));
+            set_field("TemporalUsedWorkerDeploymentVersions", keywords(versioning.used.iter().map(String::as_str)));
         }
         if !versioning.build_id.is_empty() {
             let used = self.builds.iter().map(|build| format!("versioned:{}", build.id));
-            let marks = super::builds::distinct([format!("assigned:{}", versioning.build_id)].into_iter().chain(used));
-            mark("BuildIds", keywords(marks.iter().map(String::as_str)));
+            let values = super::builds::distinct([format!("assigned:{}", versioning.build_id)].into_iter().chain(used));
+            set_field("BuildIds", keywords(values.iter().map(String::as_str)));
         }
         let (_, Some(version)) = effective(versioning) else { return };
         let is_pinned = matches!(affinity(Some(versioning)), Affinity::Pinned(_));
-        mark("TemporalWorkerDeployment", keyword(version.deployment()));
-        mark("TemporalWorkerDeploymentVersion", keyword(&version.to_string()));
-        mark("TemporalWorkflowVersioningBehavior", keyword(if is_pinned { "Pinned" } else { "AutoUpgrade" }));
+        set_field("TemporalWorkerDeployment", keyword(version.deployment()));
+        set_field("TemporalWorkerDeploymentVersion", keyword(&version.to_string()));
+        set_field("TemporalWorkflowVersioningBehavior", keyword(if is_pinned { "Pinned" } else { "AutoUpgrade" }));
         if is_pinned {
-            mark("BuildIds", keywords([format!("pinned:{version}").as_str()].into_iter()));
+            set_field("BuildIds", keywords([format!("pinned:{version}").as_str()].into_iter()));
         }
     }
 }
@@ -217,8 +223,8 @@ impl MutableState {
 
     /// The directive that determines how the run's tasks are dispatched.
     #[must_use]
-    pub fn directions(&self) -> Directions {
-        Directions { priority: self.execution.priority().cloned(), affinity: self.affinity() }
+    pub fn directive(&self) -> DispatchDirective {
+        DispatchDirective { priority: self.execution.priority().cloned(), affinity: self.affinity() }
     }
 
     /// The run's override, including one in a buffered event.
@@ -237,7 +243,7 @@ impl MutableState {
             behavior: versioning.behavior,
             version: versioning.version.as_ref().map(|version| Version::from(version).dotted()).unwrap_or_default(),
             deployment_version: versioning.version,
-            versioning_override: self.versioning_override().map(overrides::shown),
+            versioning_override: self.versioning_override().map(overrides::with_deprecated_fields),
             ..Default::default()
         };
         (info != WorkflowExecutionVersioningInfo::default()).then_some(info)
@@ -257,7 +263,7 @@ impl Transition<'_> {
     }
 
     /// Whether the run is bound to a version other than the worker's.
-    pub(in crate::workflow) fn shuns(&self, worker: Option<&Version>) -> bool {
+    pub(in crate::workflow) fn is_bound_to_other_version(&self, worker: Option<&Version>) -> bool {
         match self.run.state.affinity_of_task() {
             Affinity::Target | Affinity::Ramp => false,
             Affinity::Build(None) => worker.is_some_and(|worker| worker.deployment().is_empty()),
@@ -278,7 +284,7 @@ impl Transition<'_> {
     }
 
     /// Carry the versioning state over to the next run of a continue-as-new.
-    pub(in crate::workflow) fn pass_version_on(
+    pub(in crate::workflow) fn carry_over_versioning(
         &self,
         next: &mut Started,
         command: &ContinueAsNewWorkflowExecutionCommandAttributes,
@@ -302,4 +308,4 @@ impl Transition<'_> {
 }
 
 /// Maximum number of used versions that visibility shows for a run.
-const MOST_USED: usize = 20;
+const MAX_USED_VERSIONS: usize = 20;

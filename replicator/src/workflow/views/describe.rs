@@ -29,7 +29,7 @@ use crate::{
         MutableState,
         activities::{activity::Activity, activity_control::options_of, control_state::Pause},
         api_values::{normal_queue, type_name},
-        external::ties::{Tie, What},
+        external::pending::{ExternalKind, PendingExternal},
         workflow_tasks::workflow_task::WorkflowTask,
     },
 };
@@ -46,23 +46,28 @@ pub fn describe(state: &MutableState, namespace: &Namespace, now: Timestamp) -> 
             .iter()
             .filter(|(_, activity)| !activity.is_closing)
             .map(|(_, activity)| pending_activity(activity, now))
-            .chain(state.local.abandoned.iter().cloned())
+            .chain(state.local.abandoned_activities.iter().cloned())
             .collect(),
-        pending_children: state.ties.table.iter().filter_map(|(event, tie)| pending_child(*event, tie)).collect(),
+        pending_children: state
+            .pending_externals
+            .table
+            .iter()
+            .filter_map(|(event, external)| pending_child(*event, external))
+            .collect(),
         pending_workflow_task: state.workflow_task.pending.as_ref().map(pending_workflow_task),
         workflow_extended_info: Some(extended_info(state)),
         pending_nexus_operations: state.operations.describe(now),
-        callbacks: state.callbacks.of_workflow(now),
+        callbacks: state.callbacks.describe_for_workflow(now),
     }
 }
 
-/// The pending activities of a run that is closing. Their payloads are kept as long as they fit into [`KEPT_BYTES`].
+/// The pending activities of a run that is closing. Their payloads are kept as long as they fit into [`MAX_ABANDONED_BYTES`].
 pub(in crate::workflow) fn abandoned(state: &MutableState, now: Timestamp) -> Vec<PendingActivityInfo> {
     let (mut kept, mut bytes) = (Vec::new(), 0);
     // A standalone activity has a description of its own.
     for (_, activity) in state.activities.table.iter().filter(|_| !state.is_activity()) {
         let mut info = pending_activity(activity, now);
-        if bytes + info.encoded_len() > KEPT_BYTES {
+        if bytes + info.encoded_len() > MAX_ABANDONED_BYTES {
             (info.heartbeat_details, info.last_failure) = (None, None);
         }
         bytes += info.encoded_len();
@@ -71,7 +76,7 @@ pub(in crate::workflow) fn abandoned(state: &MutableState, now: Timestamp) -> Ve
     kept
 }
 
-const KEPT_BYTES: usize = 256 << 10;
+const MAX_ABANDONED_BYTES: usize = 256 << 10;
 
 fn config(state: &MutableState) -> WorkflowExecutionConfig {
     let attributes = &state.execution.start.attributes;
@@ -91,10 +96,10 @@ fn info(state: &MutableState, namespace: &Namespace) -> WorkflowExecutionInfo {
     let this =
         WorkflowExecution { workflow_id: state.run.workflow.workflow.to_string(), run_id: state.run.run.to_string() };
     let parent = start.attributes.parent_workflow_execution.clone();
-    let names = Names::new(&namespace.carried.search_attribute_aliases);
+    let names = Names::new(&namespace.extra_config.search_attribute_aliases);
     WorkflowExecutionInfo {
         r#type: Some(WorkflowType { name: start.workflow_type().into() }),
-        start_time: Some(state.began().into()),
+        start_time: Some(state.start_time().into()),
         close_time: close.map(|close| close.time.into()),
         status: state.status().into(),
         history_length: state.next_event_id().previous().0,
@@ -102,7 +107,7 @@ fn info(state: &MutableState, namespace: &Namespace) -> WorkflowExecutionInfo {
         parent_execution: parent,
         execution_time: Some(state.execution_time().into()),
         memo: Some(Memo { fields: execution.memo.clone() }),
-        search_attributes: Some(search::value::shown(state.search_attributes(), names)),
+        search_attributes: Some(search::value::visible_attributes(state.search_attributes(), names)),
         auto_reset_points: Some(ResetPoints { points: state.reset_points() }),
         task_queue: start.task_queue().into(),
         state_transition_count: state.local.state_transitions,
@@ -139,7 +144,7 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
         event_id,
         buffered,
     };
-    let requests = options.attached.iter().map(|(id, event)| (id.clone(), attached(event.0, false)));
+    let requests = options.attached_requests.iter().map(|(id, event)| (id.clone(), attached(event.0, false)));
     let buffered = state.buffered_request_ids().map(|id| (id.to_string(), attached(0, true)));
     let signal = |event_id, buffered| RequestIdInfo {
         event_type: EventType::WorkflowExecutionSignaled.into(),
@@ -154,12 +159,13 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
         }
         _ => None,
     }));
-    let asked = |event: &HistoryEvent| event.event_type == i32::from(EventType::WorkflowExecutionCancelRequested);
+    let is_cancel_request =
+        |event: &HistoryEvent| event.event_type == i32::from(EventType::WorkflowExecutionCancelRequested);
     WorkflowExecutionExtendedInfo {
         execution_expiration_time: state.execution_expiration().map(Into::into),
         run_expiration_time: Some(state.run_expiration().map_or(NEVER, Into::into)),
-        cancel_requested: execution.cancel_requested.is_some() || state.local.buffered.iter().any(asked),
-        last_reset_time: state.lineage.begin(state.run.run).map(|reset| reset.time.into()),
+        cancel_requested: execution.cancel_requested.is_some() || state.local.buffered.iter().any(is_cancel_request),
+        last_reset_time: state.lineage.reset_that_created(state.run.run).map(|reset| reset.time.into()),
         reset_run_id: state.local.reset_run.map(|run| run.to_string()).unwrap_or_default(),
         original_start_time: Some(start.time.into()),
         pause_info: state.pause().map(|pause| WorkflowExecutionPauseInfo {
@@ -167,7 +173,11 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
             paused_time: Some(pause.time.into()),
             reason: pause.reason,
         }),
-        request_id_infos: signals.chain(requests).chain(buffered).chain([(start.own_request_id(), started)]).collect(),
+        request_id_infos: signals
+            .chain(requests)
+            .chain(buffered)
+            .chain([(start.public_request_id(), started)])
+            .collect(),
         ..WorkflowExecutionExtendedInfo::default()
     }
 }
@@ -189,9 +199,9 @@ fn pending_workflow_task(task: &WorkflowTask) -> PendingWorkflowTaskInfo {
     }
 }
 
-fn pending_child(initiated: EventId, tie: &Tie) -> Option<PendingChildExecutionInfo> {
-    let What::Child(child) = &tie.what else { return None };
-    if tie.is_left {
+fn pending_child(initiated: EventId, external: &PendingExternal) -> Option<PendingChildExecutionInfo> {
+    let ExternalKind::Child(child) = &external.kind else { return None };
+    if external.is_after_close {
         return None;
     }
     Some(PendingChildExecutionInfo {

@@ -34,26 +34,26 @@ impl MutableState {
         let paused = self.activities.table.iter().filter(|(_, activity)| activity.control.pause.is_some());
         let types = paused.filter_map(|(_, activity)| activity.attributes.activity_type.as_ref());
         let types: BTreeSet<String> = types.map(|kind| format!("property:activityType={}", kind.name)).collect();
-        let why = self
+        let workflow_pause = self
             .pause()
             .map(|pause| [format!("Workflow:{}", self.run.workflow.workflow), format!("Reason:{}", pause.reason)]);
-        let marks: Vec<String> = why.into_iter().flatten().chain(types).collect();
-        if !marks.is_empty() {
-            fields.insert("TemporalPauseInfo".into(), keywords(marks.iter().map(String::as_str)));
+        let values: Vec<String> = workflow_pause.into_iter().flatten().chain(types).collect();
+        if !values.is_empty() {
+            fields.insert("TemporalPauseInfo".into(), keywords(values.iter().map(String::as_str)));
         }
-        for (name, marks) in self.build_marks().into_iter().filter(|(_, marks)| !marks.is_empty()) {
-            fields.entry(name.into()).or_insert_with(|| keywords(marks.iter().map(String::as_str)));
+        for (name, values) in self.build_search_attributes().into_iter().filter(|(_, values)| !values.is_empty()) {
+            fields.entry(name.into()).or_insert_with(|| keywords(values.iter().map(String::as_str)));
         }
-        self.execution.mark_version(&mut fields);
+        self.execution.add_version_search_attributes(&mut fields);
         SearchAttributes { indexed_fields: fields }
     }
 
     /// Whether this event or a later one changed the run's worker version, its builds or its start time. A peer may
     /// receive the event that records a reset later than the shared events.
-    pub(in crate::workflow) fn has_news_for_lists_since(&self, event: EventId) -> bool {
+    pub(in crate::workflow) fn has_visibility_changes_since(&self, event: EventId) -> bool {
         self.execution.versioning.as_ref().is_some_and(|versioning| event.0 <= versioning.changed)
             || self.has_new_build_since(event)
-            || self.lineage.begin(self.run.run).is_some_and(|reset| event <= reset.event)
+            || self.lineage.reset_that_created(self.run.run).is_some_and(|reset| event <= reset.event)
     }
 
     /// The run's current visibility record. Sizes are filled in once the run has closed.
@@ -68,7 +68,7 @@ impl MutableState {
             workflow_type: start.workflow_type().to_string(),
             task_queue: start.task_queue().to_string(),
             status: self.status().into(),
-            start_time: self.began(),
+            start_time: self.start_time(),
             execution_time: self.execution_time(),
             close_time: close.map(|close| close.time),
             history_length: once_closed(self.next_event_id().previous().0),

@@ -46,12 +46,12 @@ pub(in crate::workflow) fn schedule(transition: &mut Transition<'_>) {
 
 fn add_task(transition: &mut Transition<'_>) {
     let state = &transition.run.state;
-    let goes_on = state.execution.is_running() && !state.is_paused() && !state.execution.backoff_pending;
-    if !goes_on || state.workflow_task.pending.is_some() {
+    let can_progress = state.execution.is_running() && !state.is_paused() && !state.execution.backoff_pending;
+    if !can_progress || state.workflow_task.pending.is_some() {
         return;
     }
     // Events of this turn get a normal task, which carries the updates. Peers would not know of a speculative one.
-    if transition.run.changes.wants_workflow_task && !transition.run.changes.passive {
+    if transition.run.changes.needs_workflow_task && !transition.run.changes.passive {
         return;
     }
     let task = WorkflowTask {
@@ -83,15 +83,15 @@ pub(in crate::workflow) fn renew(transition: &mut Transition<'_>) {
 
 /// Mark a speculative change, which does not count as a state transition of the run.
 pub(in crate::workflow) fn note_change(run: &mut Run) {
-    run.changes.uncounted |= !run.changes.is_touched();
-    run.changes.speculated = true;
+    run.changes.is_bookkeeping |= !run.changes.is_touched();
+    run.changes.has_speculative_task = true;
 }
 
 /// Drop the tasks that are only in memory; they are regenerated if the run still needs them. Returns the offer that has
 /// to be withdrawn, if no worker took it.
 pub(in crate::workflow) fn drop_unwritten(run: &mut Run) -> Option<EventId> {
     let offered = run.state.local.outstanding.workflow_task;
-    for task in core::mem::take(&mut run.unwritten) {
+    for task in core::mem::take(&mut run.speculative_tasks) {
         run.state.forget_task(&task);
     }
     let offered = offered.filter(|_| run.state.local.outstanding.workflow_task.is_none())?.scheduled;
@@ -127,20 +127,20 @@ pub(in crate::workflow) fn is_pending(run: &Run) -> bool {
 
 /// Whether a completed task can be discarded: the worker only rejects updates, and is able to discard the events that
 /// it saw with the task. Returns the event that the worker resets to, or `None` if the task has to be recorded.
-pub(in crate::workflow) fn leaves_nothing(
+pub(in crate::workflow) fn discard_point(
     run: &Run,
     task: &WorkflowTask,
     completion: &RespondWorkflowTaskCompletedRequest,
 ) -> Option<EventId> {
-    let says_nothing = completion.commands.is_empty()
+    let only_rejects = completion.commands.is_empty()
         && !completion.force_create_new_workflow_task
         && completion.messages.iter().all(is_rejection);
     let completed = run.state.workflow_task.last_completed;
     let shown = task.scheduled.0 - completed.next().0;
     let can_forget = completion.capabilities.is_some_and(|can| can.discard_speculative_workflow_task_with_events);
-    let most = if can_forget { MOST_FORGOTTEN } else { 0 };
-    let is_nothing = task.is_speculative() && says_nothing && completed > EventId::NONE && shown <= most;
-    is_nothing.then_some(run.state.workflow_task.last_completed_started)
+    let limit = if can_forget { MAX_DISCARDED_EVENTS } else { 0 };
+    let is_discardable = task.is_speculative() && only_rejects && completed > EventId::NONE && shown <= limit;
+    is_discardable.then_some(run.state.workflow_task.last_completed_started)
 }
 
 fn is_rejection(message: &Message) -> bool {
@@ -148,4 +148,4 @@ fn is_rejection(message: &Message) -> bool {
 }
 
 /// Maximum number of events that a worker has to discard.
-const MOST_FORGOTTEN: i64 = 10;
+const MAX_DISCARDED_EVENTS: i64 = 10;

@@ -19,7 +19,7 @@ pub(in crate::workflow) fn fail(
     identity: &str,
 ) {
     end_started(transition, cause, failure, identity);
-    follow(transition);
+    schedule_next(transition);
 }
 
 /// Record that the pending workflow task timed out, and schedule the next one.
@@ -37,7 +37,7 @@ pub(in crate::workflow) fn time_out(transition: &mut Transition<'_>, kind: Timeo
         transition.record(Attributes::WorkflowTaskTimedOutEventAttributes(attributes));
     }
     transition.clear_sticky();
-    follow(transition);
+    schedule_next(transition);
 }
 
 /// End the workflow task if one is started, without scheduling another.
@@ -78,7 +78,7 @@ pub(in crate::workflow) fn forget_transient(transition: &mut Transition<'_>) {
 }
 
 /// Flush the events that were buffered during the task, and schedule the next task.
-pub(in crate::workflow) fn follow(transition: &mut Transition<'_>) {
+pub(in crate::workflow) fn schedule_next(transition: &mut Transition<'_>) {
     // Queries and updates that this task carried go with the next one.
     for query in transition.run.queries.values_mut() {
         query.sent_with = None;

@@ -15,7 +15,7 @@ use crate::{
     ids::EventId,
     time::{Timestamp, duration},
     version::FailoverVersion,
-    workflow::state::event_context::{At, Reason},
+    workflow::state::event_context::{EventContext, Reason},
 };
 
 /// The pending workflow task, and its position in a streak of failed attempts.
@@ -84,7 +84,7 @@ impl WorkflowTasks {
     /// Replaces a transient task: either that task is being recorded, or this is a new one.
     pub(in crate::workflow) fn apply_scheduled(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowTaskScheduledEventAttributes,
     ) -> Result<(), Reason> {
         if self.pending.as_ref().is_some_and(|task| task.is_recorded) {
@@ -109,7 +109,7 @@ impl WorkflowTasks {
 
     pub(in crate::workflow) fn apply_started(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowTaskStartedEventAttributes,
     ) -> Result<(), Reason> {
         let task = self.recorded(attributes.scheduled_event_id)?;
@@ -133,7 +133,7 @@ impl WorkflowTasks {
 
     pub(in crate::workflow) fn apply_completed(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowTaskCompletedEventAttributes,
     ) -> Result<(), Reason> {
         let task = self.recorded(attributes.scheduled_event_id)?;
@@ -156,7 +156,7 @@ impl WorkflowTasks {
     /// `base` is the run's own workflow task timeout.
     pub(in crate::workflow) fn apply_failed(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowTaskFailedEventAttributes,
         base: Duration,
     ) -> Result<(), Reason> {
@@ -174,7 +174,7 @@ impl WorkflowTasks {
     /// `base` is the run's own workflow task timeout.
     pub(in crate::workflow) fn apply_timed_out(
         &mut self,
-        at: At,
+        at: EventContext,
         attributes: &WorkflowTaskTimedOutEventAttributes,
         base: Duration,
     ) -> Result<(), Reason> {
@@ -220,7 +220,7 @@ impl WorkflowTasks {
         }
     }
 
-    fn end_attempt(&mut self, at: At, base: Duration, fresh: bool) {
+    fn end_attempt(&mut self, at: EventContext, base: Duration, fresh: bool) {
         if fresh {
             self.forget_streak();
         } else {
@@ -240,8 +240,8 @@ impl WorkflowTasks {
 pub fn attempt_timeout(attempt: i32, base: Duration) -> Duration {
     let base = non_zero(base);
     let Some(doublings) = u32::try_from(attempt).ok().and_then(|attempt| attempt.checked_sub(4)) else { return base };
-    let backoff = FIRST_BACKOFF.saturating_mul(1 << doublings.min(16));
-    base + backoff.min(LONGEST_BACKOFF)
+    let backoff = INITIAL_BACKOFF.saturating_mul(1 << doublings.min(16));
+    base + backoff.min(MAX_BACKOFF)
 }
 
 /// A peer's task may have no timeout, but must still end.
@@ -252,9 +252,9 @@ fn non_zero(timeout: Duration) -> Duration {
 /// The default timeout of a workflow task.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Added to the timeout of the fourth attempt, and doubled from there.
-const FIRST_BACKOFF: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum backoff that is added to the timeout.
-const LONGEST_BACKOFF: Duration = Duration::from_secs(600);
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 impl WorkflowTask {
     /// Whether the history does not show it until it completes.

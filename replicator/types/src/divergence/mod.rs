@@ -26,14 +26,14 @@ pub struct View {
     /// Its branches.
     pub histories: VersionHistories,
     /// The run that suppressed this one, or that is current instead of it.
-    pub gave_way: Option<GaveWay>,
+    pub suppressed_by: Option<Suppression>,
     /// When this cluster last switched the run's current branch.
     pub resolved: Option<Timestamp>,
 }
 
 /// What suppressed a run: another run, or its own close in another cluster, which has since removed it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct GaveWay {
+pub struct Suppression {
     /// The winning run.
     pub run: RunId,
     /// The version under which the winner was started, or under which the run closed remotely.
@@ -67,8 +67,9 @@ impl View {
     pub fn conflicts(&self) -> Vec<Conflict> {
         let all = self.histories.all();
         let current = self.histories.current_index();
-        let beside = (0..all.len()).filter(|index| *index != current).filter_map(|branch| self.of_branch(branch));
-        let whole = self.gave_way.map(|winner| Conflict {
+        let branches =
+            (0..all.len()).filter(|index| *index != current).filter_map(|branch| self.branch_conflict(branch));
+        let whole = self.suppressed_by.map(|winner| Conflict {
             branch: current,
             shared: winner.shared,
             winner: winner.version,
@@ -76,12 +77,12 @@ impl View {
             first: winner.shared.map_or(EventId::FIRST, |shared| shared.event_id.next()),
             end: all[current].versions.last().event_id.next(),
         });
-        let mut conflicts: Vec<_> = beside.chain(whole).collect();
+        let mut conflicts: Vec<_> = branches.chain(whole).collect();
         conflicts.sort_by_key(|conflict| (conflict.winner, all[conflict.branch].versions.last().version));
         conflicts
     }
 
-    fn of_branch(&self, branch: usize) -> Option<Conflict> {
+    fn branch_conflict(&self, branch: usize) -> Option<Conflict> {
         let lost = &self.histories.all()[branch].versions;
         let won = &self.histories.current().versions;
         let shared = won.lowest_common_ancestor(lost);
@@ -103,37 +104,39 @@ pub struct Input {
 
 /// The outcome of an input, and the run that it relates to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Outcome {
+pub struct InputResolution {
     /// The outcome.
-    pub fate: Fate,
+    pub outcome: InputOutcome,
     /// The workflow's current run at that time.
     pub into: Option<RunId>,
 }
 
 /// The outcome of an input of a losing branch or run. The numbers are stored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Fate {
+pub enum InputOutcome {
     /// The input was reapplied to the winner.
-    Given = 1,
+    Reapplied = 1,
     /// The winner already had the input.
     Known = 2,
     /// The workflow is closed, and is not run again for this input.
-    Over = 3,
+    WorkflowClosed = 3,
     /// The input asked a run to stop, and the winner was started later.
-    NotMeant = 4,
+    NotApplicable = 4,
 }
 
-impl Fate {
+impl InputOutcome {
     /// Converts from the stored number.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
-        [Self::Given, Self::Known, Self::Over, Self::NotMeant].into_iter().find(|fate| *fate as i32 == number)
+        [Self::Reapplied, Self::Known, Self::WorkflowClosed, Self::NotApplicable]
+            .into_iter()
+            .find(|outcome| *outcome as i32 == number)
     }
 }
 
 /// Returns a human-readable reason why an event of a losing branch is discarded.
 #[must_use]
-pub fn why(event: EventType) -> &'static str {
+pub fn discard_reason(event: EventType) -> &'static str {
     use EventType as E;
     match event {
         E::WorkflowTaskScheduled
@@ -179,7 +182,7 @@ mod tests {
     use std::format;
 
     #[test]
-    fn what_lost_follows_from_the_branches() {
+    fn conflicts_are_derived_from_the_branches() {
         check("*3@1", "");
         check("5@1 | *3@1 6@2", "4..5 to 2");
         check("*5@1 8@11 | 3@1 6@2", "4..6 to 1");
@@ -190,14 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_gave_way_lost_all_of_it() {
+    fn a_suppressed_run_loses_all_its_events() {
         let time = Timestamp::ZERO;
-        let winner = GaveWay { run: RunId::from_bytes([7; 16]), version: FailoverVersion(2), time, shared: None };
-        let view = View { gave_way: Some(winner), ..view("*5@1") };
+        let winner = Suppression { run: RunId::from_bytes([7; 16]), version: FailoverVersion(2), time, shared: None };
+        let view = View { suppressed_by: Some(winner), ..view("*5@1") };
         assert_eq!(picture(&view), "1..5 to 2 in another run");
         let shared = Some(VersionHistoryItem { event_id: EventId(3), version: FailoverVersion(1) });
-        let itself = GaveWay { run: view.run.run, shared, ..winner };
-        assert_eq!(picture(&View { gave_way: Some(itself), ..view }), "4..5 to 2");
+        let itself = Suppression { run: view.run.run, shared, ..winner };
+        assert_eq!(picture(&View { suppressed_by: Some(itself), ..view }), "4..5 to 2");
     }
 
     #[track_caller]
@@ -217,7 +220,7 @@ mod tests {
         });
         let histories = VersionHistories::from_parts(histories.collect(), current).unwrap();
         let workflow = WorkflowKey { namespace: crate::ids::NamespaceId(entropy.uuid()), workflow: "w".into() };
-        View { run: RunKey { workflow, run }, histories, gave_way: None, resolved: None }
+        View { run: RunKey { workflow, run }, histories, suppressed_by: None, resolved: None }
     }
 
     fn picture(view: &View) -> String {

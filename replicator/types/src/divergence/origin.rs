@@ -31,18 +31,18 @@ impl Origin {
     /// Returns the origin of an event of `run`: the one in its links, or else its own position.
     #[must_use]
     pub fn of(run: RunId, event: &HistoryEvent) -> Self {
-        Self::named_by(event).unwrap_or(Self::place(run, event))
+        Self::from_links(event).unwrap_or(Self::position(run, event))
     }
 
     /// Returns the position of an event in `run`, even if it was first written elsewhere.
     #[must_use]
-    pub fn place(run: RunId, event: &HistoryEvent) -> Self {
+    pub fn position(run: RunId, event: &HistoryEvent) -> Self {
         Self { run, event: EventId(event.event_id), version: FailoverVersion(event.version) }
     }
 
     /// Returns the origin recorded in the event's links, if any.
     #[must_use]
-    pub fn named_by(event: &HistoryEvent) -> Option<Self> {
+    pub fn from_links(event: &HistoryEvent) -> Option<Self> {
         event.links.iter().find_map(Self::from_link)
     }
 
@@ -56,7 +56,7 @@ impl Origin {
     #[must_use]
     pub fn link(self, namespace: &str, workflow: &str, event_type: EventType) -> Link {
         use link::workflow_event::{Reference, RequestIdReference};
-        let request_id = format!("{MARK}{}@{}", self.event, self.version);
+        let request_id = format!("{REQUEST_ID_PREFIX}{}@{}", self.event, self.version);
         Link {
             variant: Some(link::Variant::WorkflowEvent(link::WorkflowEvent {
                 namespace: namespace.into(),
@@ -73,7 +73,7 @@ impl Origin {
     fn from_link(link: &Link) -> Option<Self> {
         let Some(link::Variant::WorkflowEvent(event)) = &link.variant else { return None };
         let Some(link::workflow_event::Reference::RequestIdRef(reference)) = &event.reference else { return None };
-        let (id, version) = reference.request_id.strip_prefix(MARK)?.split_once('@')?;
+        let (id, version) = reference.request_id.strip_prefix(REQUEST_ID_PREFIX)?.split_once('@')?;
         Some(Self {
             run: RunId::parse(&event.run_id).ok()?,
             event: EventId(id.parse().ok()?),
@@ -106,7 +106,7 @@ impl Origin {
 }
 
 /// The prefix of the request id in our links. No caller's request id has it by chance.
-const MARK: &str = "meridian.reapplied:";
+const REQUEST_ID_PREFIX: &str = "meridian.reapplied:";
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,7 @@ pub struct HistoryBatch {
 impl HistoryBatch {
     /// Encodes a batch of events that this cluster writes. The events must have consecutive ids and one version.
     #[must_use]
-    pub fn born(events: Vec<HistoryEvent>) -> Self {
+    pub fn from_events(events: Vec<HistoryEvent>) -> Self {
         assert!(is_batch(&events), "events of a batch have consecutive ids and one version");
         let history = History { events };
         let bytes = history.encode_to_vec().into();
@@ -33,7 +33,7 @@ impl HistoryBatch {
     /// # Errors
     ///
     /// [`MalformedBatch`] if the bytes are not a history, or its events are not a valid batch.
-    pub fn received(bytes: Bytes) -> Result<Self, MalformedBatch> {
+    pub fn from_bytes(bytes: Bytes) -> Result<Self, MalformedBatch> {
         let History { events } = History::decode(bytes.clone()).map_err(|_| MalformedBatch)?;
         if is_batch(&events) { Ok(Self { events, bytes }) } else { Err(MalformedBatch) }
     }

@@ -88,7 +88,7 @@ pub fn event_type(attributes: &Attributes) -> Option<EventType> {
 
 /// Whether the event is about a workflow task.
 #[must_use]
-pub fn is_of_workflow_task(attributes: &Attributes) -> bool {
+pub fn is_workflow_task_event(attributes: &Attributes) -> bool {
     use Attributes as A;
     matches!(
         attributes,
@@ -102,7 +102,7 @@ pub fn is_of_workflow_task(attributes: &Attributes) -> bool {
 
 /// The id of the update that the event delivers to the workflow.
 #[must_use]
-pub fn brings_update(attributes: &Attributes) -> Option<&str> {
+pub fn delivered_update_id(attributes: &Attributes) -> Option<&str> {
     let request = match attributes {
         Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(a) => &a.request,
         Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => &a.accepted_request,
@@ -114,7 +114,8 @@ pub fn brings_update(attributes: &Attributes) -> Option<&str> {
 /// Whether the event is a message to the workflow: a signal or an update. Other inputs ask a run to stop.
 #[must_use]
 pub fn is_message(attributes: &Attributes) -> bool {
-    matches!(attributes, Attributes::WorkflowExecutionSignaledEventAttributes(_)) || brings_update(attributes).is_some()
+    matches!(attributes, Attributes::WorkflowExecutionSignaledEventAttributes(_))
+        || delivered_update_id(attributes).is_some()
 }
 
 /// If the event closes an activity, returns the activity's scheduled event id.
@@ -141,64 +142,64 @@ pub fn starts_activity(attributes: &Attributes) -> Option<EventId> {
 
 /// How an event affects a pending external: a child, or a signal or cancellation request to another workflow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum TieNews {
+pub enum ExternalEvent {
     /// A child has started.
     ChildStarted,
     /// A started child has closed.
     ChildClosed,
     /// A child failed to start, or a signal or cancellation request succeeded or failed.
-    Over,
+    Resolved,
 }
 
 /// If the event concerns a pending external, returns its initiating event id and how it is affected.
 #[must_use]
-pub fn of_tie(attributes: &Attributes) -> Option<(EventId, TieNews)> {
+pub fn external_event(attributes: &Attributes) -> Option<(EventId, ExternalEvent)> {
     use Attributes as A;
-    use TieNews::{ChildClosed, ChildStarted, Over};
-    let (initiated, news) = match attributes {
+    use ExternalEvent::{ChildClosed, ChildStarted, Resolved};
+    let (initiated, kind) = match attributes {
         A::ChildWorkflowExecutionStartedEventAttributes(a) => (a.initiated_event_id, ChildStarted),
         A::ChildWorkflowExecutionCompletedEventAttributes(a) => (a.initiated_event_id, ChildClosed),
         A::ChildWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, ChildClosed),
         A::ChildWorkflowExecutionCanceledEventAttributes(a) => (a.initiated_event_id, ChildClosed),
         A::ChildWorkflowExecutionTimedOutEventAttributes(a) => (a.initiated_event_id, ChildClosed),
         A::ChildWorkflowExecutionTerminatedEventAttributes(a) => (a.initiated_event_id, ChildClosed),
-        A::StartChildWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, Over),
-        A::SignalExternalWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, Over),
-        A::ExternalWorkflowExecutionSignaledEventAttributes(a) => (a.initiated_event_id, Over),
-        A::RequestCancelExternalWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, Over),
-        A::ExternalWorkflowExecutionCancelRequestedEventAttributes(a) => (a.initiated_event_id, Over),
+        A::StartChildWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, Resolved),
+        A::SignalExternalWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, Resolved),
+        A::ExternalWorkflowExecutionSignaledEventAttributes(a) => (a.initiated_event_id, Resolved),
+        A::RequestCancelExternalWorkflowExecutionFailedEventAttributes(a) => (a.initiated_event_id, Resolved),
+        A::ExternalWorkflowExecutionCancelRequestedEventAttributes(a) => (a.initiated_event_id, Resolved),
         _ => return None,
     };
-    Some((EventId(initiated), news))
+    Some((EventId(initiated), kind))
 }
 
 /// How an external event affects a Nexus operation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum OperationNews<'a> {
+pub enum OperationEvent<'a> {
     /// The operation with this request id has started.
     Started(&'a str),
     /// The operation with this request id has closed.
     Closed(&'a str),
     /// The handler has responded to the cancellation request.
-    CancelAnswered,
+    CancelResolved,
 }
 
 /// If the event concerns a Nexus operation, returns its scheduled event id and how it is affected.
 #[must_use]
-pub fn of_operation(attributes: &Attributes) -> Option<(EventId, OperationNews<'_>)> {
+pub fn operation_event(attributes: &Attributes) -> Option<(EventId, OperationEvent<'_>)> {
     use Attributes as A;
-    use OperationNews::{CancelAnswered, Closed, Started};
-    let (scheduled, news) = match attributes {
+    use OperationEvent::{CancelResolved, Closed, Started};
+    let (scheduled, kind) = match attributes {
         A::NexusOperationStartedEventAttributes(a) => (a.scheduled_event_id, Started(&a.request_id)),
         A::NexusOperationCompletedEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
         A::NexusOperationFailedEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
         A::NexusOperationCanceledEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
         A::NexusOperationTimedOutEventAttributes(a) => (a.scheduled_event_id, Closed(&a.request_id)),
-        A::NexusOperationCancelRequestCompletedEventAttributes(a) => (a.scheduled_event_id, CancelAnswered),
-        A::NexusOperationCancelRequestFailedEventAttributes(a) => (a.scheduled_event_id, CancelAnswered),
+        A::NexusOperationCancelRequestCompletedEventAttributes(a) => (a.scheduled_event_id, CancelResolved),
+        A::NexusOperationCancelRequestFailedEventAttributes(a) => (a.scheduled_event_id, CancelResolved),
         _ => return None,
     };
-    Some((EventId(scheduled), news))
+    Some((EventId(scheduled), kind))
 }
 
 /// Sets the started event id in an event that closes a child. Other events are unchanged.
@@ -262,8 +263,8 @@ pub fn next_run(attributes: &Attributes) -> Option<&str> {
 pub fn is_bufferable(attributes: &Attributes) -> bool {
     use Attributes as A;
     closes_activity(attributes).is_some()
-        || of_tie(attributes).is_some()
-        || of_operation(attributes).is_some()
+        || external_event(attributes).is_some()
+        || operation_event(attributes).is_some()
         || matches!(
             attributes,
             A::ActivityTaskStartedEventAttributes(_)

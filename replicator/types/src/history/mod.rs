@@ -4,8 +4,8 @@ pub mod batch;
 pub mod branch;
 pub mod content;
 pub mod event;
-pub mod stretch;
+pub mod event_range;
 
 pub use batch::HistoryBatch;
 pub use branch::Branch;
-pub use stretch::{Stretch, Stretches};
+pub use event_range::{EventRange, LoadedRanges};

@@ -13,7 +13,7 @@ mod request_properties;
 mod storage;
 mod stream;
 
-pub use call::{Answer, CallId, Why};
+pub use call::{CallId, CallOutcome, RefusalReason};
 pub use not_active::active_cluster_in;
 pub use outbound::{Delivery, Outbound, OutboundId, Purpose};
 pub use output::{Dispatch, DispatchQueue, HandoverProgress, Lag, Limit, Notification, Output, QuarantinedTask};

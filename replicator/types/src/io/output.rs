@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
-    routing::Directions,
+    routing::DispatchDirective,
     task::TaskKey,
     time::Timestamp,
 };
@@ -122,7 +122,7 @@ pub struct Dispatch {
     /// When the attempt became ready.
     pub scheduled_time: Timestamp,
     /// Which workers may get the task, and its priority.
-    pub directions: Directions,
+    pub directive: DispatchDirective,
 }
 
 /// The task queue a task waits in.
@@ -151,7 +151,7 @@ pub struct Notification {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum HandoverProgress {
     /// The target cluster has nearly caught up, and will have everything in a moment.
-    Near,
+    NearlyCaughtUp,
     /// Writes are paused, none is in flight, and everything is durable in the target cluster.
     Drained,
 }

@@ -53,7 +53,7 @@ pub enum Report {
         from: ClusterId,
     },
     /// A peer's task cannot be applied. It is quarantined, and blocks later tasks of its run.
-    Refused {
+    Quarantined {
         /// The peer.
         from: ClusterId,
         /// The task.
@@ -80,7 +80,7 @@ pub enum Report {
         is_new: bool,
     },
     /// A peer was disconnected for longer than tasks are retained for it. It is notified, and will request a resync.
-    GapTold {
+    GapAnnounced {
         /// The peer.
         to: ClusterId,
         /// Whether the peer has never acknowledged anything, as when it was just added.
@@ -88,7 +88,7 @@ pub enum Report {
     },
     /// A peer sends tasks of a namespace whose record has not arrived. The tasks are dropped, and a resync is requested
     /// once the namespace is known.
-    Forsaken {
+    UnknownNamespace {
         /// The namespace.
         namespace: NamespaceId,
         /// The peer.
@@ -105,7 +105,7 @@ pub enum Report {
         namespace: NamespaceId,
     },
     /// A run cannot be read, and is therefore missing from the resync of a peer.
-    Untold {
+    UnreadableRun {
         /// The run.
         run: RunKey,
         /// The peer.
@@ -123,7 +123,7 @@ pub enum Report {
         lost: VersionHistory,
     },
     /// Events of a run were found to be on a branch that is not current.
-    Lost {
+    EventsLost {
         /// The run.
         run: RunKey,
         /// The number of events.
@@ -132,7 +132,7 @@ pub enum Report {
         bytes: i64,
     },
     /// The history of a run has exceeded the warning threshold.
-    Grown {
+    HistoryLimitWarning {
         /// The run.
         run: RunKey,
         /// The measure that exceeded the threshold.
@@ -141,7 +141,7 @@ pub enum Report {
         now: i64,
     },
     /// A run was terminated because its history exceeded the limit, or would have.
-    Outgrown {
+    HistoryLimitExceeded {
         /// The run.
         run: RunKey,
         /// The measure that exceeded the limit.

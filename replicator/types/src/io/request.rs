@@ -97,11 +97,11 @@ pub enum Call {
     /// Start a batch job.
     StartBatch(Box<api::StartBatchOperationRequest>, Progress),
     /// Record the progress or the completion of a batch job.
-    TellBatch {
+    ReportBatchProgress {
         /// The job's progress.
         progress: Progress,
         /// Whether the job is complete.
-        is_over: bool,
+        is_done: bool,
     },
 
     /// Change options of an open run.
@@ -113,7 +113,7 @@ pub enum Call {
     Unpause(Box<api::UnpauseWorkflowExecutionRequest>),
 
     /// A request from another workflow.
-    Errand(Box<Errand>),
+    ExternalRequest(Box<Errand>),
 
     /// Delete a run and all its data.
     Delete,
@@ -198,7 +198,7 @@ pub enum Call {
     /// Query the workflow.
     Query {
         /// The query.
-        question: Box<api::QueryWorkflowRequest>,
+        query: Box<api::QueryWorkflowRequest>,
         /// The caller's deadline.
         deadline: Timestamp,
     },
@@ -209,7 +209,7 @@ pub enum Call {
     /// Get the run's losing branches, and whether the run itself lost.
     Divergence,
     /// Get the outcomes of inputs of a losing branch of the run.
-    Fates(Vec<divergence::Input>),
+    InputOutcomes(Vec<divergence::Input>),
 }
 
 /// What a workflow task's token claims.
@@ -311,8 +311,8 @@ pub enum Response {
     Skipped(Vec<TaskId>),
     /// To [`Call::Divergence`].
     Divergence(Box<divergence::View>),
-    /// To [`Call::Fates`], in the order of the request.
-    Fates(Vec<Option<divergence::Outcome>>),
+    /// To [`Call::InputOutcomes`], in the order of the request.
+    InputOutcomes(Vec<Option<divergence::InputResolution>>),
 }
 
 /// The lifecycle stage of an update. Later stages compare greater.
@@ -492,12 +492,12 @@ pub enum Failure {
         cause: i32,
     },
     /// For update-with-start: the start was rejected, so nothing was done.
-    OfStart(Box<Failure>),
+    StartRejected(Box<Failure>),
     /// For update-with-start: the update was rejected.
-    OfUpdate(Box<Failure>),
+    UpdateRejected(Box<Failure>),
     /// Another host owns the shard. The request had no effect; send it to that host. Only a driver returns this, never
     /// a shard.
-    Moved,
+    ShardMoved,
     /// The request is valid; retry it. Also returned when the outcome of a write is unknown.
     Unavailable(String),
     /// The call is not implemented. The text names it.

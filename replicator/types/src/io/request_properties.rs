@@ -7,7 +7,7 @@ use super::{Call, Request};
 impl Request {
     /// The estimated memory use of the request while it is queued, in bytes.
     #[must_use]
-    pub fn weight(&self) -> usize {
+    pub fn estimated_size(&self) -> usize {
         let message = match &self.call {
             Call::Start(request) => request.encoded_len(),
             Call::SignalWithStart(request) => request.encoded_len(),
@@ -26,10 +26,10 @@ impl Request {
             Call::StartOperation(request) => request.encoded_len(),
             Call::CancelOperation(order) | Call::TerminateOperation(order) => order.encoded_len(),
             Call::StartBatch(request, progress) => request.encoded_len() + progress.encoded_len(),
-            Call::TellBatch { progress, .. } => progress.encoded_len(),
+            Call::ReportBatchProgress { progress, .. } => progress.encoded_len(),
             Call::UpdateOptions(request) => request.encoded_len(),
             Call::Terminate(request) => request.encoded_len(),
-            Call::Errand(errand) => errand.encoded_len(),
+            Call::ExternalRequest(errand) => errand.encoded_len(),
             Call::Reset(request) => request.encoded_len(),
             Call::StartWorkflowTask { poll, .. } => poll.encoded_len(),
             Call::CompleteWorkflowTask(_, request) => request.encoded_len(),
@@ -49,8 +49,8 @@ impl Request {
             Call::UnpauseActivity(request) => request.encoded_len(),
             Call::ResetActivity(request) => request.encoded_len(),
             Call::UpdateActivityOptions(request) => request.encoded_len(),
-            Call::Query { question, .. } => question.encoded_len(),
-            Call::Fates(inputs) => size_of_val(inputs.as_slice()),
+            Call::Query { query, .. } => query.encoded_len(),
+            Call::InputOutcomes(inputs) => size_of_val(inputs.as_slice()),
             Call::Delete
             | Call::ResetSticky
             | Call::View
@@ -59,7 +59,7 @@ impl Request {
             | Call::DescribeOperation
             | Call::Divergence => 0,
         };
-        FIXED + message
+        FIXED_OVERHEAD + message
     }
 }
 
@@ -72,27 +72,27 @@ impl Call {
 
     /// Whether the reply acknowledges a write. Calls that only hand out work or only read do not.
     #[must_use]
-    pub fn promises(&self) -> bool {
+    pub fn acknowledges_write(&self) -> bool {
         !matches!(
             self,
             Self::StartWorkflowTask { .. }
                 | Self::StartActivity { .. }
                 | Self::HeartbeatActivity { .. }
                 | Self::ResetSticky
-                | Self::Errand(_)
+                | Self::ExternalRequest(_)
                 | Self::Query { .. }
                 | Self::View
                 | Self::Describe
                 | Self::DescribeActivityExecution
                 | Self::DescribeOperation
                 | Self::Divergence
-                | Self::Fates(_)
+                | Self::InputOutcomes(_)
         )
     }
 
     /// Whether the call comes from a worker, about a task that it has or is starting.
     #[must_use]
-    pub fn is_of_worker(&self) -> bool {
+    pub fn is_from_worker(&self) -> bool {
         match self {
             Self::StartWorkflowTask { .. }
             | Self::CompleteWorkflowTask(..)
@@ -110,7 +110,7 @@ impl Call {
             | Self::UpdateWithStart(..)
             | Self::PollUpdate(_)
             | Self::RequestCancel(_)
-            | Self::Errand(_)
+            | Self::ExternalRequest(_)
             | Self::Terminate(_)
             | Self::CreateSchedule(_)
             | Self::UpdateSchedule(_)
@@ -125,7 +125,7 @@ impl Call {
             | Self::TerminateOperation(_)
             | Self::DescribeOperation
             | Self::StartBatch(..)
-            | Self::TellBatch { .. }
+            | Self::ReportBatchProgress { .. }
             | Self::UpdateOptions(_)
             | Self::Pause(_)
             | Self::Unpause(_)
@@ -139,10 +139,10 @@ impl Call {
             | Self::View
             | Self::Describe
             | Self::Divergence
-            | Self::Fates(_) => false,
+            | Self::InputOutcomes(_) => false,
         }
     }
 }
 
 /// The estimated size of a small message plus the state that waits for its reply.
-const FIXED: usize = 2 << 10;
+const FIXED_OVERHEAD: usize = 2 << 10;

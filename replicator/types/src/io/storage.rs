@@ -8,8 +8,8 @@ use proto::temporal::{api::common::v1::WorkflowExecution, server::api::adminserv
 use crate::{
     history::Branch,
     ids::{
-        BranchId, ClusterId, EventId, Life, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, TaskId,
-        WorkflowId, WorkflowKey,
+        BranchId, ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, StoreIncarnation,
+        TaskId, WorkflowId, WorkflowKey,
     },
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
@@ -50,7 +50,7 @@ pub struct Transaction {
 impl Transaction {
     /// Creates an empty transaction.
     #[must_use]
-    pub fn of(id: TransactionId, shard: ShardId, range: RangeId) -> Self {
+    pub fn new(id: TransactionId, shard: ShardId, range: RangeId) -> Self {
         Self {
             id,
             shard,
@@ -140,7 +140,7 @@ pub enum ItemKind {
     /// An input that was reapplied to the run from a losing branch, by its origin.
     Reapplied = 5,
     /// A pending external (a child, signal, cancellation or parent notification), by its initiating event.
-    Tie = 6,
+    PendingExternal = 6,
     /// A pending Nexus operation, by its scheduled event.
     Operation = 7,
     /// A callback, by its number.
@@ -148,7 +148,7 @@ pub enum ItemKind {
     /// An update, by its update id.
     Update = 12,
     /// The outcome of an input of a losing branch of the run, by its origin.
-    Fate = 16,
+    InputOutcome = 16,
 }
 
 /// A batch that is added to a branch.
@@ -236,7 +236,7 @@ pub enum Load {
     AcquireShard {
         /// Whether the new range id must be above any ever issued, including those issued after the backup from which
         /// the store was restored.
-        leaps: bool,
+        skip_ahead: bool,
     },
     /// The current-run pointer of a workflow, and the stored state of its current run.
     Current(WorkflowKey),
@@ -303,7 +303,7 @@ pub enum Loaded {
         /// The shard's record; empty for a new shard.
         state: Bytes,
         /// The current store incarnation.
-        life: Life,
+        store_incarnation: StoreIncarnation,
     },
     /// To [`Load::Current`].
     Current(Option<StoredRun>),

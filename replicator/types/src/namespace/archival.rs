@@ -13,16 +13,16 @@ use crate::{ids::WorkflowId, time::Timestamp, version::ClusterName};
 
 /// What a cluster's configuration allows for one of the two archives (history or visibility).
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Offer {
+pub struct ArchivalSupport {
     /// The allowed URI prefixes, such as `s3://`. Empty if the cluster has no such archive.
     pub schemes: Vec<String>,
     /// The default for namespaces that specify nothing.
     pub default: Archival,
 }
 
-impl Offer {
+impl ArchivalSupport {
     /// Returns the archival settings of a new namespace. `field` is the prefix of the request's field names.
-    pub(super) fn begin(&self, field: &str, state: ArchivalState, uri: &str) -> Result<Archival, Refusal> {
+    pub(super) fn initial(&self, field: &str, state: ArchivalState, uri: &str) -> Result<Archival, Refusal> {
         let is_default = state == ArchivalState::Unspecified && !self.schemes.is_empty();
         let mut archival = Archival::default();
         self.change(field, &mut archival, if is_default { self.default.state } else { state }, uri)?;
@@ -41,7 +41,7 @@ impl Offer {
         let is_on = state == ArchivalState::Enabled;
         if self.schemes.is_empty() {
             // Otherwise a user who relied on the archive would lose histories.
-            if is_on && archival.place().is_none() {
+            if is_on && archival.enabled_uri().is_none() {
                 let text = format!("{field}_state: the configuration of this cluster enables no such archive");
                 return Err(Refusal::FailedPrecondition(text));
             }
@@ -66,15 +66,16 @@ impl Offer {
     fn allows(&self, uri: &str) -> bool {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.=".contains(c);
         let is_name = |name: &str| !["", ".", ".."].contains(&name) && name.chars().all(is_plain);
-        let mut rests = self.schemes.iter().filter_map(|scheme| uri.strip_prefix(scheme.as_str()));
-        rests.any(|rest| rest.len() <= LONGEST && rest.strip_suffix('/').unwrap_or(rest).split('/').all(is_name))
+        let mut paths = self.schemes.iter().filter_map(|scheme| uri.strip_prefix(scheme.as_str()));
+        paths
+            .any(|rest| rest.len() <= MAX_PATH_LENGTH && rest.strip_suffix('/').unwrap_or(rest).split('/').all(is_name))
     }
 }
 
 impl Archival {
     /// The archive's URI, if archival is enabled.
     #[must_use]
-    pub fn place(&self) -> Option<&str> {
+    pub fn enabled_uri(&self) -> Option<&str> {
         (self.state == ArchivalState::Enabled).then_some(&self.uri)
     }
 }
@@ -83,18 +84,22 @@ impl Archival {
 /// check later whether it did, and so finish its work if it was lost.
 #[must_use]
 pub fn due(namespace: &Namespace, here: &ClusterName, workflow: &WorkflowId, now: Timestamp) -> Option<Timestamp> {
-    namespace.carried.history_archival.place().or(namespace.carried.visibility_archival.place())?;
-    let wait = if namespace.is_active_in(here) { Duration::ZERO } else { STANDBY_WAITS.min(namespace.retention / 2) };
-    (!workflow.as_str().starts_with(SERVERS_OWN)).then(|| now + wait)
+    namespace
+        .extra_config
+        .history_archival
+        .enabled_uri()
+        .or(namespace.extra_config.visibility_archival.enabled_uri())?;
+    let wait = if namespace.is_active_in(here) { Duration::ZERO } else { STANDBY_DELAY.min(namespace.retention / 2) };
+    (!workflow.as_str().starts_with(SYSTEM_PREFIX)).then(|| now + wait)
 }
 
 /// The workflow id prefix of schedules, batch jobs and other system runs, which are not archived.
-const SERVERS_OWN: &str = "temporal-sys-";
+const SYSTEM_PREFIX: &str = "temporal-sys-";
 
-const STANDBY_WAITS: Duration = Duration::from_secs(60);
+const STANDBY_DELAY: Duration = Duration::from_secs(60);
 
 /// The maximum length of a URI after its scheme, in bytes. Object keys are limited to 1,024 bytes.
-const LONGEST: usize = 400;
+const MAX_PATH_LENGTH: usize = 400;
 
 #[cfg(test)]
 mod tests {
@@ -102,32 +107,32 @@ mod tests {
 
     use super::*;
 
-    fn offer() -> Offer {
+    fn support() -> ArchivalSupport {
         let default = Archival { state: Enabled, uri: "s3://usual".into() };
-        Offer { schemes: ["file:///".into(), "s3://".into()].into(), default }
+        ArchivalSupport { schemes: ["file:///".into(), "s3://".into()].into(), default }
     }
 
     #[test]
-    fn a_namespace_that_says_nothing_gets_the_default() {
-        assert_eq!(offer().begin("f", Unspecified, ""), Ok(offer().default));
-        assert_eq!(offer().begin("f", Disabled, ""), Ok(Archival::default()));
-        assert_eq!(Offer::default().begin("f", Unspecified, "s3://own"), Ok(Archival::default()));
+    fn a_namespace_without_settings_gets_the_default() {
+        assert_eq!(support().initial("f", Unspecified, ""), Ok(support().default));
+        assert_eq!(support().initial("f", Disabled, ""), Ok(Archival::default()));
+        assert_eq!(ArchivalSupport::default().initial("f", Unspecified, "s3://own"), Ok(Archival::default()));
     }
 
     #[test]
     fn a_uri_stays_once_it_is_set() {
-        let mut archival = offer().begin("f", Enabled, "s3://own/a").unwrap();
-        assert_eq!(offer().change("f", &mut archival, Disabled, ""), Ok(true));
-        assert!(offer().change("f", &mut archival, Enabled, "s3://other").is_err());
-        assert_eq!(offer().change("f", &mut archival, Enabled, ""), Ok(true));
-        assert_eq!(archival.place(), Some("s3://own/a"));
+        let mut archival = support().initial("f", Enabled, "s3://own/a").unwrap();
+        assert_eq!(support().change("f", &mut archival, Disabled, ""), Ok(true));
+        assert!(support().change("f", &mut archival, Enabled, "s3://other").is_err());
+        assert_eq!(support().change("f", &mut archival, Enabled, ""), Ok(true));
+        assert_eq!(archival.enabled_uri(), Some("s3://own/a"));
     }
 
     #[test]
-    fn a_uri_names_a_plain_place_of_a_provider() {
+    fn a_uri_must_be_a_plain_path_of_a_configured_provider() {
         for uri in ["gs://b", "s3://", "file://a", "file:///a/../b", "s3://b?x", "s3://u@b", "s3://b//c"] {
-            assert!(offer().begin("f", Enabled, uri).is_err(), "{uri}");
+            assert!(support().initial("f", Enabled, uri).is_err(), "{uri}");
         }
-        assert!(offer().begin("f", Enabled, "file:///a/b/").is_ok());
+        assert!(support().initial("f", Enabled, "file:///a/b/").is_ok());
     }
 }

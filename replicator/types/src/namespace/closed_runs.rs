@@ -20,7 +20,7 @@ impl ClosedRuns {
 
     /// Reads the policy from a namespace's data. An unknown value, from a later release, counts as the default.
     #[must_use]
-    pub fn of(data: &BTreeMap<String, String>) -> Self {
+    pub fn from_data(data: &BTreeMap<String, String>) -> Self {
         data.get(Self::KEY).and_then(|text| Self::parse(text)).unwrap_or_default()
     }
 
@@ -49,7 +49,7 @@ mod tests {
     use std::string::ToString;
 
     #[test]
-    fn only_what_means_something_is_taken() {
+    fn only_known_values_are_accepted() {
         check(None, ClosedRuns::Stay, true);
         check(Some("stay"), ClosedRuns::Stay, true);
         check(Some("reset"), ClosedRuns::Reset, true);
@@ -58,8 +58,12 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(value: Option<&str>, meaning: ClosedRuns, is_taken: bool) {
+    fn check(value: Option<&str>, meaning: ClosedRuns, is_accepted: bool) {
         let data = value.map(|value| (ClosedRuns::KEY.to_string(), value.to_string())).into_iter().collect();
-        assert_eq!((ClosedRuns::of(&data), ClosedRuns::check(&data).is_ok()), (meaning, is_taken), "{value:?}");
+        assert_eq!(
+            (ClosedRuns::from_data(&data), ClosedRuns::check(&data).is_ok()),
+            (meaning, is_accepted),
+            "{value:?}"
+        );
     }
 }

@@ -17,7 +17,7 @@ use crate::{ids::NamespaceId, version::ClusterName};
 
 /// The namespace that a cluster has under a given name.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Held {
+pub struct NameClaim {
     /// The cluster.
     by: ClusterName,
     /// `None` if the namespace is not registered yet.
@@ -44,10 +44,10 @@ pub struct Collision {
     is_active_there: bool,
 }
 
-impl Held {
+impl NameClaim {
     /// A namespace of cluster `by`, as `by` knows it.
     #[must_use]
-    pub fn of(namespace: &Namespace, by: &ClusterName) -> Self {
+    pub fn from_namespace(namespace: &Namespace, by: &ClusterName) -> Self {
         let clusters = if namespace.is_global { namespace.members().cloned().collect() } else { Vec::new() };
         Self { by: by.clone(), id: Some(namespace.id), clusters, active: namespace.active.clone() }
     }
@@ -55,9 +55,9 @@ impl Held {
     /// A namespace of cluster `by` after a change, but with its current active cluster. A namespace that is not
     /// registered yet has no id, so that users do not search for one.
     #[must_use]
-    pub fn after(old: Option<&Namespace>, new: &Namespace, by: &ClusterName) -> Self {
+    pub fn after_change(old: Option<&Namespace>, new: &Namespace, by: &ClusterName) -> Self {
         let active = old.map_or(by, |old| &old.active).clone();
-        Self { id: old.map(|old| old.id), active, ..Self::of(new, by) }
+        Self { id: old.map(|old| old.id), active, ..Self::from_namespace(new, by) }
     }
 
     /// The namespace's id; `None` if it is not registered yet.
@@ -74,14 +74,14 @@ impl Held {
 
     /// Parses cluster `by`'s response to `AdminService.GetNamespace`; `None` if it is malformed.
     #[must_use]
-    pub fn of_answer(answer: &GetNamespaceResponse, by: &ClusterName) -> Option<Self> {
-        let replication = answer.replication_config.as_ref().filter(|_| answer.is_global_namespace);
-        Self::read(&answer.info.as_ref()?.id, replication, by)
+    pub fn from_response(response: &GetNamespaceResponse, by: &ClusterName) -> Option<Self> {
+        let replication = response.replication_config.as_ref().filter(|_| response.is_global_namespace);
+        Self::read(&response.info.as_ref()?.id, replication, by)
     }
 
     /// A shared namespace, as cluster `by` sent it.
     #[must_use]
-    pub fn of_task(task: &NamespaceTaskAttributes, by: &ClusterName) -> Option<Self> {
+    pub fn from_task(task: &NamespaceTaskAttributes, by: &ClusterName) -> Option<Self> {
         Self::read(&task.id, task.replication_config.as_ref(), by)
     }
 
@@ -98,7 +98,7 @@ impl Held {
 /// Returns the collision between two clusters' namespaces of the same name. There is none if they have no cluster in
 /// common.
 #[must_use]
-pub fn between(name: &str, one: &Held, another: &Held) -> Option<Collision> {
+pub fn between(name: &str, one: &NameClaim, another: &NameClaim) -> Option<Collision> {
     if one.is_same(another) {
         return None;
     }
@@ -117,14 +117,14 @@ pub fn between(name: &str, one: &Held, another: &Held) -> Option<Collision> {
 /// The other clusters that a change adds to a namespace or makes active. In each, the name must be free or belong to
 /// this namespace.
 #[must_use]
-pub fn concerned(old: Option<&Namespace>, new: &Namespace, here: &ClusterName) -> Vec<ClusterName> {
-    let is_news = |cluster: &ClusterName| {
+pub fn affected_clusters(old: Option<&Namespace>, new: &Namespace, here: &ClusterName) -> Vec<ClusterName> {
+    let is_affected = |cluster: &ClusterName| {
         old.is_none_or(|old| {
             let is_promoted = new.active == *cluster && old.active != *cluster;
             !old.is_global || !old.is_on(cluster) || is_promoted
         })
     };
-    let others = new.members().filter(|cluster| new.is_global && *cluster != here && is_news(cluster));
+    let others = new.members().filter(|cluster| new.is_global && *cluster != here && is_affected(cluster));
     others.cloned().collect()
 }
 
@@ -158,9 +158,9 @@ mod tests {
     }
 
     #[test]
-    fn two_that_have_one_name_collide_where_one_is_to_be_in_both() {
-        let a = |namespace: &Namespace| Held::of(namespace, &"a".into());
-        let b = |namespace: &Namespace| Held::of_answer(&describe(namespace), &"b".into()).unwrap();
+    fn namespaces_of_one_name_collide_if_one_spans_both_clusters() {
+        let a = |namespace: &Namespace| NameClaim::from_namespace(namespace, &"a".into());
+        let b = |namespace: &Namespace| NameClaim::from_response(&describe(namespace), &"b".into()).unwrap();
         let ends = |found: Option<Collision>| found.map(|found| (found.from.to_string(), found.to.to_string()));
         let check = |ours: &Namespace, theirs: &Namespace, expected: Option<(&str, &str)>| {
             let expected = expected.map(|(from, to)| (from.into(), to.into()));
@@ -175,31 +175,33 @@ mod tests {
     }
 
     #[test]
-    fn it_says_which_two_and_what_to_do() {
-        let other = Held::of(&local("b", 2), &"b".into());
-        let said = |ours: Held| between("n", &ours, &other).unwrap().to_string();
+    fn the_message_names_both_namespaces_and_the_fix() {
+        let other = NameClaim::from_namespace(&local("b", 2), &"b".into());
+        let message = |ours: NameClaim| between("n", &ours, &other).unwrap().to_string();
         assert_eq!(
-            said(Held::of(&global(&["a", "b"], 1), &"a".into())),
+            message(NameClaim::from_namespace(&global(&["a", "b"], 1), &"a".into())),
             "namespace \"n\" of cluster a, id 00000000-0000-0000-0000-000000000001, cannot be in cluster b too, where \
              another namespace has this name, id 00000000-0000-0000-0000-000000000002: leave b out of its clusters, and \
              use another name for what both are to have"
         );
         let moved = global(&["b", "a"], 2);
-        let unregistered = said(Held::after(None, &moved, &"a".into()));
+        let unregistered = message(NameClaim::after_change(None, &moved, &"a".into()));
         assert!(unregistered.starts_with("namespace \"n\" of cluster a cannot be in cluster b"), "{unregistered}");
         assert!(
             unregistered
                 .ends_with("000002: leave b out of its clusters, and use another name for what both are to have")
         );
         let by_force = "make a the active cluster of the one in a, by force; then leave b out";
-        assert!(said(Held::of(&moved, &"a".into())).contains(by_force));
-        assert!(!said(Held::after(Some(&global(&["a", "b"], 1)), &moved, &"a".into())).contains(by_force));
+        assert!(message(NameClaim::from_namespace(&moved, &"a".into())).contains(by_force));
+        assert!(
+            !message(NameClaim::after_change(Some(&global(&["a", "b"], 1)), &moved, &"a".into())).contains(by_force)
+        );
     }
 
     #[test]
-    fn whom_a_change_concerns() {
+    fn clusters_affected_by_a_change() {
         let check = |old: Option<&Namespace>, new: &Namespace, expected: &[&str]| {
-            let found = concerned(old, new, &"a".into());
+            let found = affected_clusters(old, new, &"a".into());
             assert_eq!(found.iter().map(ClusterName::as_str).collect::<Vec<_>>(), expected);
         };
         let (one, two) = (global(&["a"], 1), global(&["a", "b"], 1));

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{
     Namespace,
-    archival::Offer,
+    archival::ArchivalSupport,
     refusal::{Refusal, invalid},
 };
 use crate::version::{ClusterName, Topology};
@@ -22,9 +22,9 @@ pub struct Federation {
     /// The retention bounds, which must be the same in every cluster.
     pub retention: RetentionBounds,
     /// Where histories may be archived.
-    pub history_archival: Offer,
+    pub history_archival: ArchivalSupport,
     /// Where visibility records may be archived.
-    pub visibility_archival: Offer,
+    pub visibility_archival: ArchivalSupport,
 }
 
 /// The minimum retention.
@@ -46,14 +46,14 @@ impl Default for RetentionBounds {
 impl Federation {
     /// A standalone cluster, which is its own master.
     #[must_use]
-    pub fn alone(topology: Topology) -> Self {
+    pub fn standalone(topology: Topology) -> Self {
         Self {
             topology,
             global_namespaces: true,
             is_master: true,
             retention: RetentionBounds::default(),
-            history_archival: Offer::default(),
-            visibility_archival: Offer::default(),
+            history_archival: ArchivalSupport::default(),
+            visibility_archival: ArchivalSupport::default(),
         }
     }
 

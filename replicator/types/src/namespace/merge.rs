@@ -24,7 +24,7 @@ use super::{
     federation::distinct,
     refusal::{Refusal, invalid},
     removal,
-    replication::{parse_carried, parse_failover_history},
+    replication::{parse_extra_config, parse_failover_history},
     stored,
 };
 use crate::{
@@ -35,7 +35,7 @@ use crate::{
 
 /// This cluster's namespaces that match the id and the name of a task.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Known<'a> {
+pub struct ExistingNamespaces<'a> {
     /// The namespace with the task's id.
     pub by_id: Option<&'a Namespace>,
     /// The namespace with the task's name.
@@ -49,7 +49,7 @@ pub struct Known<'a> {
 /// If the task is malformed, or its name or id belongs to another namespace here. Retrying does not help until an
 /// operator intervenes.
 pub fn merge(
-    known: Known<'_>,
+    known: ExistingNamespaces<'_>,
     task: &NamespaceTaskAttributes,
     here: &ClusterName,
 ) -> Result<Option<Namespace>, Refusal> {
@@ -57,18 +57,18 @@ pub fn merge(
     match known {
         // Ignore a new namespace that is only in other clusters; its name may be taken here. A namespace that exists
         // here is always merged, so that a cluster learns when it was removed from it.
-        Known { by_id: None, .. } if !received.is_on(here) => Ok(None),
-        Known { by_id: None, by_name: None } => Ok(Some(received)),
+        ExistingNamespaces { by_id: None, .. } if !received.is_on(here) => Ok(None),
+        ExistingNamespaces { by_id: None, by_name: None } => Ok(Some(received)),
         // A removed namespace has released its name, which another namespace may have taken.
-        Known { by_id: Some(old), by_name }
+        ExistingNamespaces { by_id: Some(old), by_name }
             if (old.is_removed() || received.is_removed()) && !planted(Defect::RemovalIsForgotten) =>
         {
             let is_taken = |name: &str| by_name.is_some_and(|other| other.id != old.id && other.name == name);
-            let new = removal::greater(old, greater(old, received), is_taken);
+            let new = removal::merge_removed(old, merge_parts(old, received), is_taken);
             Ok((new != *old).then_some(new))
         }
-        Known { by_id: Some(old), by_name: Some(same) } if old.id == same.id => {
-            let new = greater(old, received);
+        ExistingNamespaces { by_id: Some(old), by_name: Some(same) } if old.id == same.id => {
+            let new = merge_parts(old, received);
             Ok((new != *old).then_some(new))
         }
         _ => invalid("namespace replication encountered name / UUID collision"),
@@ -79,24 +79,24 @@ pub fn merge(
 /// although their author sends them to all clusters: the author may lose its store before all have them, and a cluster
 /// that the settings add has ignored the failovers that the author did not know of.
 #[must_use]
-pub fn passed_on(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
+pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
     // A namespace that is deleted only here is not replicated.
     let is_public = new.state != NamespaceState::Deleted || new.is_removed();
-    let is_news = old.is_some_and(|old| order_of_settings(old, new) == Ordering::Less);
-    (is_public && is_news).then_some(NamespaceOperation::Update)
+    let has_newer_settings = old.is_some_and(|old| compare_settings(old, new) == Ordering::Less);
+    (is_public && has_newer_settings).then_some(NamespaceOperation::Update)
 }
 
 /// Merges two records by taking the greater value of each part.
-fn greater(old: &Namespace, received: Namespace) -> Namespace {
+fn merge_parts(old: &Namespace, received: Namespace) -> Namespace {
     let mut new = old.clone();
-    if order_of_settings(old, &received) == Ordering::Less {
+    if compare_settings(old, &received) == Ordering::Less {
         // A namespace that is deleted here stays deleted, even if the deletion was not replicated.
         new.state = if old.state == NamespaceState::Deleted { old.state } else { received.state };
         new.description = received.description;
         new.owner_email = received.owner_email;
         new.data = received.data;
         new.retention = received.retention;
-        new.carried = received.carried;
+        new.extra_config = received.extra_config;
         new.clusters = received.clusters;
         new.config_version = received.config_version;
     }
@@ -115,7 +115,7 @@ fn greater(old: &Namespace, received: Namespace) -> Namespace {
 
 /// Orders two records by their settings. Equal versions are ordered by content, which every cluster compares in the
 /// same way.
-fn order_of_settings(old: &Namespace, received: &Namespace) -> Ordering {
+fn compare_settings(old: &Namespace, received: &Namespace) -> Ordering {
     // The state of a removed namespace is fixed, and must not decide which of the other settings win.
     let is_removed = old.is_removed() || received.is_removed();
     let content = |namespace: &Namespace| {
@@ -145,7 +145,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
     }
     let state = match NamespaceState::from_wire(info.state) {
         Some(state @ (NamespaceState::Registered | NamespaceState::Deprecated)) => state,
-        Some(state) if removal::names(&info.name, id) => state,
+        Some(state) if removal::is_removed_name(&info.name, id) => state,
         _ => return malformed("state"),
     };
     if task.config_version < 0 {
@@ -171,7 +171,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         owner_email: info.owner_email.clone(),
         data: info.data.clone(),
         retention,
-        carried: parse_carried(config),
+        extra_config: parse_extra_config(config),
         is_global: true,
         active: ClusterName::from(replication.active_cluster_name.as_str()),
         clusters,
@@ -180,7 +180,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         failover_version: FailoverVersion(task.failover_version),
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
-        partner: None,
+        sync_replica: None,
         kept_until: None,
     })
 }
@@ -211,7 +211,7 @@ mod tests {
     };
 
     #[test]
-    fn a_cluster_takes_what_lists_it() {
+    fn a_cluster_accepts_namespaces_that_list_it() {
         check("listed", None, &global(&["a", "b"], 1), Ok("global, active a of a b, version 1"));
         check("not listed", None, &global(&["a", "c"], 1), Ok("nothing"));
         let removed = received(&global(&["a", "b"], 1), |n| {
@@ -227,17 +227,17 @@ mod tests {
     }
 
     #[test]
-    fn new_settings_are_passed_on_once() {
+    fn new_settings_are_forwarded_once() {
         let two = global(&["a", "b"], 11);
         let three = Namespace { config_version: 1, ..global(&["a", "b", "c"], 11) };
-        assert_eq!(passed_on(Some(&two), &three), Some(NamespaceOperation::Update));
-        assert_eq!(passed_on(Some(&three), &three), None);
-        assert_eq!(passed_on(Some(&two), &global(&["a", "b"], 21)), None, "streams tell of a failover");
-        assert_eq!(passed_on(Some(&two), &Namespace { state: NamespaceState::Deleted, ..three }), None);
+        assert_eq!(operation_to_forward(Some(&two), &three), Some(NamespaceOperation::Update));
+        assert_eq!(operation_to_forward(Some(&three), &three), None);
+        assert_eq!(operation_to_forward(Some(&two), &global(&["a", "b"], 21)), None, "streams tell of a failover");
+        assert_eq!(operation_to_forward(Some(&two), &Namespace { state: NamespaceState::Deleted, ..three }), None);
     }
 
     #[test]
-    fn each_part_goes_by_its_own_version() {
+    fn each_part_is_merged_by_its_own_version() {
         let here = received(&global(&["a", "b"], 2), |n| {
             n.active = "b".into();
             n.config_version = 3;
@@ -262,7 +262,8 @@ mod tests {
         // `a` removes `b` while `b` takes over.
         let here = received(&global(&["a", "b"], 2), |n| n.active = "b".into());
         let removal = received(&global(&["a"], 1), |n| n.config_version = 1);
-        let merged = merge(Known { by_id: Some(&here), by_name: Some(&here) }, &attributes(&removal), &"b".into());
+        let merged =
+            merge(ExistingNamespaces { by_id: Some(&here), by_name: Some(&here) }, &attributes(&removal), &"b".into());
         let merged = merged.unwrap().unwrap();
         assert_eq!(merged.clusters, ["a".into()]);
         assert!(merged.is_replicated() && merged.is_on(&"b".into()), "or what it writes would reach nobody");
@@ -276,11 +277,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_removed_stays_removed_and_gives_its_name_back() {
+    fn a_removed_namespace_stays_removed_and_releases_its_name() {
         let here = global(&["a", "b"], 1);
         let removal = removal::remove(&here, |_| false, at(9), &abc()).unwrap().unwrap().namespace;
-        let check = |old: &Namespace, by_name: Option<&Namespace>, heard: &Namespace, name: &str| {
-            let new = merge(Known { by_id: Some(old), by_name }, &attributes(heard), &"b".into()).unwrap();
+        let check = |old: &Namespace, by_name: Option<&Namespace>, incoming: &Namespace, name: &str| {
+            let new =
+                merge(ExistingNamespaces { by_id: Some(old), by_name }, &attributes(incoming), &"b".into()).unwrap();
             let new = new.unwrap_or_else(|| old.clone());
             assert_eq!((new.name.as_str(), new.is_removed()), (name, true));
         };
@@ -288,9 +290,9 @@ mod tests {
         let taken = Namespace { id: id(2), name: "n-deleted-00000".into(), ..here.clone() };
         check(&here, Some(&taken), &removal, "n-deleted-000000");
         let newer = received(&here, |n| n.config_version = 9);
-        let heir = Namespace { id: id(2), ..here.clone() };
-        check(&removal, Some(&heir), &newer, "n-deleted-00000");
-        let unknown = merge(Known::default(), &attributes(&removal), &"b".into()).unwrap();
+        let successor = Namespace { id: id(2), ..here.clone() };
+        check(&removal, Some(&successor), &newer, "n-deleted-00000");
+        let unknown = merge(ExistingNamespaces::default(), &attributes(&removal), &"b".into()).unwrap();
         assert!(unknown.unwrap().is_removed(), "or a cluster that was away would bring it back");
     }
 
@@ -300,9 +302,9 @@ mod tests {
         let other_id = Namespace { id: id(2), ..received.clone() };
         let other_name = Namespace { name: "m".into(), ..received.clone() };
         for known in [
-            Known { by_id: None, by_name: Some(&other_id) },
-            Known { by_id: Some(&other_name), by_name: None },
-            Known { by_id: Some(&other_name), by_name: Some(&other_id) },
+            ExistingNamespaces { by_id: None, by_name: Some(&other_id) },
+            ExistingNamespaces { by_id: Some(&other_name), by_name: None },
+            ExistingNamespaces { by_id: Some(&other_name), by_name: Some(&other_id) },
         ] {
             let refusal = merge(known, &attributes(&received), &"b".into()).unwrap_err();
             assert_eq!(refusal.to_string(), "namespace replication encountered name / UUID collision");
@@ -310,9 +312,9 @@ mod tests {
     }
 
     #[test]
-    fn what_other_clusters_alone_have_may_be_called_like_another_one_here() {
+    fn a_namespace_of_other_clusters_may_share_a_name_with_one_here() {
         let other = Namespace { id: id(2), ..global(&["b"], 2) };
-        let known = Known { by_id: None, by_name: Some(&other) };
+        let known = ExistingNamespaces { by_id: None, by_name: Some(&other) };
         assert_eq!(merge(known, &attributes(&global(&["a", "c"], 1)), &"b".into()), Ok(None));
     }
 
@@ -338,7 +340,7 @@ mod tests {
         for (attribute, edit) in cases {
             let mut task = attributes(&global(&["a", "b"], 1));
             edit(&mut task);
-            let refusal = merge(Known::default(), &task, &"b".into()).unwrap_err();
+            let refusal = merge(ExistingNamespaces::default(), &task, &"b".into()).unwrap_err();
             assert_eq!(refusal.to_string(), format!("invalid namespace {attribute} attribute"));
         }
     }
@@ -355,7 +357,7 @@ mod tests {
         /// A user removes the namespace.
         Remove(usize),
         /// A cluster receives a task that another one sent at any earlier time.
-        Hear { by: usize, from: usize, which: prop::sample::Index },
+        Receive { by: usize, from: usize, which: prop::sample::Index },
     }
 
     fn any_step() -> impl Strategy<Value = Step> {
@@ -364,7 +366,7 @@ mod tests {
             (0..3usize, 0..3usize).prop_map(|(at, to)| Step::Failover(at, to)),
             (0..3usize, any::<bool>()).prop_map(|(at, all)| Step::List(at, all)),
             (0..3usize).prop_map(Step::Remove),
-            (0..3usize, 0..3usize, any::<prop::sample::Index>()).prop_map(|(by, from, which)| Step::Hear {
+            (0..3usize, 0..3usize, any::<prop::sample::Index>()).prop_map(|(by, from, which)| Step::Receive {
                 by,
                 from,
                 which
@@ -376,7 +378,7 @@ mod tests {
         /// Any interleaving, reordering and duplication of the tasks of three clusters, including concurrent edits and
         /// failovers, ends with equal records once each cluster has received everything.
         #[test]
-        fn clusters_that_heard_the_same_agree(
+        fn clusters_that_received_the_same_tasks_agree(
             steps in proptest::collection::vec(any_step(), 0..40),
             last in Just((0..200usize).collect::<Vec<_>>()).prop_shuffle(),
         ) {
@@ -387,7 +389,7 @@ mod tests {
             let received: Vec<_> = world.received.concat();
             for by in 0..3 {
                 for index in last.iter().skip(by * 7).chain(&last).filter(|index| **index < received.len()) {
-                    world.hear(by, &received[*index]);
+                    world.receive(by, &received[*index]);
                 }
             }
             let [a, b, c] = [0, 1, 2].map(|cluster| Namespace { kept_until: None, ..world.records[cluster].clone() });
@@ -412,7 +414,7 @@ mod tests {
                 for (name, id) in all.clusters() {
                     topology.add(name.clone(), id).unwrap();
                 }
-                Federation::alone(topology)
+                Federation::standalone(topology)
             };
             Self {
                 federations: names.iter().map(seen_from).collect(),
@@ -448,10 +450,10 @@ mod tests {
                     }
                     return;
                 }
-                Step::Hear { by, from, which } => {
+                Step::Receive { by, from, which } => {
                     if !self.received[from].is_empty() {
                         let task = which.get(&self.received[from]).clone();
-                        self.hear(by, &task);
+                        self.receive(by, &task);
                     }
                     return;
                 }
@@ -464,9 +466,9 @@ mod tests {
             }
         }
 
-        fn hear(&mut self, by: usize, task: &NamespaceTaskAttributes) {
+        fn receive(&mut self, by: usize, task: &NamespaceTaskAttributes) {
             let old = &self.records[by];
-            let known = Known { by_id: Some(old), by_name: Some(old) };
+            let known = ExistingNamespaces { by_id: Some(old), by_name: Some(old) };
             if let Some(new) = merge(known, task, &self.names[by]).unwrap() {
                 assert!(new.failover_version >= old.failover_version, "versions only grow");
                 self.records[by] = new;
@@ -477,7 +479,7 @@ mod tests {
     /// Checks the result when `b`, which has `old`, merges a task that contains `received`.
     #[track_caller]
     fn check(title: &str, old: Option<&Namespace>, received: &Namespace, expected: Result<&str, &str>) {
-        let found = merge(Known { by_id: old, by_name: old }, &attributes(received), &"b".into())
+        let found = merge(ExistingNamespaces { by_id: old, by_name: old }, &attributes(received), &"b".into())
             .map(|new| new.map_or("nothing".into(), |namespace| summary(&Change { namespace, publish: None })))
             .map_err(|refusal| refusal.to_string());
         assert_eq!(found.as_deref().map_err(String::as_str), expected, "{title}");

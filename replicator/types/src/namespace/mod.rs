@@ -28,8 +28,8 @@ pub mod stored;
 pub use closed_runs::ClosedRuns;
 pub use collision::Collision;
 pub use federation::Federation;
-pub use handover::{Handover, Kept, Outcome, Step, Terms};
-pub use record::{Archival, Carried, Namespace, NamespaceState, Pause, ReplicationState};
+pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
+pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;

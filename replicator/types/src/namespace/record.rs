@@ -10,7 +10,7 @@ use proto::temporal::api::{
 
 use super::ClosedRuns;
 use crate::{
-    ids::{ClusterId, Life, NamespaceId},
+    ids::{ClusterId, NamespaceId, StoreIncarnation},
     time::Timestamp,
     version::{ClusterName, FailoverVersion, Topology},
 };
@@ -34,7 +34,7 @@ pub struct Namespace {
     /// How long closed runs are kept. Never zero.
     pub retention: Duration,
     /// Archival settings, bad binaries and search attribute aliases.
-    pub carried: Carried,
+    pub extra_config: ExtraConfig,
     /// Whether the namespace may be in several clusters. The failover version is 0 if and only if it is local.
     pub is_global: bool,
     /// The cluster that may write.
@@ -47,14 +47,14 @@ pub struct Namespace {
     pub config_version: i64,
     /// Identifies `active`, and increases with each change of it.
     pub failover_version: FailoverVersion,
-    /// The latest failovers, oldest first; at most [`Self::FAILOVERS_KEPT`].
+    /// The latest failovers, oldest first; at most [`Self::MAX_FAILOVER_HISTORY`].
     pub failover_history: Vec<(Timestamp, FailoverVersion)>,
     /// The store incarnation in which this cluster last resumed the namespace after a restore, having asked the other
     /// clusters ([`super::recovery`]). Local to the cluster.
-    pub resumed_in: Option<Life>,
+    pub resumed_in: Option<StoreIncarnation>,
     /// The synchronous replica: the cluster that must have every write before it is acknowledged to the caller. Local
     /// to the cluster, and only used where the namespace is active.
-    pub partner: Option<ClusterName>,
+    pub sync_replica: Option<ClusterName>,
     /// The record of a removed namespace is kept at least until this time. Local to the cluster.
     pub kept_until: Option<Timestamp>,
 }
@@ -62,7 +62,7 @@ pub struct Namespace {
 /// Additional settings of a namespace. A peer replaces the whole record, so a setting that is not sent is deleted
 /// there.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Carried {
+pub struct ExtraConfig {
     /// Where the histories of closed runs are archived.
     pub history_archival: Archival,
     /// Where the visibility records of closed runs are archived.
@@ -113,7 +113,7 @@ pub struct Pause {
 
 impl Namespace {
     /// The maximum length of the failover history.
-    pub const FAILOVERS_KEPT: usize = 10;
+    pub const MAX_FAILOVER_HISTORY: usize = 10;
 
     /// Creates a local namespace of `cluster` with minimal settings.
     #[must_use]
@@ -126,7 +126,7 @@ impl Namespace {
             owner_email: String::new(),
             data: BTreeMap::new(),
             retention,
-            carried: Carried::default(),
+            extra_config: ExtraConfig::default(),
             is_global: false,
             active: cluster.clone(),
             clusters: alloc::vec![cluster],
@@ -135,7 +135,7 @@ impl Namespace {
             failover_version: FailoverVersion::EMPTY,
             failover_history: Vec::new(),
             resumed_in: None,
-            partner: None,
+            sync_replica: None,
             kept_until: None,
         }
     }
@@ -162,19 +162,19 @@ impl Namespace {
     }
 
     /// Appends the current version to the failover history, unless it is already the last entry.
-    pub(super) fn remember_failover(&mut self, now: Timestamp) {
+    pub(super) fn record_failover(&mut self, now: Timestamp) {
         let history = &mut self.failover_history;
         if history.last().is_none_or(|(_, version)| *version != self.failover_version) {
             history.push((now, self.failover_version));
         }
-        let surplus = history.len().saturating_sub(Self::FAILOVERS_KEPT);
+        let surplus = history.len().saturating_sub(Self::MAX_FAILOVER_HISTORY);
         history.drain(..surplus);
     }
 
     /// The member clusters: the configured ones, plus the active one if a concurrent change left it out.
     pub fn members(&self) -> impl Iterator<Item = &ClusterName> {
-        let forgotten = (!self.clusters.contains(&self.active)).then_some(&self.active);
-        self.clusters.iter().chain(forgotten)
+        let unlisted = (!self.clusters.contains(&self.active)).then_some(&self.active);
+        self.clusters.iter().chain(unlisted)
     }
 
     /// The ids of its other clusters, as far as `topology` knows them.
@@ -191,7 +191,7 @@ impl Namespace {
     /// What happens to inputs of losing branches when the workflow is closed.
     #[must_use]
     pub fn closed_runs(&self) -> ClosedRuns {
-        ClosedRuns::of(&self.data)
+        ClosedRuns::from_data(&self.data)
     }
 
     /// Whether the namespace's writes must be replicated to other clusters.
@@ -203,7 +203,7 @@ impl Namespace {
     /// Whether the writes of `cluster` must be replicated to other clusters. A cluster that was removed from the
     /// namespace may still have to close runs.
     #[must_use]
-    pub fn has_others_than(&self, cluster: &ClusterName) -> bool {
+    pub fn has_members_other_than(&self, cluster: &ClusterName) -> bool {
         self.is_global && self.members().any(|member| member != cluster)
     }
 

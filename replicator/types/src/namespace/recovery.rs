@@ -9,41 +9,47 @@
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
 use super::{Change, Federation, Namespace};
-use crate::{ids::Life, time::Timestamp};
+use crate::{ids::StoreIncarnation, time::Timestamp};
 
 /// Whether other clusters must be asked about a namespace before this cluster resumes it: once in every store
 /// incarnation except the first. This includes a local namespace, which may have become global after the backup.
 #[must_use]
-pub fn is_waiting(namespace: &Namespace, life: Life) -> bool {
-    life != Life::FIRST && namespace.resumed_in != Some(life)
+pub fn needs_recovery(namespace: &Namespace, store_incarnation: StoreIncarnation) -> bool {
+    store_incarnation != StoreIncarnation::FIRST && namespace.resumed_in != Some(store_incarnation)
 }
 
-/// Like [`is_waiting`], but only for a global namespace, whose shards also wait.
+/// Like [`needs_recovery`], but only for a global namespace, whose shards also wait.
 #[must_use]
-pub fn is_wanted(namespace: &Namespace, life: Life) -> bool {
-    namespace.is_global && is_waiting(namespace, life)
+pub fn needs_shard_recovery(namespace: &Namespace, store_incarnation: StoreIncarnation) -> bool {
+    namespace.is_global && needs_recovery(namespace, store_incarnation)
 }
 
 /// Resumes a namespace after every other cluster was asked in this store incarnation, under a new version if it is
 /// active here. Returns `None` if there is nothing to resume.
 #[must_use]
-pub fn resume(old: &Namespace, life: Life, now: Timestamp, federation: &Federation) -> Option<Change> {
-    if !is_wanted(old, life) {
+pub fn resume(
+    old: &Namespace,
+    store_incarnation: StoreIncarnation,
+    now: Timestamp,
+    federation: &Federation,
+) -> Option<Change> {
+    if !needs_shard_recovery(old, store_incarnation) {
         return None;
     }
     let me = federation.topology.current();
-    let mut change = resume_unchanged(old, life);
+    let mut change = resume_unchanged(old, store_incarnation);
     if old.is_active_in(me) {
-        change.namespace.failover_version = federation.topology.leap(me, old.failover_version)?;
-        change.namespace.remember_failover(now);
+        change.namespace.failover_version = federation.topology.version_after_restore(me, old.failover_version)?;
+        change.namespace.record_failover(now);
     }
     Some(change)
 }
 
 /// Resumes under the record's version: the quorum has already assigned a new one, or the namespace is local.
 #[must_use]
-pub fn resume_unchanged(old: &Namespace, life: Life) -> Change {
-    let namespace = Namespace { resumed_in: Some(life), ..super::handover::change::release(old).namespace };
+pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) -> Change {
+    let namespace =
+        Namespace { resumed_in: Some(store_incarnation), ..super::handover::change::release(old).namespace };
     // A standby also sends the record: a change that it made after the backup may have reached only some clusters.
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Update);
     Change { namespace, publish }
@@ -55,27 +61,28 @@ mod tests {
     use crate::namespace::tests::{abc, at, global, summary};
 
     #[test]
-    fn what_is_active_here_goes_on_far_above_what_is_forgotten() {
+    fn an_active_namespace_resumes_far_above_any_lost_version() {
         check(&global(&["a", "b"], 11), 2, Some("global, active a of a b, version 10011 (9s: 10011), told"));
         check(&global(&["b", "a"], 12), 2, Some("global, active b of b a, version 12, told"));
     }
 
     #[test]
-    fn so_does_one_that_was_taken_from_all_other_clusters() {
+    fn a_namespace_without_other_clusters_also_gets_a_new_version() {
         check(&global(&["a"], 11), 2, Some("global, active a of a, version 10011 (9s: 10011)"));
     }
 
     #[test]
-    fn it_is_resumed_once_in_each_life_but_the_first() {
+    fn a_namespace_is_resumed_once_in_each_store_incarnation_but_the_first() {
         check(&global(&["a", "b"], 11), 1, None);
-        let resumed = Namespace { resumed_in: Some(Life::counted(2)), ..global(&["a", "b"], 10_011) };
+        let resumed = Namespace { resumed_in: Some(StoreIncarnation::from_number(2)), ..global(&["a", "b"], 10_011) };
         check(&resumed, 2, None);
         check(&resumed, 3, Some("global, active a of a b, version 20011 (9s: 20011), told"));
     }
 
     #[track_caller]
-    fn check(namespace: &Namespace, life: i64, expected: Option<&str>) {
-        let resumed = resume(namespace, Life::counted(life), at(9), &abc()).map(|change| summary(&change));
+    fn check(namespace: &Namespace, store_incarnation: i64, expected: Option<&str>) {
+        let resumed = resume(namespace, StoreIncarnation::from_number(store_incarnation), at(9), &abc())
+            .map(|change| summary(&change));
         assert_eq!(resumed.as_deref(), expected);
     }
 }

@@ -35,9 +35,9 @@ pub fn register(
     let retention = federation
         .check_retention(request.workflow_execution_retention_period.as_ref(), request.is_global_namespace)?;
     let (state, uri) = (request.history_archival_state(), &request.history_archival_uri);
-    let history_archival = federation.history_archival.begin("history_archival", state, uri)?;
+    let history_archival = federation.history_archival.initial("history_archival", state, uri)?;
     let (state, uri) = (request.visibility_archival_state(), &request.visibility_archival_uri);
-    let visibility_archival = federation.visibility_archival.begin("visibility_archival", state, uri)?;
+    let visibility_archival = federation.visibility_archival.initial("visibility_archival", state, uri)?;
     if taken || request.namespace == SYSTEM {
         return Err(Refusal::AlreadyExists(request.namespace.clone()));
     }
@@ -56,8 +56,8 @@ pub fn register(
     namespace.description.clone_from(&request.description);
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);
-    namespace.carried.history_archival = history_archival;
-    namespace.carried.visibility_archival = visibility_archival;
+    namespace.extra_config.history_archival = history_archival;
+    namespace.extra_config.visibility_archival = visibility_archival;
     if namespace.is_global {
         let first = federation.topology.next_version(&active, FailoverVersion::EMPTY);
         namespace.failover_version = first.expect("the active cluster was found to be known");

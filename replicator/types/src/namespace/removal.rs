@@ -45,7 +45,7 @@ pub fn remove(
         )));
     }
     let namespace = Namespace {
-        name: new_name(old, is_taken),
+        name: removed_name(old, is_taken),
         state: NamespaceState::Deleted,
         config_version: old.config_version + 1,
         kept_until: Some(keep_until),
@@ -56,8 +56,8 @@ pub fn remove(
 }
 
 /// Completes the `merged` record of a namespace that was removed here or at a peer.
-pub(super) fn greater(old: &Namespace, merged: Namespace, is_taken: impl Fn(&str) -> bool) -> Namespace {
-    let name = if old.is_removed() { old.name.clone() } else { new_name(old, is_taken) };
+pub(super) fn merge_removed(old: &Namespace, merged: Namespace, is_taken: impl Fn(&str) -> bool) -> Namespace {
+    let name = if old.is_removed() { old.name.clone() } else { removed_name(old, is_taken) };
     Namespace { name, state: NamespaceState::Deleted, ..merged }
 }
 
@@ -65,28 +65,28 @@ impl Namespace {
     /// Whether the namespace was removed, so that its runs must be deleted.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.state == NamespaceState::Deleted && names(&self.name, self.id)
+        self.state == NamespaceState::Deleted && is_removed_name(&self.name, self.id)
     }
 }
 
 /// Whether a name is that of the removed namespace with this id.
-pub(super) fn names(name: &str, id: NamespaceId) -> bool {
-    let beginning = name.rsplit_once(MARK).map_or("", |(_, beginning)| beginning);
-    beginning.len() >= SHORTEST && id.to_string().starts_with(beginning)
+pub(super) fn is_removed_name(name: &str, id: NamespaceId) -> bool {
+    let id_prefix = name.rsplit_once(SEPARATOR).map_or("", |(_, id_prefix)| id_prefix);
+    id_prefix.len() >= MIN_ID_PREFIX_LENGTH && id.to_string().starts_with(id_prefix)
 }
 
 /// The name of a namespace after its removal, with as long a prefix of its id as is needed to make it unique.
-fn new_name(old: &Namespace, is_taken: impl Fn(&str) -> bool) -> String {
+fn removed_name(old: &Namespace, is_taken: impl Fn(&str) -> bool) -> String {
     let id = old.id.to_string();
-    let name = |length: usize| format!("{}{MARK}{}", old.name, &id[..length]);
-    (SHORTEST..id.len()).map(name).find(|name| !is_taken(name)).unwrap_or_else(|| name(id.len()))
+    let name = |length: usize| format!("{}{SEPARATOR}{}", old.name, &id[..length]);
+    (MIN_ID_PREFIX_LENGTH..id.len()).map(name).find(|name| !is_taken(name)).unwrap_or_else(|| name(id.len()))
 }
 
 /// Separates the original name from the id prefix.
-const MARK: &str = "-deleted-";
+const SEPARATOR: &str = "-deleted-";
 
 /// The minimum length of the id prefix.
-const SHORTEST: usize = 5;
+const MIN_ID_PREFIX_LENGTH: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn it_gives_its_name_back_and_peers_are_told() {
+    fn removal_releases_the_name_and_is_replicated() {
         let change = removed(&global(&["a", "b"], 1)).unwrap().unwrap();
         assert_eq!(summary(&change), "Deleted, global, active a of a b, config 1, version 1, told");
         assert_eq!(change.namespace.name, "n-deleted-00000");
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn its_new_name_is_its_own() {
+    fn the_new_name_is_unique() {
         let change = remove(&global(&["a"], 1), |name| name.len() < "n-deleted-000000".len(), at(9), &abc()).unwrap();
         assert_eq!(change.unwrap().namespace.name, "n-deleted-000000");
     }

@@ -15,7 +15,7 @@ use proto::temporal::{
     },
 };
 
-use super::{Archival, Carried, Namespace};
+use super::{Archival, ExtraConfig, Namespace};
 use crate::{
     time::{Timestamp, proto_duration},
     version::FailoverVersion,
@@ -39,12 +39,12 @@ pub fn task(namespace: &Namespace, operation: NamespaceOperation) -> Replication
 ///
 /// A handover concerns only the cluster that began it, so it is omitted.
 #[must_use]
-pub fn task_of_answer(answer: GetNamespaceResponse) -> NamespaceTaskAttributes {
-    NamespaceTaskAttributes { namespace_operation: NamespaceOperation::Update.into(), ..attributes(answer) }
+pub fn task_from_response(response: GetNamespaceResponse) -> NamespaceTaskAttributes {
+    NamespaceTaskAttributes { namespace_operation: NamespaceOperation::Update.into(), ..attributes(response) }
 }
 
-fn attributes(answer: GetNamespaceResponse) -> NamespaceTaskAttributes {
-    let mut replication_config = answer.replication_config;
+fn attributes(response: GetNamespaceResponse) -> NamespaceTaskAttributes {
+    let mut replication_config = response.replication_config;
     if let Some(config) = &mut replication_config
         && config.state() != enums::ReplicationState::Normal
     {
@@ -52,13 +52,13 @@ fn attributes(answer: GetNamespaceResponse) -> NamespaceTaskAttributes {
     }
     NamespaceTaskAttributes {
         namespace_operation: NamespaceOperation::Unspecified.into(),
-        id: answer.info.as_ref().map(|info| info.id.clone()).unwrap_or_default(),
-        info: answer.info,
-        config: answer.config,
+        id: response.info.as_ref().map(|info| info.id.clone()).unwrap_or_default(),
+        info: response.info,
+        config: response.config,
         replication_config,
-        config_version: answer.config_version,
-        failover_version: answer.failover_version,
-        failover_history: answer.failover_history,
+        config_version: response.config_version,
+        failover_version: response.failover_version,
+        failover_history: response.failover_history,
     }
 }
 
@@ -95,7 +95,7 @@ pub fn info(namespace: &Namespace) -> NamespaceInfo {
 pub fn config(namespace: &Namespace) -> NamespaceConfig {
     NamespaceConfig {
         workflow_execution_retention_ttl: Some(proto_duration(namespace.retention)),
-        ..carried_config(&namespace.carried)
+        ..extra_config_to_wire(&namespace.extra_config)
     }
 }
 
@@ -130,22 +130,22 @@ pub(super) fn parse_failover_history(history: &[FailoverStatus]) -> Vec<(Timesta
 }
 
 /// The additional settings as a message, without the retention.
-pub(super) fn carried_config(carried: &Carried) -> NamespaceConfig {
+pub(super) fn extra_config_to_wire(extra_config: &ExtraConfig) -> NamespaceConfig {
     NamespaceConfig {
         workflow_execution_retention_ttl: None,
-        bad_binaries: Some(BadBinaries { binaries: carried.bad_binaries.clone() }),
-        history_archival_state: carried.history_archival.state.into(),
-        history_archival_uri: carried.history_archival.uri.clone(),
-        visibility_archival_state: carried.visibility_archival.state.into(),
-        visibility_archival_uri: carried.visibility_archival.uri.clone(),
-        custom_search_attribute_aliases: carried.search_attribute_aliases.clone(),
+        bad_binaries: Some(BadBinaries { binaries: extra_config.bad_binaries.clone() }),
+        history_archival_state: extra_config.history_archival.state.into(),
+        history_archival_uri: extra_config.history_archival.uri.clone(),
+        visibility_archival_state: extra_config.visibility_archival.state.into(),
+        visibility_archival_uri: extra_config.visibility_archival.uri.clone(),
+        custom_search_attribute_aliases: extra_config.search_attribute_aliases.clone(),
     }
 }
 
 /// Parses the additional settings of a message.
-pub(super) fn parse_carried(config: &NamespaceConfig) -> Carried {
+pub(super) fn parse_extra_config(config: &NamespaceConfig) -> ExtraConfig {
     let archival = |state: enums::ArchivalState, uri: &str| Archival { state, uri: uri.into() };
-    Carried {
+    ExtraConfig {
         history_archival: archival(config.history_archival_state(), &config.history_archival_uri),
         visibility_archival: archival(config.visibility_archival_state(), &config.visibility_archival_uri),
         bad_binaries: config.bad_binaries.clone().unwrap_or_default().binaries,
@@ -163,31 +163,31 @@ mod tests {
     use super::*;
     use crate::namespace::{
         Pause, ReplicationState,
-        merge::{Known, merge},
+        merge::{ExistingNamespaces, merge},
     };
 
-    fn held_back() -> ReplicationState {
+    fn paused() -> ReplicationState {
         ReplicationState::Handover(Pause { to: None, until: Timestamp(9) })
     }
 
     /// A Meridian cluster forwards what a Temporal cluster sent without any change.
     #[test]
-    fn captured_messages_are_told_as_they_were_heard() {
+    fn captured_messages_are_forwarded_unchanged() {
         for (title, bytes) in [
             ("create", &include_bytes!("../../../../tests/golden/ns-create.bin")[..]),
             ("failover", include_bytes!("../../../../tests/golden/ns-failover.bin")),
             ("update", include_bytes!("../../../../tests/golden/ns-update-and-user-data.bin")),
             ("handover", include_bytes!("../../../../tests/golden/ns-cluster-list-and-handover.bin")),
         ] {
-            let answer = GetNamespaceReplicationMessagesResponse::decode(bytes).unwrap();
+            let response = GetNamespaceReplicationMessagesResponse::decode(bytes).unwrap();
             let mut seen = 0;
-            for heard in answer.messages.unwrap().replication_tasks {
-                let Some(Attributes::NamespaceTaskAttributes(attributes)) = &heard.attributes else { continue };
-                let mut namespace = merge(Known::default(), attributes, &"x".into()).unwrap().unwrap();
+            for received in response.messages.unwrap().replication_tasks {
+                let Some(Attributes::NamespaceTaskAttributes(attributes)) = &received.attributes else { continue };
+                let mut namespace = merge(ExistingNamespaces::default(), attributes, &"x".into()).unwrap().unwrap();
                 if attributes.replication_config.as_ref().unwrap().state == 0 {
-                    namespace.replication_state = held_back();
+                    namespace.replication_state = paused();
                 }
-                assert_eq!(task(&namespace, attributes.namespace_operation()), heard, "{title}");
+                assert_eq!(task(&namespace, attributes.namespace_operation()), received, "{title}");
                 seen += 1;
             }
             assert!(seen > 0, "{title}");
@@ -195,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn a_captured_answer_is_given_again() {
+    fn a_captured_response_is_reproduced() {
         let bytes = &include_bytes!("../../../../tests/golden/ns-get-namespace-handover.bin")[..];
-        let heard = GetNamespaceResponse::decode(bytes).unwrap();
-        let attributes = task_of_answer(heard.clone());
-        let mut namespace = merge(Known::default(), &attributes, &"x".into()).unwrap().unwrap();
+        let received = GetNamespaceResponse::decode(bytes).unwrap();
+        let attributes = task_from_response(received.clone());
+        let mut namespace = merge(ExistingNamespaces::default(), &attributes, &"x".into()).unwrap().unwrap();
         assert_eq!(namespace.replication_state, ReplicationState::Normal, "a handover stays where it was set");
-        namespace.replication_state = held_back();
-        assert_eq!(describe(&namespace), heard);
+        namespace.replication_state = paused();
+        assert_eq!(describe(&namespace), received);
         assert_ne!(String::new(), attributes.id);
     }
 }

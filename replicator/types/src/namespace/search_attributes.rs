@@ -27,19 +27,19 @@ use crate::{
 /// The refusals of the API.
 pub fn register(
     old: &Namespace,
-    wanted: &BTreeMap<String, i32>,
+    requested: &BTreeMap<String, i32>,
     now: Timestamp,
     federation: &Federation,
 ) -> Result<Option<Change>, Refusal> {
-    let names = Names::new(&old.carried.search_attribute_aliases);
+    let names = Names::new(&old.extra_config.search_attribute_aliases);
     let mut fields = BTreeMap::new();
-    for (name, kind) in wanted {
+    for (name, kind) in requested {
         let kind = check(name, *kind)?;
         if names.field(name).is_some() {
             continue;
         }
         let Some(field) = names.free_field(kind, &fields) else {
-            return invalid(too_many(kind.most(), kind.name()));
+            return invalid(too_many(kind.max_count(), kind.name()));
         };
         fields.insert(field, name.clone());
     }
@@ -54,13 +54,13 @@ pub fn register(
 /// The refusals of the API.
 pub fn remove(
     old: &Namespace,
-    unwanted: &[String],
+    to_remove: &[String],
     now: Timestamp,
     federation: &Federation,
 ) -> Result<Option<Change>, Refusal> {
-    let names = Names::new(&old.carried.search_attribute_aliases);
+    let names = Names::new(&old.extra_config.search_attribute_aliases);
     let mut fields = BTreeMap::new();
-    for name in unwanted {
+    for name in to_remove {
         if let Some(field) = names.field(name) {
             fields.insert(field.into(), String::new());
         } else if builtin::find(name).is_some() {
@@ -75,9 +75,9 @@ fn check(name: &str, kind: i32) -> Result<Type, Refusal> {
     if builtin::is_reserved(name) {
         return invalid(format!("Search attribute {name} is reserved by system."));
     }
-    if name.is_empty() || name.len() > Names::LONGEST {
+    if name.is_empty() || name.len() > Names::MAX_LENGTH {
         let bytes = name.len();
-        return invalid(format!("Search attribute name has {bytes} bytes; it must have 1 to {}.", Names::LONGEST));
+        return invalid(format!("Search attribute name has {bytes} bytes; it must have 1 to {}.", Names::MAX_LENGTH));
     }
     let Ok(asked) = IndexedValueType::try_from(kind) else {
         return invalid(format!("Unknown search attribute type: {kind}."));
@@ -88,8 +88,8 @@ fn check(name: &str, kind: i32) -> Result<Type, Refusal> {
     }
 }
 
-fn too_many(most: usize, kind: &str) -> String {
-    format!("Unable to create search attributes: cannot have more than {most} search attribute of type {kind}.")
+fn too_many(max: usize, kind: &str) -> String {
+    format!("Unable to create search attributes: cannot have more than {max} search attribute of type {kind}.")
 }
 
 fn change(
@@ -115,14 +115,14 @@ mod tests {
     #[test]
     fn names_get_fields_of_their_types() {
         let namespace = add(&global(&["a", "b"], 1), &[("Colour", 2), ("Shop", 2), ("Price", 4)]).unwrap().unwrap();
-        let fields: Vec<_> = namespace.carried.search_attribute_aliases.iter().collect();
+        let fields: Vec<_> = namespace.extra_config.search_attribute_aliases.iter().collect();
         let pairs = fields.iter().map(|(field, name)| format!("{field}={name}")).collect::<Vec<_>>().join(" ");
         assert_eq!(pairs, "Double01=Price Keyword01=Colour Keyword02=Shop");
         assert_eq!(add(&namespace, &[("Colour", 3)]), Ok(None), "it stays as it is");
         let removed = remove(&namespace, &["Colour".into(), "Nothing".into()], at(9), &abc()).unwrap().unwrap();
         assert_eq!(summary(&removed), "global, active a of a b, config 2, version 1, told");
         let again = add(&removed.namespace, &[("Size", 2)]).unwrap().unwrap();
-        assert_eq!(again.carried.search_attribute_aliases["Keyword01"], "Size");
+        assert_eq!(again.extra_config.search_attribute_aliases["Keyword01"], "Size");
         assert_eq!(remove(&again, &["Colour".into()], at(9), &abc()), Ok(None));
     }
 
@@ -156,7 +156,7 @@ mod tests {
     }
 
     fn add(namespace: &Namespace, names: &[(&str, i32)]) -> Result<Option<Namespace>, Refusal> {
-        let wanted = names.iter().map(|(name, kind)| (name.to_string(), *kind)).collect();
-        register(namespace, &wanted, at(9), &abc()).map(|change| change.map(|change| change.namespace))
+        let requested = names.iter().map(|(name, kind)| (name.to_string(), *kind)).collect();
+        register(namespace, &requested, at(9), &abc()).map(|change| change.map(|change| change.namespace))
     }
 }

@@ -8,10 +8,10 @@ use proto::{meridian::persistence::v1 as rows, temporal::api::enums::v1 as enums
 
 use super::{
     Namespace, NamespaceState, Pause, ReplicationState,
-    replication::{carried_config, failover_history, parse_carried, parse_failover_history},
+    replication::{extra_config_to_wire, failover_history, parse_extra_config, parse_failover_history},
 };
 use crate::{
-    ids::{Life, NamespaceId},
+    ids::{NamespaceId, StoreIncarnation},
     time::{Timestamp, proto_duration},
     version::{ClusterName, FailoverVersion},
 };
@@ -37,8 +37,11 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         config_version: namespace.config_version,
         failover_version: namespace.failover_version.0,
         failover_history: failover_history(&namespace.failover_history),
-        resumed_in: namespace.resumed_in.map(|life| life.as_bytes().to_vec().into()).unwrap_or_default(),
-        partner: namespace.partner.as_ref().map(ToString::to_string).unwrap_or_default(),
+        resumed_in: namespace
+            .resumed_in
+            .map(|store_incarnation| store_incarnation.as_bytes().to_vec().into())
+            .unwrap_or_default(),
+        partner: namespace.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
         kept_until: namespace.kept_until.map(Into::into),
         replication_state: namespace.replication_state.to_wire(),
         pause: namespace.replication_state.pause().map(|pause| rows::Pause {
@@ -59,7 +62,7 @@ pub(super) fn settings(namespace: &Namespace) -> rows::Namespace {
         data: namespace.data.clone(),
         retention: Some(proto_duration(namespace.retention)),
         clusters: namespace.clusters.iter().map(ToString::to_string).collect(),
-        carried: Some(carried_config(&namespace.carried)),
+        carried: Some(extra_config_to_wire(&namespace.extra_config)),
         ..Default::default()
     }
 }
@@ -72,7 +75,7 @@ pub(super) fn settings(namespace: &Namespace) -> rows::Namespace {
 pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
     let row = rows::Namespace::decode(bytes).map_err(|_| Corrupt("row"))?;
     let id = <[u8; 16]>::try_from(&row.id[..]).map_err(|_| Corrupt("id"))?;
-    let carried = row.carried.as_ref().ok_or(Corrupt("settings"))?;
+    let extra_config = row.carried.as_ref().ok_or(Corrupt("settings"))?;
     if row.is_global != (row.failover_version > 0) {
         return Err(Corrupt("failover version"));
     }
@@ -84,7 +87,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         owner_email: row.owner_email,
         data: row.data,
         retention: crate::time::duration(row.retention.as_ref()),
-        carried: parse_carried(carried),
+        extra_config: parse_extra_config(extra_config),
         is_global: row.is_global,
         active: ClusterName::from(row.active_cluster),
         clusters: row.clusters.into_iter().map(ClusterName::from).collect(),
@@ -92,8 +95,8 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         config_version: row.config_version,
         failover_version: FailoverVersion(row.failover_version),
         failover_history: parse_failover_history(&row.failover_history),
-        resumed_in: row.resumed_in.as_ref().try_into().ok().map(Life::from_bytes),
-        partner: (!row.partner.is_empty()).then(|| ClusterName::from(row.partner)),
+        resumed_in: row.resumed_in.as_ref().try_into().ok().map(StoreIncarnation::from_bytes),
+        sync_replica: (!row.partner.is_empty()).then(|| ClusterName::from(row.partner)),
         kept_until: row.kept_until.as_ref().map(Timestamp::from),
     })
 }
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_says_two_things_is_refused() {
+    fn an_inconsistent_row_is_refused() {
         let mut namespace = global(&["a"], 1);
         namespace.is_global = false;
         assert_eq!(decode(&encode(&namespace)), Err(Corrupt("failover version")));

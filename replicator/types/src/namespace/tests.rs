@@ -13,7 +13,7 @@ use proto::temporal::api::{
 };
 use uuid::Uuid;
 
-use super::{Archival, Carried, Change, Federation, Namespace, NamespaceState, Pause, ReplicationState};
+use super::{Archival, Change, ExtraConfig, Federation, Namespace, NamespaceState, Pause, ReplicationState};
 use crate::{
     ids::{ClusterId, NamespaceId},
     time::Timestamp,
@@ -26,7 +26,7 @@ pub(super) fn abc() -> Federation {
     topology.add("b".into(), ClusterId(2)).unwrap();
     topology.add("c".into(), ClusterId(3)).unwrap();
     topology.disconnect("c".into());
-    Federation::alone(topology)
+    Federation::standalone(topology)
 }
 
 /// A global namespace `n`, active in the first cluster.
@@ -66,7 +66,7 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             description,
             owner_email,
             retention: Duration::from_millis(counters.2),
-            carried: Carried {
+            extra_config: ExtraConfig {
                 history_archival: Archival { state: ArchivalState::Enabled, uri: "file:///x".into() },
                 visibility_archival: Archival::default(),
                 bad_binaries: data.keys().map(|key| (key.clone(), BadBinaryInfo::default())).collect(),
@@ -83,8 +83,8 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             config_version: counters.0,
             failover_version: FailoverVersion(counters.1),
             failover_history: failovers.into_iter().map(|(time, v)| (Timestamp(time), FailoverVersion(v))).collect(),
-            resumed_in: (states.1 == 1).then(|| crate::ids::Life::counted(2)),
-            partner: (states.1 == 1).then(|| "b".into()),
+            resumed_in: (states.1 == 1).then(|| crate::ids::StoreIncarnation::from_number(2)),
+            sync_replica: (states.1 == 1).then(|| "b".into()),
             kept_until: (states.1 == 2).then_some(Timestamp(counters.1)),
         },
     )

@@ -51,7 +51,7 @@ pub fn update(
     }
     if !request.delete_bad_binary.is_empty() {
         let checksum = &request.delete_bad_binary;
-        if new.carried.bad_binaries.remove(checksum).is_none() {
+        if new.extra_config.bad_binaries.remove(checksum).is_none() {
             return invalid(format!("Bad binary checksum {checksum} doesn't exists."));
         }
         settings_changed = true;
@@ -83,7 +83,7 @@ pub fn update(
             new.failover_version = next;
         }
         if (settings_changed || failover) && request.replication_config.is_some() {
-            new.remember_failover(now);
+            new.record_failover(now);
         }
     }
     if settings_changed {
@@ -134,7 +134,7 @@ fn set_info(namespace: &mut Namespace, info: &UpdateNamespaceInfo) -> Result<boo
         changed = true;
     }
     if info.state != i32::from(enums::NamespaceState::Unspecified) {
-        let Some(state) = NamespaceState::from_wire(info.state) else { return invalid(STATE) };
+        let Some(state) = NamespaceState::from_wire(info.state) else { return invalid(INVALID_STATE_UPDATE) };
         changed |= set_state(namespace, state)?;
     }
     Ok(changed)
@@ -149,7 +149,7 @@ fn set_state(namespace: &mut Namespace, state: NamespaceState) -> Result<bool, R
         return invalid("cannot update namespace state while its replication state in REPLICATION_STATE_HANDOVER");
     }
     if state < namespace.state {
-        return invalid(STATE);
+        return invalid(INVALID_STATE_UPDATE);
     }
     namespace.state = state;
     Ok(true)
@@ -162,10 +162,10 @@ fn set_config(
     federation: &Federation,
 ) -> Result<bool, Refusal> {
     let (state, uri) = (config.history_archival_state(), &config.history_archival_uri);
-    let archival = &mut namespace.carried.history_archival;
+    let archival = &mut namespace.extra_config.history_archival;
     let mut changed = federation.history_archival.change("config.history_archival", archival, state, uri)?;
     let (state, uri) = (config.visibility_archival_state(), &config.visibility_archival_uri);
-    let archival = &mut namespace.carried.visibility_archival;
+    let archival = &mut namespace.extra_config.visibility_archival;
     changed |= federation.visibility_archival.change("config.visibility_archival", archival, state, uri)?;
     if let Some(retention) = &config.workflow_execution_retention_ttl {
         namespace.retention = federation.check_retention(Some(retention), namespace.is_global)?;
@@ -175,24 +175,24 @@ fn set_config(
         && !bad.binaries.is_empty()
     {
         let marked = |info: &BadBinaryInfo| BadBinaryInfo { create_time: Some(now.into()), ..info.clone() };
-        let known = &mut namespace.carried.bad_binaries;
+        let known = &mut namespace.extra_config.bad_binaries;
         known.extend(bad.binaries.iter().map(|(checksum, info)| (checksum.clone(), marked(info))));
-        if known.len() > BAD_BINARIES {
-            return invalid(format!("Total resetBinaries cannot exceed the max limit: {BAD_BINARIES}"));
+        if known.len() > MAX_BAD_BINARIES {
+            return invalid(format!("Total resetBinaries cannot exceed the max limit: {MAX_BAD_BINARIES}"));
         }
         changed = true;
     }
     if !config.custom_search_attribute_aliases.is_empty() {
-        set_aliases(&mut namespace.carried.search_attribute_aliases, &config.custom_search_attribute_aliases)?;
+        set_aliases(&mut namespace.extra_config.search_attribute_aliases, &config.custom_search_attribute_aliases)?;
         changed = true;
     }
     Ok(changed)
 }
 
 /// An empty alias frees its field. An alias that exists already keeps its field. A field has one alias.
-fn set_aliases(aliases: &mut BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn set_aliases(aliases: &mut BTreeMap<String, String>, requested: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let before = aliases.clone();
-    for (field, alias) in wanted {
+    for (field, alias) in requested {
         if alias.is_empty() {
             aliases.remove(field);
         } else if before.values().any(|known| known == alias) {
@@ -227,9 +227,7 @@ fn set_replication_state(
     let state = match enums::ReplicationState::try_from(config.state) {
         Ok(enums::ReplicationState::Unspecified) => return Ok(false),
         Ok(enums::ReplicationState::Normal) => ReplicationState::Normal,
-        Ok(enums::ReplicationState::Handover) => {
-            ReplicationState::Handover(Pause { to: None, until: now + LONGEST_PAUSE })
-        }
+        Ok(enums::ReplicationState::Handover) => ReplicationState::Handover(Pause { to: None, until: now + MAX_PAUSE }),
         Err(_) => return invalid("Invalid replication state update."),
     };
     if state.to_wire() == namespace.replication_state.to_wire() {
@@ -263,14 +261,14 @@ fn set_active(namespace: &mut Namespace, config: &NamespaceReplicationConfig) ->
     true
 }
 
-const STATE: &str = "Invalid namespace state update.";
+const INVALID_STATE_UPDATE: &str = "Invalid namespace state update.";
 
 /// How long writes are paused when the request gives no limit, since a caller might never end the pause. Equal to the
 /// maximum duration of Temporal's own handover.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 /// `limit.maxBadBinaries`.
-const BAD_BINARIES: usize = 10;
+const MAX_BAD_BINARIES: usize = 10;
 
 #[cfg(test)]
 mod tests {
@@ -391,7 +389,7 @@ mod tests {
                 |r| clusters(r).clusters = cluster_list(&["b"]),
                 "Active cluster is not contained in all clusters.",
             ),
-            ("a state of nobody", |r| info(r).state = 9, STATE),
+            ("a state of nobody", |r| info(r).state = 9, INVALID_STATE_UPDATE),
             (
                 "a short retention",
                 |r| config(r).workflow_execution_retention_ttl = Some(seconds(3600)),
@@ -461,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn handover_is_for_what_has_another_side() {
+    fn a_handover_requires_a_second_cluster() {
         let handover: Edit = |r| clusters(r).state = 2;
         check(
             "of two",
@@ -499,11 +497,11 @@ mod tests {
         let namespace = update(&namespace, &request, at(9), &abc()).unwrap().namespace;
         assert_eq!(namespace.data, [("team".into(), "blue".into()), ("tier".into(), "gold".into())].into());
         assert_eq!(namespace.retention, Duration::from_secs(48 * 3600));
-        assert_eq!(namespace.carried.bad_binaries["x"].create_time, Some(at(9).into()));
+        assert_eq!(namespace.extra_config.bad_binaries["x"].create_time, Some(at(9).into()));
 
         let request = UpdateNamespaceRequest { delete_bad_binary: "x".into(), ..Default::default() };
         let namespace = update(&namespace, &request, at(9), &abc()).unwrap().namespace;
-        assert!(namespace.carried.bad_binaries.is_empty());
+        assert!(namespace.extra_config.bad_binaries.is_empty());
         assert_eq!(namespace.config_version, 2);
     }
 
@@ -515,17 +513,17 @@ mod tests {
             update(namespace, &request, at(9), &abc()).map(|change| change.namespace)
         };
         let namespace = alias(&global(&["a"], 1), "Keyword01", "Customer").unwrap();
-        assert_eq!(namespace.carried.search_attribute_aliases["Keyword01"], "Customer");
+        assert_eq!(namespace.extra_config.search_attribute_aliases["Keyword01"], "Customer");
         let refusal = alias(&namespace, "Keyword01", "Order").unwrap_err();
         assert_eq!(refusal, Refusal::InvalidArgument("Custom search attribute field name already allocated.".into()));
         let again = alias(&namespace, "Keyword02", "Customer").unwrap();
-        assert_eq!(again.carried.search_attribute_aliases.len(), 1, "it stays where it is");
+        assert_eq!(again.extra_config.search_attribute_aliases.len(), 1, "it stays where it is");
         let freed = alias(&namespace, "Keyword01", "").unwrap();
-        assert!(freed.carried.search_attribute_aliases.is_empty());
+        assert!(freed.extra_config.search_attribute_aliases.is_empty());
     }
 
     #[test]
-    fn deprecation_is_told() {
+    fn deprecation_is_replicated() {
         let change = deprecate(&global(&["a", "b"], 1), &abc()).unwrap();
         assert_eq!(summary(&change), "Deprecated, global, active a of a b, config 1, version 1, told");
         let again = deprecate(&change.namespace, &abc()).unwrap();
@@ -535,7 +533,7 @@ mod tests {
         assert!(deprecate(&change.namespace, &federation).is_err());
         let mut deleted = change.namespace;
         deleted.state = NamespaceState::Deleted;
-        assert_eq!(deprecate(&deleted, &abc()).unwrap_err(), Refusal::InvalidArgument(STATE.into()));
+        assert_eq!(deprecate(&deleted, &abc()).unwrap_err(), Refusal::InvalidArgument(INVALID_STATE_UPDATE.into()));
     }
 
     #[track_caller]

@@ -27,8 +27,8 @@ pub fn redirects(ids: &BuildIds) -> impl Iterator<Item = (&str, &str)> {
 
 /// The build assigned to a new run at this percentile (0 to 100); empty: none.
 #[must_use]
-pub fn assigned(ids: &BuildIds, place: f64) -> &str {
-    let rule = assignments(ids).find(|rule| place < f64::from(percentage(rule)));
+pub fn assigned(ids: &BuildIds, percentile: f64) -> &str {
+    let rule = assignments(ids).find(|rule| percentile < f64::from(percentage(rule)));
     let build = rule.map(|rule| &rule.target_build_id).or_else(|| ids.sets.last()?.build_ids.last());
     successor(ids, build.map_or("", String::as_str))
 }
@@ -36,8 +36,8 @@ pub fn assigned(ids: &BuildIds, place: f64) -> &str {
 /// The builds that get new runs.
 #[must_use]
 pub fn active(ids: &BuildIds) -> Vec<&str> {
-    let places = assignments(ids).map(percentage).chain([0.0]).filter(|place| *place < 100.0);
-    places.map(|place| assigned(ids, place.into())).collect()
+    let percentiles = assignments(ids).map(percentage).chain([0.0]).filter(|percentile| *percentile < 100.0);
+    percentiles.map(|percentile| assigned(ids, percentile.into())).collect()
 }
 
 /// The build that gets the tasks of a run of `build`.
@@ -49,20 +49,20 @@ pub fn successor<'a>(ids: &'a BuildIds, build: &'a str) -> &'a str {
 /// The default build of the set that contains `build`.
 #[must_use]
 pub fn newest_compatible<'a>(ids: &'a BuildIds, build: &str) -> Option<&'a str> {
-    ids.sets[set_of(ids, build)?].build_ids.last().map(String::as_str)
+    ids.sets[set_index(ids, build)?].build_ids.last().map(String::as_str)
 }
 
 /// The index of the set that contains `build`.
 #[must_use]
-pub fn set_of(ids: &BuildIds, build: &str) -> Option<usize> {
+pub fn set_index(ids: &BuildIds, build: &str) -> Option<usize> {
     ids.sets.iter().position(|set| set.build_ids.iter().any(|id| id == build))
 }
 
 /// The successive targets of the redirect rules that start at `build`. Terminates even if the rules form a cycle.
 pub fn chain<'a>(ids: &'a BuildIds, build: &'a str) -> impl Iterator<Item = &'a str> {
     let next = |from: &&str| redirects(ids).find(|(source, _)| source == from).map(|(_, target)| target);
-    successors(Some(build), next).skip(1).take(LONGEST_CHAIN + 1)
+    successors(Some(build), next).skip(1).take(MAX_CHAIN_LENGTH + 1)
 }
 
 /// The maximum length of a chain of redirect rules.
-pub const LONGEST_CHAIN: usize = 50;
+pub const MAX_CHAIN_LENGTH: usize = 50;

@@ -1,18 +1,18 @@
 //! Task routing: which workers get the tasks of a namespace, and at what rate.
 //!
 //! A namespace has one record with its worker deployments, its workflow rules and the settings of its task queues.
-//! Every cluster may change it, and [`merge`]s it with those of its peers. A run attaches a [`Directions`] to each
+//! Every cluster may change it, and [`merge`]s it with those of its peers. A run attaches a [`DispatchDirective`] to each
 //! task. [`Routing`] resolves the two to a version while the task waits in matching, so a new current version changes
 //! no run.
 
 pub mod build_ids;
-mod directions;
+mod directive;
 mod record;
 mod table;
 
 pub use self::{
-    directions::{Affinity, Directions, Version, inherit_priority},
-    record::{Entry, later, merge, queues_of},
+    directive::{Affinity, DispatchDirective, Version, inherit_priority},
+    record::{Entry, merge, next_change_time, queues_of},
     table::{Routing, Routings, Split, is_in_force},
 };
 

@@ -21,7 +21,7 @@ pub trait Entry: Message + Clone + Default {
     fn stamp(&self) -> Stamp;
 
     /// Creates an empty entry.
-    fn bare(life: u64, created: Option<Timestamp>) -> Self;
+    fn empty(generation: u64, created: Option<Timestamp>) -> Self;
 
     /// Whether the entry was created and not deleted since.
     fn exists(&self) -> bool {
@@ -31,7 +31,7 @@ pub trait Entry: Message + Clone + Default {
     /// Creates the entry, unless it exists.
     fn create(&mut self, now: Timestamp) -> &mut Self {
         if !self.exists() {
-            *self = Self::bare(self.stamp().life | 1, Some(now));
+            *self = Self::empty(self.stamp().life | 1, Some(now));
         }
         self
     }
@@ -39,13 +39,13 @@ pub trait Entry: Message + Clone + Default {
     /// Deletes the entry. Its stamp is kept, so that no peer resurrects it.
     fn delete(&mut self) {
         if self.exists() {
-            *self = Self::bare(self.stamp().life.saturating_add(1), None);
+            *self = Self::empty(self.stamp().life.saturating_add(1), None);
         }
     }
 
     /// The entry's stamp after a change by an operator.
     fn next_stamp(&self, now: Timestamp) -> Option<Stamp> {
-        Some(Stamp { changed: later(self.stamp().changed, now), ..self.stamp() })
+        Some(Stamp { changed: next_change_time(self.stamp().changed, now), ..self.stamp() })
     }
 }
 
@@ -56,7 +56,7 @@ macro_rules! entries {
                 self.stamp.unwrap_or_default()
             }
 
-            fn bare(life: u64, created: Option<Timestamp>) -> Self {
+            fn empty(life: u64, created: Option<Timestamp>) -> Self {
                 Self { stamp: Some(Stamp { life, changed: 0 }), created: created.map(Into::into), ..Self::default() }
             }
         }
@@ -66,7 +66,7 @@ entries!(Deployment, Build);
 
 /// The time of a change: `now`, but strictly later than the previous change.
 #[must_use]
-pub fn later(before: i64, now: Timestamp) -> i64 {
+pub fn next_change_time(before: i64, now: Timestamp) -> i64 {
     now.0.max(before.saturating_add(1))
 }
 

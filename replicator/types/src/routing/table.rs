@@ -57,7 +57,7 @@ impl Routing {
         for config in this.record.deployments.values().filter_map(|deployment| deployment.routing.as_ref()) {
             let active = config.current_deployment_version.iter().chain(&config.ramping_deployment_version);
             for (kind, queue) in active.filter_map(|version| this.build(&version.into())).flat_map(queues_of) {
-                let split = this.divide(config, kind, queue);
+                let split = this.compute_split(config, kind, queue);
                 let known = splits.entry(kind).or_default().entry(queue.into()).or_default();
                 if known.since <= split.since {
                     // A deployment that only ramps takes its share from the deployment that has the queue.
@@ -70,7 +70,7 @@ impl Routing {
         Self { splits, ..this }
     }
 
-    fn divide(&self, config: &RoutingConfig, kind: TaskQueueType, queue: &str) -> Split {
+    fn compute_split(&self, config: &RoutingConfig, kind: TaskQueueType, queue: &str) -> Split {
         let polls = |version: &Version| self.polls(version, kind, queue);
         let percentage = config.ramping_version_percentage;
         let ramping = config.ramping_deployment_version.as_ref().map(Version::from);
@@ -148,19 +148,19 @@ impl Routing {
         }
         let ids = self.build_ids(queue);
         if let Affinity::Build(Some(own)) = affinity {
-            return Version::of_build(ids.map_or(own.build(), |ids| build_ids::successor(ids, own.build())));
+            return Version::from_build_id(ids.map_or(own.build(), |ids| build_ids::successor(ids, own.build())));
         }
         // The fingerprint supports only keys that are at least as long as an id.
         let key = || format!("{workflow:40}");
-        let place = || f64::from(fingerprint32(key().as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0);
+        let percentile = || f64::from(fingerprint32(key().as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0);
         let deployed = self.split(kind, queue).and_then(|split| match &split.ramp {
-            Some((version, percentage)) if *affinity == Affinity::Ramp || place() < f64::from(*percentage) => {
+            Some((version, percentage)) if *affinity == Affinity::Ramp || percentile() < f64::from(*percentage) => {
                 version.clone()
             }
             _ => split.current.clone(),
         });
         let ids = ids.filter(|_| *affinity != Affinity::Build(None));
-        deployed.or_else(|| Version::of_build(build_ids::assigned(ids?, place())))
+        deployed.or_else(|| Version::from_build_id(build_ids::assigned(ids?, percentile())))
     }
 }
 
@@ -173,7 +173,7 @@ pub fn is_in_force(entry: &Rule, now: Timestamp) -> bool {
 
 impl Version {
     /// Records that a worker of this version polls a task queue.
-    pub fn enrol(&self, record: &mut Record, kind: TaskQueueType, queue: &str, now: Timestamp) {
+    pub fn register_poller(&self, record: &mut Record, kind: TaskQueueType, queue: &str, now: Timestamp) {
         let deployment = record.deployments.entry(self.deployment().into()).or_default().create(now);
         let build = deployment.builds.entry(self.build().into()).or_default().create(now);
         *build.queues.entry(queue.into()).or_default() |= 1 << kind as u32;

@@ -21,7 +21,7 @@ fn version(build: &str) -> Version {
 fn ramping(percentage: f32) -> Record {
     let mut record = Record::default();
     for (build, kind) in [("old", Workflow), ("old", Activity), ("new", Workflow)] {
-        version(build).enrol(&mut record, kind, "q", Timestamp(1));
+        version(build).register_poller(&mut record, kind, "q", Timestamp(1));
     }
     let deployment = record.deployments.get_mut("shop").unwrap();
     deployment.stamp = deployment.next_stamp(Timestamp(2));
@@ -58,14 +58,14 @@ fn no_activity_goes_to_a_version_that_never_polled_its_queue() {
 }
 
 #[test]
-fn a_run_stays_pinned_in_a_cluster_that_never_heard_of_its_version() {
+fn a_run_stays_pinned_in_a_cluster_that_does_not_know_its_version() {
     assert_eq!(Routing::NONE.version_for(Workflow, "q", "w", &Affinity::Pinned(version("old"))), Some(version("old")));
 }
 
 #[test]
 fn a_later_poll_in_another_cluster_does_not_undo_a_rollout() {
     let mut record = Record::default();
-    version("third").enrol(&mut record, Workflow, "q", Timestamp(99));
+    version("third").register_poller(&mut record, Workflow, "q", Timestamp(99));
     merge(&mut record, ramping(0.0));
     let routing = Routing::new(record);
     assert_eq!(routing.version_for(Workflow, "q", "w", &Affinity::Target), Some(version("old")));
@@ -73,15 +73,15 @@ fn a_later_poll_in_another_cluster_does_not_undo_a_rollout() {
 }
 
 #[test]
-fn clusters_that_heard_the_same_agree_in_whatever_order() {
+fn clusters_that_received_the_same_records_agree_in_any_order() {
     for seed in 0..300 {
         let mut entropy = Entropy::new(seed);
-        let mut draw = |count: u64| (entropy.next_u64() % count) as usize;
+        let mut random = |count: u64| (entropy.next_u64() % count) as usize;
         let mut records = [Record::default(), Record::default(), Record::default()];
         for step in 0..30 {
-            let (other, now, build) = (records[draw(3)].clone(), Timestamp(draw(4) as i64), draw(2).to_string());
-            let record = &mut records[draw(3)];
-            match (draw(10), record.deployments.get_mut("shop").filter(|deployment| deployment.exists())) {
+            let (other, now, build) = (records[random(3)].clone(), Timestamp(random(4) as i64), random(2).to_string());
+            let record = &mut records[random(3)];
+            match (random(10), record.deployments.get_mut("shop").filter(|deployment| deployment.exists())) {
                 (0, Some(deployment)) => deployment.delete(),
                 (1, Some(deployment)) => deployment.builds.entry(build).or_default().delete(),
                 (2 | 3, Some(deployment)) => {
@@ -89,20 +89,25 @@ fn clusters_that_heard_the_same_agree_in_whatever_order() {
                 }
                 (6, _) => {
                     let rule = record.rules.entry(build).or_default();
-                    (rule.changed, rule.request_id) = (later(rule.changed, now), step.to_string());
+                    (rule.changed, rule.request_id) = (next_change_time(rule.changed, now), step.to_string());
                     let ids = record.queues.entry("q".into()).or_default().build_ids.get_or_insert_default();
-                    (ids.changed, ids.retired) = (later(ids.changed, now), [(step.to_string(), 0)].into());
+                    (ids.changed, ids.retired) = (next_change_time(ids.changed, now), [(step.to_string(), 0)].into());
                 }
                 (4 | 5, _) => merge(record, other),
-                _ => version(&build).enrol(record, [Workflow, Activity][draw(2)], &draw(3).to_string(), now),
+                _ => version(&build).register_poller(
+                    record,
+                    [Workflow, Activity][random(2)],
+                    &random(3).to_string(),
+                    now,
+                ),
             }
         }
-        let heard = |order: &[usize]| {
+        let merged = |order: &[usize]| {
             let mut all = Record::default();
             order.iter().for_each(|from| merge(&mut all, records[*from].clone()));
             all
         };
-        assert_eq!(heard(&[0, 1, 2]), heard(&[2, 1, 0, 1]), "seed {seed}");
-        assert_eq!(heard(&[0, 1, 2]), heard(&[1, 2, 0]), "seed {seed}");
+        assert_eq!(merged(&[0, 1, 2]), merged(&[2, 1, 0, 1]), "seed {seed}");
+        assert_eq!(merged(&[0, 1, 2]), merged(&[1, 2, 0]), "seed {seed}");
     }
 }

@@ -12,8 +12,8 @@ use proto::temporal::api::schedule::v1::{CalendarSpec, Range, StructuredCalendar
 #[derive(Clone, Copy, Debug)]
 struct Field {
     name: &'static str,
-    least: i32,
-    most: i32,
+    min: i32,
+    max: i32,
     /// Names of the values, starting at the minimum.
     words: &'static [&'static str],
 }
@@ -21,13 +21,13 @@ struct Field {
 const MONTHS: &[&str] = &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const WEEKDAYS: &[&str] = &["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
-const SECOND: Field = Field { name: "Second", least: 0, most: 59, words: &[] };
-const MINUTE: Field = Field { name: "Minute", least: 0, most: 59, words: &[] };
-const HOUR: Field = Field { name: "Hour", least: 0, most: 23, words: &[] };
-const DAY: Field = Field { name: "DayOfMonth", least: 1, most: 31, words: &[] };
-const MONTH: Field = Field { name: "Month", least: 1, most: 12, words: MONTHS };
-const YEAR: Field = Field { name: "Year", least: 2000, most: 2100, words: &[] };
-const WEEKDAY: Field = Field { name: "DayOfWeek", least: 0, most: 6, words: WEEKDAYS };
+const SECOND: Field = Field { name: "Second", min: 0, max: 59, words: &[] };
+const MINUTE: Field = Field { name: "Minute", min: 0, max: 59, words: &[] };
+const HOUR: Field = Field { name: "Hour", min: 0, max: 23, words: &[] };
+const DAY: Field = Field { name: "DayOfMonth", min: 1, max: 31, words: &[] };
+const MONTH: Field = Field { name: "Month", min: 1, max: 12, words: MONTHS };
+const YEAR: Field = Field { name: "Year", min: 2000, max: 2100, words: &[] };
+const WEEKDAY: Field = Field { name: "DayOfWeek", min: 0, max: 6, words: WEEKDAYS };
 
 /// The last year in which a schedule acts.
 pub const LAST_YEAR: i16 = 2100;
@@ -59,7 +59,7 @@ pub fn structured(calendar: &CalendarSpec) -> Result<StructuredCalendarSpec, Str
 /// # Errors
 ///
 /// A description of why the string is invalid.
-pub fn of_cron(text: &str, comment: &str) -> Result<StructuredCalendarSpec, String> {
+pub fn from_cron(text: &str, comment: &str) -> Result<StructuredCalendarSpec, String> {
     let text = match text {
         "@yearly" | "@annually" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",
@@ -98,11 +98,11 @@ pub fn checked(mut calendar: StructuredCalendarSpec) -> Result<StructuredCalenda
     for (field, ranges) in fields(&mut calendar) {
         for range in ranges {
             let problem = |what: &str| Err(format!("invalid calendar spec: {} {what}", field.name));
-            let bounds = format!("[{}-{}]", field.least, field.most);
-            if !(field.least..=field.most).contains(&range.start) {
+            let bounds = format!("[{}-{}]", field.min, field.max);
+            if !(field.min..=field.max).contains(&range.start) {
                 return problem(&format!("Start is not in range {bounds}"));
             }
-            if range.end != 0 && !(range.start..=field.most).contains(&range.end) {
+            if range.end != 0 && !(range.start..=field.max).contains(&range.end) {
                 return problem(&format!("End is before Start or not in range {bounds}"));
             }
             if range.step < 0 {
@@ -136,18 +136,18 @@ fn fields(calendar: &mut StructuredCalendarSpec) -> [(Field, &mut Vec<Range>); 7
 }
 
 fn check_comment(comment: &str) -> Result<(), String> {
-    if comment.len() <= LONGEST_COMMENT { Ok(()) } else { Err("invalid calendar spec: comment is too long".into()) }
+    if comment.len() <= MAX_COMMENT_LENGTH { Ok(()) } else { Err("invalid calendar spec: comment is too long".into()) }
 }
 
 /// Parses a list of ranges.
 fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
-    let bounds = || format!("[{}-{}]", field.least, field.most);
+    let bounds = || format!("[{}-{}]", field.min, field.max);
     // Sunday may also be written as 7.
-    let most = if field.name == WEEKDAY.name { 7 } else { field.most };
+    let max = if field.name == WEEKDAY.name { 7 } else { field.max };
     let value = |text: &str| {
         let word = text.get(..3).map(str::to_ascii_lowercase);
-        let named = field.words.iter().zip(field.least..).find(|(known, _)| word.as_deref() == Some(**known));
-        let number = || text.parse().ok().filter(|number| (field.least..=most).contains(number));
+        let named = field.words.iter().zip(field.min..).find(|(known, _)| word.as_deref() == Some(**known));
+        let number = || text.parse().ok().filter(|number| (field.min..=max).contains(number));
         named.map(|(_, value)| value).or_else(number)
     };
     let mut ranges = Vec::new();
@@ -159,7 +159,7 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
             Some(_) => return Err(format!("{} has invalid Step", field.name)),
         };
         let (first, last) = match span.split_once('-') {
-            _ if span == "*" => (field.least, field.most),
+            _ if span == "*" => (field.min, field.max),
             Some((first, last)) => {
                 let first = value(first).ok_or_else(|| format!("{} is not in range {}", field.name, bounds()))?;
                 let last = value(last).filter(|last| first <= *last);
@@ -168,10 +168,10 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
             None => {
                 let first = value(span).ok_or_else(|| format!("{} is not in range {}", field.name, bounds()))?;
                 // With a step, a single value is the start of an open-ended range.
-                (first, if part == span { first } else { field.most })
+                (first, if part == span { first } else { field.max })
             }
         };
-        if most > field.most && last == most {
+        if max > field.max && last == max {
             ranges.push(Range { start: 0, end: 0, step: 1 });
             if first < last {
                 ranges.push(Range { start: first, end: last - 1, step });
@@ -184,4 +184,4 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
 }
 
 /// In bytes.
-const LONGEST_COMMENT: usize = 200;
+const MAX_COMMENT_LENGTH: usize = 200;

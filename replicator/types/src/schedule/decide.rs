@@ -25,11 +25,11 @@ use crate::{
 
 /// An input to a schedule's decision.
 #[derive(Clone, Debug, PartialEq)]
-pub enum News {
+pub enum ScheduleInput {
     /// A caller patched the schedule.
     Patched(SchedulePatch),
     /// A caller updated the schedule.
-    Changed(Box<Schedule>),
+    Updated(Box<Schedule>),
     /// An action has started: its workflow and that workflow's first run.
     Started(WorkflowExecution),
     /// The workflow of an action cannot be started.
@@ -52,7 +52,7 @@ pub struct Plan {
     /// When the schedule must wake up next, if at all.
     pub wake: Option<Timestamp>,
     /// Whether the schedule has nothing left to do, and has been idle long enough to expire.
-    pub is_over: bool,
+    pub is_expired: bool,
 }
 
 /// The context of one decision of a schedule.
@@ -67,12 +67,12 @@ pub struct Decision<'a> {
     /// The seed of the jitter.
     pub seed: u64,
     /// The maximum number of actions that may be starting concurrently. Others wait.
-    pub most_starting: usize,
+    pub max_starting: usize,
 }
 
 /// The initial state of a new schedule.
 #[must_use]
-pub fn begin(schedule: &Schedule, now: Timestamp) -> State {
+pub fn initial_state(schedule: &Schedule, now: Timestamp) -> State {
     State {
         state: Some(schedule.state.clone().unwrap_or_default()),
         info: Some(ScheduleInfo { create_time: Some(now.into()), ..ScheduleInfo::default() }),
@@ -93,31 +93,31 @@ pub fn overlap_policy(schedule: &Schedule) -> Overlap {
 
 /// The next times of the schedule's spec, whether or not it is paused.
 #[must_use]
-pub fn future(schedule: &Schedule, state: &State, seed: u64, now: Timestamp, most: usize) -> Vec<Timestamp> {
+pub fn future_times(schedule: &Schedule, state: &State, seed: u64, now: Timestamp, limit: usize) -> Vec<Timestamp> {
     let spec = schedule.spec.clone().unwrap_or_default();
     let times = Times::new(&spec, seed);
-    let looked = state.looked.as_ref().map_or(now, Timestamp::from);
-    let due = times.between(looked, Timestamp::MAX).map(|time| time.due).filter(|due| *due > now);
-    due.take(most).collect()
+    let processed_until = state.looked.as_ref().map_or(now, Timestamp::from);
+    let due = times.between(processed_until, Timestamp::MAX).map(|time| time.due).filter(|due| *due > now);
+    due.take(limit).collect()
 }
 
 impl Decision<'_> {
     /// Applies the inputs and returns the resulting plan.
-    pub fn decide(mut self, news: Vec<News>) -> Plan {
+    pub fn decide(mut self, input: Vec<ScheduleInput>) -> Plan {
         let mut plan = Plan::default();
-        let is_behind = self.take_times();
-        for news in news {
-            self.take(news);
+        let is_behind = self.buffer_due_actions();
+        for input in input {
+            self.apply(input);
         }
-        let is_behind = self.take_backfills() || is_behind;
-        self.begin_actions(&mut plan);
+        let is_behind = self.buffer_backfills() || is_behind;
+        self.start_actions(&mut plan);
         self.forget_ended();
         self.info().buffer_size = i64::try_from(self.state.waiting.len()).unwrap_or(i64::MAX);
         plan.wake = if is_behind { Some(self.now) } else { self.next_time() };
         if plan.wake.is_none() && !self.is_paused() && self.is_idle() {
-            let over = self.last_change() + IDLE;
-            plan.is_over = over <= self.now;
-            plan.wake = Some(over).filter(|_| !plan.is_over);
+            let expiry = self.last_change() + IDLE_TIMEOUT;
+            plan.is_expired = expiry <= self.now;
+            plan.wake = Some(expiry).filter(|_| !plan.is_expired);
         }
         plan
     }
@@ -135,7 +135,7 @@ impl Decision<'_> {
     }
 
     /// Whether the schedule may buffer another automatic action.
-    fn acts(&self) -> bool {
+    fn may_act(&self) -> bool {
         !self.is_paused() && self.actions_left().is_none_or(|left| left > 0)
     }
 
@@ -150,12 +150,12 @@ impl Decision<'_> {
         Times::new(&self.schedule.spec.clone().unwrap_or_default(), self.seed)
     }
 
-    fn looked(&self) -> Timestamp {
+    fn processed_until(&self) -> Timestamp {
         self.state.looked.as_ref().map_or(self.now, Timestamp::from)
     }
 
     fn next_time(&self) -> Option<Timestamp> {
-        match self.acts().then(|| self.times().search(self.looked()))? {
+        match self.may_act().then(|| self.times().search(self.processed_until()))? {
             Next::At(time) => Some(time.due),
             Next::After(excluded) => Some(excluded),
             Next::Never => None,
@@ -175,16 +175,16 @@ impl Decision<'_> {
     }
 
     /// Buffers the actions that are due. Returns whether there may be more.
-    fn take_times(&mut self) -> bool {
+    fn buffer_due_actions(&mut self) -> bool {
         if self.is_paused() {
-            self.pass_times(self.times().waiting(self.looked(), self.now));
+            self.skip_times(self.times().waiting(self.processed_until(), self.now));
             return false;
         }
-        let left = self.actions_left().map_or(MOST_TIMES, |left| left.min(MOST_TIMES));
+        let left = self.actions_left().map_or(MAX_TIMES_PER_TURN, |left| left.min(MAX_TIMES_PER_TURN));
         let policies = self.schedule.policies.as_ref();
         let window = duration(policies.and_then(|policies| policies.catchup_window.as_ref()));
-        let window = if window.is_zero() { CATCHUP_WINDOW } else { window };
-        let due: Vec<_> = self.times().between(self.looked(), self.now).take(left).collect();
+        let window = if window.is_zero() { DEFAULT_CATCHUP_WINDOW } else { window };
+        let due: Vec<_> = self.times().between(self.processed_until(), self.now).take(left).collect();
         let policy = overlap_policy(self.schedule);
         for time in &due {
             if planted(Defect::ScheduleMissesTime) && time.nominal.seconds() % 7 == 0 {
@@ -193,7 +193,7 @@ impl Decision<'_> {
             if self.now.since(time.due) > window {
                 self.info().missed_catchup_window += 1;
             } else {
-                self.wait(Action {
+                self.buffer_action(Action {
                     nominal: Some(time.nominal.into()),
                     overlap_policy: policy.into(),
                     ..Action::default()
@@ -203,55 +203,55 @@ impl Decision<'_> {
         if let Some(last) = due.last().filter(|_| !planted(Defect::ScheduleActsTwice)) {
             self.state.looked = Some(last.nominal.into());
         }
-        if let Next::After(excluded) = self.times().search(self.looked())
+        if let Next::After(excluded) = self.times().search(self.processed_until())
             && excluded <= self.now
         {
             self.state.looked = Some(excluded.into());
             return true;
         }
-        due.len() == MOST_TIMES
+        due.len() == MAX_TIMES_PER_TURN
     }
 
     /// Skips the times up to now, except one that is waiting for its jitter.
-    fn pass_times(&mut self, waiting: Option<Time>) {
-        let looked = waiting.map_or(self.now, |time| time.nominal - Duration::from_nanos(1));
-        self.state.looked = Some(looked.max(self.looked()).into());
+    fn skip_times(&mut self, waiting: Option<Time>) {
+        let processed_until = waiting.map_or(self.now, |time| time.nominal - Duration::from_nanos(1));
+        self.state.looked = Some(processed_until.max(self.processed_until()).into());
     }
 
     /// Buffers an action. Whether it has to wait is decided later.
-    fn wait(&mut self, action: Action) {
-        if self.state.waiting.len() < MOST_BUFFERED {
+    fn buffer_action(&mut self, action: Action) {
+        if self.state.waiting.len() < MAX_BUFFERED {
             self.state.waiting.push(action);
         } else {
             self.info().buffer_dropped += 1;
         }
     }
 
-    fn take(&mut self, news: News) {
-        match news {
-            News::Patched(patch) => self.patch(patch),
-            News::Changed(schedule) => {
-                let waiting = self.times().waiting(self.looked(), self.now);
+    fn apply(&mut self, input: ScheduleInput) {
+        match input {
+            ScheduleInput::Patched(patch) => self.patch(patch),
+            ScheduleInput::Updated(schedule) => {
+                let waiting = self.times().waiting(self.processed_until(), self.now);
                 self.state.state = Some(schedule.state.clone().unwrap_or_default());
                 *self.schedule = Schedule { state: None, ..*schedule };
                 self.state.conflict_token += 1;
-                self.pass_times(waiting.and_then(|time| self.times().at(time.nominal)));
+                self.skip_times(waiting.and_then(|time| self.times().at(time.nominal)));
                 self.info().update_time = Some(self.now.into());
             }
-            News::Started(workflow) => self.started(workflow),
-            News::Refused(workflow) => {
+            ScheduleInput::Started(workflow) => self.started(workflow),
+            ScheduleInput::Refused(workflow) => {
                 if let Some(action) = self.no_longer_starting(&workflow) {
                     self.state.refused += 1;
                     let nominal = action.nominal.map_or(Timestamp::ZERO, Timestamp::from);
-                    let time = text_of(nominal);
+                    let time = format_time(nominal);
                     #[allow(deprecated, reason = "callers read errors from this field")]
                     let problem = &mut self.info().invalid_schedule_error;
                     *problem =
                         format!("the action of {time} was not started: {workflow} is in use, or cannot be started");
                 }
             }
-            News::Closed(closed) => self.closed(*closed),
-            News::Gone(workflow) => {
+            ScheduleInput::Closed(closed) => self.closed(*closed),
+            ScheduleInput::Gone(workflow) => {
                 let status = Status::Unspecified.into();
                 self.closed(Closed { execution: Some(workflow), status, ..Closed::default() });
             }
@@ -261,7 +261,7 @@ impl Decision<'_> {
     fn patch(&mut self, patch: SchedulePatch) {
         if let Some(trigger) = patch.trigger_immediately {
             let policy = or(trigger.overlap_policy(), overlap_policy(self.schedule));
-            self.wait(Action {
+            self.buffer_action(Action {
                 nominal: Some(trigger.scheduled_time.unwrap_or_else(|| self.now.into())),
                 overlap_policy: policy.into(),
                 is_manual: true,
@@ -270,8 +270,12 @@ impl Decision<'_> {
         }
         for BackfillRequest { start_time, end_time, overlap_policy: policy } in patch.backfill_request {
             // The start time is inclusive.
-            let looked = start_time.map_or(Timestamp::ZERO, Timestamp::from) - Duration::from_nanos(1);
-            self.state.backfills.push(Backfill { looked: Some(looked.into()), end: end_time, overlap_policy: policy });
+            let processed_until = start_time.map_or(Timestamp::ZERO, Timestamp::from) - Duration::from_nanos(1);
+            self.state.backfills.push(Backfill {
+                looked: Some(processed_until.into()),
+                end: end_time,
+                overlap_policy: policy,
+            });
         }
         for (notes, paused) in [(patch.pause, true), (patch.unpause, false)] {
             if !notes.is_empty() {
@@ -283,8 +287,8 @@ impl Decision<'_> {
     }
 
     fn no_longer_starting(&mut self, workflow: &str) -> Option<Action> {
-        let place = self.state.starting.iter().position(|action| action.workflow_id == workflow)?;
-        Some(self.state.starting.remove(place))
+        let index = self.state.starting.iter().position(|action| action.workflow_id == workflow)?;
+        Some(self.state.starting.remove(index))
     }
 
     fn started(&mut self, workflow: WorkflowExecution) {
@@ -299,16 +303,16 @@ impl Decision<'_> {
             start_workflow_result: Some(workflow.clone()),
             start_workflow_status: Status::Running.into(),
         });
-        if info.recent_actions.len() > MOST_RECENT {
+        if info.recent_actions.len() > MAX_RECENT_ACTIONS {
             info.recent_actions.remove(0);
         }
         if is_watched {
             info.running_workflows.push(workflow.clone());
         }
-        let is_it =
+        let is_match =
             |closed: &Closed| closed.execution.as_ref().is_some_and(|it| it.workflow_id == workflow.workflow_id);
-        if let Some(place) = self.state.ended.iter().position(is_it) {
-            let closed = self.state.ended.remove(place);
+        if let Some(index) = self.state.ended.iter().position(is_match) {
+            let closed = self.state.ended.remove(index);
             self.closed(closed);
         }
     }
@@ -316,7 +320,7 @@ impl Decision<'_> {
     /// Another cluster started an action that has not started here yet, and its workflow has closed. The close will not
     /// be reported again.
     fn remember_ended(&mut self, closed: Closed) {
-        if closed.execution.as_ref().is_none_or(|workflow| !self.is_to_come(&workflow.workflow_id)) {
+        if closed.execution.as_ref().is_none_or(|workflow| !self.is_upcoming(&workflow.workflow_id)) {
             return;
         }
         for older in &mut self.state.ended {
@@ -328,18 +332,19 @@ impl Decision<'_> {
     fn forget_ended(&mut self) {
         let ended = core::mem::take(&mut self.state.ended);
         let id = |closed: &Closed| closed.execution.as_ref().map(|workflow| workflow.workflow_id.clone());
-        let is_needed = |closed: &Closed| id(closed).is_some_and(|id| self.is_to_come(&id));
+        let is_needed = |closed: &Closed| id(closed).is_some_and(|id| self.is_upcoming(&id));
         self.state.ended = ended.into_iter().filter(is_needed).collect();
     }
 
     /// Whether the action with this workflow id is buffered, is being started, or has a time that is not processed yet.
-    fn is_to_come(&self, workflow: &str) -> bool {
+    fn is_upcoming(&self, workflow: &str) -> bool {
         let Some(time) = workflow.strip_prefix(self.workflow_id()).and_then(|rest| rest.strip_prefix('-')) else {
             return false;
         };
-        let is_it = |action: &Action| action.nominal.as_ref().is_some_and(|it| text_of(Timestamp::from(it)) == time);
-        self.state.waiting.iter().chain(&self.state.starting).any(is_it)
-            || time.parse::<jiff::Timestamp>().is_ok_and(|time| self.looked().seconds() < time.as_second())
+        let is_match =
+            |action: &Action| action.nominal.as_ref().is_some_and(|it| format_time(Timestamp::from(it)) == time);
+        self.state.waiting.iter().chain(&self.state.starting).any(is_match)
+            || time.parse::<jiff::Timestamp>().is_ok_and(|time| self.processed_until().seconds() < time.as_second())
     }
 
     fn closed(&mut self, closed: Closed) {
@@ -347,22 +352,22 @@ impl Decision<'_> {
         // A fast workflow may close before the response to its start arrives.
         self.started(workflow.clone());
         // Each action has its own workflow id. Two clusters may have started it, and only one of the two runs won.
-        let is_it = |known: &WorkflowExecution| known.workflow_id == workflow.workflow_id;
+        let is_match = |known: &WorkflowExecution| known.workflow_id == workflow.workflow_id;
         let info = self.info();
         let recent = info.recent_actions.iter_mut();
-        for action in recent.filter(|action| action.start_workflow_result.as_ref().is_some_and(is_it)) {
+        for action in recent.filter(|action| action.start_workflow_result.as_ref().is_some_and(is_match)) {
             action.start_workflow_status = closed.status;
         }
-        let Some(place) = info.running_workflows.iter().position(is_it) else { return self.remember_ended(closed) };
-        let ended = info.running_workflows.remove(place);
+        let Some(index) = info.running_workflows.iter().position(is_match) else { return self.remember_ended(closed) };
+        let ended = info.running_workflows.remove(index);
         self.state.stopping.retain(|run| *run != ended.run_id);
         self.state.terminating.retain(|run| *run != ended.run_id);
-        let (what, id) = (closed.status(), workflow.workflow_id.clone());
-        match what {
+        let (status, id) = (closed.status(), workflow.workflow_id.clone());
+        match status {
             Status::Completed => (self.state.last_result, self.state.last_failure) = (closed.result, None),
             Status::Failed | Status::TimedOut => {
                 let message = closed.failure.as_ref().map_or("", |failure| &failure.message);
-                let notes = match what {
+                let notes = match status {
                     Status::Failed => format!("paused due to workflow failure: {id}: {message}"),
                     _ => format!("paused due to workflow timeout: {id}"),
                 };
@@ -378,31 +383,31 @@ impl Decision<'_> {
     }
 
     /// Buffers backfill actions while the buffer has capacity. Returns whether a search must be continued.
-    fn take_backfills(&mut self) -> bool {
+    fn buffer_backfills(&mut self) -> bool {
         if self.state.backfills.is_empty() {
             return false;
         }
         let times = self.times();
         let default = overlap_policy(self.schedule);
         while let Some(backfill) = self.state.backfills.first().cloned() {
-            let room = MOST_WAITING.saturating_sub(self.state.waiting.len());
-            if room == 0 {
+            let capacity = MAX_BUFFERED_FOR_BACKFILL.saturating_sub(self.state.waiting.len());
+            if capacity == 0 {
                 break;
             }
-            let looked = backfill.looked.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
+            let processed_until = backfill.looked.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
             let end = backfill.end.as_ref().map_or(Timestamp::ZERO, Timestamp::from).min(self.now);
             let policy = or(backfill.overlap_policy(), default);
-            let wanted: Vec<_> = core::iter::successors(times.next(looked), |time| times.next(time.nominal))
+            let due: Vec<_> = core::iter::successors(times.next(processed_until), |time| times.next(time.nominal))
                 .take_while(|time| time.nominal <= end)
-                .take(room)
+                .take(capacity)
                 .collect();
-            for time in &wanted {
+            for time in &due {
                 let (nominal, overlap_policy) = (Some(time.nominal.into()), policy.into());
-                self.wait(Action { nominal, overlap_policy, is_manual: true, ..Action::default() });
+                self.buffer_action(Action { nominal, overlap_policy, is_manual: true, ..Action::default() });
             }
-            let looked = wanted.last().map_or(looked, |last| last.nominal);
-            match times.search(looked) {
-                _ if wanted.len() == room => self.state.backfills[0].looked = Some(looked.into()),
+            let processed_until = due.last().map_or(processed_until, |last| last.nominal);
+            match times.search(processed_until) {
+                _ if due.len() == capacity => self.state.backfills[0].looked = Some(processed_until.into()),
                 Next::After(excluded) if excluded < end => {
                     self.state.backfills[0].looked = Some(excluded.into());
                     return true;
@@ -415,12 +420,12 @@ impl Decision<'_> {
 
     /// Starts the buffered actions that may start now. The others wait, are dropped, or stop the workflows that block
     /// them.
-    fn begin_actions(&mut self, plan: &mut Plan) {
+    fn start_actions(&mut self, plan: &mut Plan) {
         let mut left = Vec::new();
         for action in core::mem::take(&mut self.state.waiting) {
             let policy = action.overlap_policy();
             let is_free = policy == Overlap::AllowAll || !self.is_busy();
-            if is_free && self.state.starting.len() >= self.most_starting {
+            if is_free && self.state.starting.len() >= self.max_starting {
                 left.push(action);
             } else if is_free {
                 self.start(action, plan);
@@ -457,7 +462,7 @@ impl Decision<'_> {
             limits.remaining_actions -= i64::from(limits.limited_actions);
         }
         let nominal = action.nominal.as_ref().map_or(self.now, Timestamp::from);
-        action.workflow_id = format!("{}-{}", self.workflow_id(), text_of(nominal));
+        action.workflow_id = format!("{}-{}", self.workflow_id(), format_time(nominal));
         self.state.starting.push(action.clone());
         plan.starts.push(action);
     }
@@ -491,33 +496,33 @@ fn or(policy: Overlap, default: Overlap) -> Overlap {
 
 /// Formats a time for use in ids: whole seconds in UTC.
 #[must_use]
-pub fn text_of(time: Timestamp) -> String {
+pub fn format_time(time: Timestamp) -> String {
     jiff::Timestamp::from_second(time.seconds()).map_or_else(|_| String::new(), |time| time.to_string())
 }
 
 /// The default for how late an action may start.
-pub const CATCHUP_WINDOW: Duration = Duration::from_secs(365 * 86_400);
+pub const DEFAULT_CATCHUP_WINDOW: Duration = Duration::from_secs(365 * 86_400);
 
 /// The minimum catch-up window.
-pub const SHORTEST_CATCHUP_WINDOW: Duration = Duration::from_secs(10);
+pub const MIN_CATCHUP_WINDOW: Duration = Duration::from_secs(10);
 
 /// A schedule with nothing left to do is deleted after this time.
-const IDLE: Duration = Duration::from_secs(7 * 86_400);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 /// The maximum number of times processed in one turn.
-const MOST_TIMES: usize = 1000;
+const MAX_TIMES_PER_TURN: usize = 1000;
 
 /// The maximum number of buffered actions.
-const MOST_BUFFERED: usize = 1000;
+const MAX_BUFFERED: usize = 1000;
 
 /// Backfills add no actions while this many are buffered.
-const MOST_WAITING: usize = 100;
+const MAX_BUFFERED_FOR_BACKFILL: usize = 100;
 
 /// The maximum number of actions that are started concurrently.
-pub const MOST_STARTING: usize = 20;
+pub const MAX_STARTING: usize = 20;
 
 /// The maximum number of recent actions that are listed.
-const MOST_RECENT: usize = 10;
+const MAX_RECENT_ACTIONS: usize = 10;
 
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,7 @@ pub const TYPE: &str = "temporal-sys-scheduler-workflow";
 /// The signals of a schedule: what a caller wants besides, what a caller wants from now on, and that a workflow is over.
 pub const PATCHED: &str = "patch";
 /// See [`PATCHED`].
-pub const CHANGED: &str = "update";
+pub const UPDATED: &str = "update";
 /// See [`PATCHED`].
 pub const CLOSED: &str = "closed";
 
@@ -46,6 +46,6 @@ pub fn request_id(id: &Uuid, schedule: &str) -> String {
 /// The workflow id of the schedule that sent a request. The chain of runs that the request started keeps the request
 /// id.
 #[must_use]
-pub fn of_request(request_id: &str) -> Option<&str> {
+pub fn workflow_id_from_request(request_id: &str) -> Option<&str> {
     request_id.split_once('@').map(|(_, schedule)| schedule).filter(|schedule| is_schedule(schedule))
 }

@@ -55,7 +55,7 @@ pub fn canonical(spec: &ScheduleSpec) -> Result<ScheduleSpec, String> {
         let text = text.trim();
         match text.strip_prefix("@every") {
             Some(every) => kept.interval.push(interval(every.trim())?),
-            None => kept.structured_calendar.push(calendar::of_cron(text, comment)?),
+            None => kept.structured_calendar.push(calendar::from_cron(text, comment)?),
         }
     }
     if let Some(name) = zone.filter(|name| !name.is_empty()) {
@@ -182,7 +182,7 @@ impl Times {
     pub fn search(&self, after: Timestamp) -> Next {
         let before_start = self.start.map(|start| Timestamp(start.0.saturating_sub(SECOND)));
         let mut after = before_start.map_or(after, |start| start.max(after));
-        for _ in 0..MOST_EXCLUDED {
+        for _ in 0..MAX_SKIPPED_EXCLUSIONS {
             let time = self.unfiltered(after).filter(|time| self.end.is_none_or(|end| *time <= end));
             let Some(time) = time else { return Next::Never };
             match self.excluded_until(time) {
@@ -194,14 +194,14 @@ impl Times {
     }
 
     fn with_jitter(&self, nominal: Timestamp) -> Time {
-        let most = match self.jitter {
+        let max_jitter = match self.jitter {
             Duration::ZERO => 0,
             jitter => {
                 let gap = self.unfiltered(nominal).map_or(jitter, |next| next.since(nominal));
                 u64::try_from(jitter.min(gap).as_millis()).unwrap_or(u64::MAX)
             }
         };
-        let late = if most == 0 { 0 } else { spread(self.seed, nominal) % most };
+        let late = if max_jitter == 0 { 0 } else { jitter_hash(self.seed, nominal) % max_jitter };
         Time { nominal, due: nominal + Duration::from_millis(late) }
     }
 
@@ -239,13 +239,14 @@ impl Times {
         let local = self.zone.to_datetime(jiff::Timestamp::from_second(time.seconds()).ok()?);
         let (second, minute) = (i64::from(local.second()), i64::from(local.minute()));
         // An interval of whole minutes always falls on the same second of the minute.
-        let of_interval = |(every, phase): &(i64, i64)| if every % 60 == 0 { 1 << (phase % 60) } else { SIXTY };
+        let interval_seconds =
+            |(every, phase): &(i64, i64)| if every % 60 == 0 { 1 << (phase % 60) } else { ALL_60_BITS };
         let seconds = self.calendars.iter().map(|calendar| calendar.seconds);
-        let seconds = seconds.chain(self.intervals.iter().map(of_interval)).fold(0, |all, bits| all | bits);
+        let seconds = seconds.chain(self.intervals.iter().map(interval_seconds)).fold(0, |all, bits| all | bits);
         let left = |calendar: &Calendar| match calendar {
             _ if seconds & !calendar.seconds != 0 => 0,
-            _ if SIXTY & !calendar.minutes != 0 => 59 - second,
-            _ if TWENTY_FOUR & !calendar.hours != 0 => 3599 - 60 * minute - second,
+            _ if ALL_60_BITS & !calendar.minutes != 0 => 59 - second,
+            _ if ALL_24_BITS & !calendar.hours != 0 => 3599 - 60 * minute - second,
             _ => {
                 let midnight = local.date().tomorrow().and_then(|day| self.zone.to_timestamp(day.at(0, 0, 0, 0)));
                 midnight.map_or(0, |midnight| (midnight.as_second() - 1 - time.seconds()).max(0))
@@ -350,7 +351,7 @@ fn has(bits: u64, value: i8) -> bool {
 }
 
 /// A pseudo-random number that depends on the time and is the same in every cluster.
-fn spread(seed: u64, time: Timestamp) -> u64 {
+fn jitter_hash(seed: u64, time: Timestamp) -> u64 {
     let mixed = (seed ^ time.0.cast_unsigned()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93) >> 16
 }
@@ -362,11 +363,11 @@ const SECOND: i64 = 1_000_000_000;
 const FIRST_YEAR: i16 = 2000;
 
 /// The bits of all seconds or minutes, and of all hours.
-const SIXTY: u64 = (1 << 60) - 1;
-const TWENTY_FOUR: u64 = (1 << 24) - 1;
+const ALL_60_BITS: u64 = (1 << 60) - 1;
+const ALL_24_BITS: u64 = (1 << 24) - 1;
 
 /// The maximum number of excluded periods that one search skips, so that it does not block its shard.
-const MOST_EXCLUDED: usize = 100_000;
+const MAX_SKIPPED_EXCLUSIONS: usize = 100_000;
 
 #[cfg(test)]
 mod tests;

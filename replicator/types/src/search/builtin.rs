@@ -13,10 +13,10 @@ pub enum Setter {
     Anybody,
     /// Not settable here. In Temporal anybody may set it to hide a run from visibility queries, which is not
     /// implemented.
-    Nobody,
+    Unsupported,
 }
 
-use Setter::{Anybody, Features, Nobody, Server};
+use Setter::{Anybody, Features, Server, Unsupported};
 
 /// All built-in attributes, with their types and setters.
 pub const ALL: [(&str, Type, Setter); 33] = [
@@ -44,7 +44,7 @@ pub const ALL: [(&str, Type, Setter); 33] = [
     ("TemporalScheduledStartTime", Datetime, Anybody),
     ("TemporalScheduledById", Keyword, Anybody),
     ("TemporalSchedulePaused", Bool, Anybody),
-    ("TemporalNamespaceDivision", Keyword, Nobody),
+    ("TemporalNamespaceDivision", Keyword, Unsupported),
     ("TemporalPauseInfo", KeywordList, Anybody),
     ("TemporalReportedProblems", KeywordList, Anybody),
     ("TemporalWorkerDeploymentVersion", Keyword, Features),

@@ -18,7 +18,7 @@ use super::{
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Problem {
     /// The namespace has no such attribute, or the value is invalid for it.
-    Wrong(String),
+    Invalid(String),
     /// The attributes exceed a size limit.
     TooLarge(String),
 }
@@ -28,7 +28,7 @@ impl Problem {
     #[must_use]
     pub fn text(self) -> String {
         match self {
-            Self::Wrong(text) | Self::TooLarge(text) => text,
+            Self::Invalid(text) | Self::TooLarge(text) => text,
         }
     }
 }
@@ -41,19 +41,23 @@ impl Problem {
 /// The first problem.
 pub fn check(namespace: &str, names: Names<'_>, given: &SearchAttributes) -> Result<SearchAttributes, Problem> {
     let fields = &given.indexed_fields;
-    if fields.len() > MOST {
-        return Err(Problem::Wrong(format!("number of search attributes {} exceeds limit {MOST}", fields.len())));
+    if fields.len() > MAX_ATTRIBUTES {
+        return Err(Problem::Invalid(format!(
+            "number of search attributes {} exceeds limit {MAX_ATTRIBUTES}",
+            fields.len()
+        )));
     }
     let mut checked = SearchAttributes::default();
     for (name, payload) in fields {
         let kind = settable(namespace, names, name)?;
         let Ok(values) = value::read(payload, kind) else {
-            let text = format!("invalid value for search attribute {name} of type {}: {}", kind.name(), shown(payload));
-            return Err(Problem::Wrong(text));
+            let text =
+                format!("invalid value for search attribute {name} of type {}: {}", kind.name(), preview(payload));
+            return Err(Problem::Invalid(text));
         };
         // JSON `null` would not be treated as a removal when the event is applied.
         let is_null = values.is_empty() && payload.data != "[]";
-        let mut payload = if is_null { value::nothing() } else { payload.clone() };
+        let mut payload = if is_null { value::null_payload() } else { payload.clone() };
         payload.metadata.insert(TYPE.to_string(), kind.name().into());
         checked.indexed_fields.insert(name.clone(), payload);
     }
@@ -65,14 +69,16 @@ pub fn check(namespace: &str, names: Names<'_>, given: &SearchAttributes) -> Res
 fn settable(namespace: &str, names: Names<'_>, name: &str) -> Result<Type, Problem> {
     match builtin::find(name) {
         Some((kind, Setter::Anybody)) => return Ok(kind),
-        Some((_, Setter::Nobody)) => return Err(Problem::Wrong(format!("search attribute {name} is not supported"))),
+        Some((_, Setter::Unsupported)) => {
+            return Err(Problem::Invalid(format!("search attribute {name} is not supported")));
+        }
         Some((_, Setter::Server | Setter::Features)) => {
-            return Err(Problem::Wrong(format!("{name} attribute can't be set in SearchAttributes")));
+            return Err(Problem::Invalid(format!("{name} attribute can't be set in SearchAttributes")));
         }
         None => {}
     }
     let unknown =
-        || Problem::Wrong(format!("Namespace {namespace} has no mapping defined for search attribute {name}"));
+        || Problem::Invalid(format!("Namespace {namespace} has no mapping defined for search attribute {name}"));
     names.find(name).ok_or_else(unknown)
 }
 
@@ -80,8 +86,8 @@ fn settable(namespace: &str, names: Names<'_>, name: &str) -> Result<Type, Probl
 fn check_sizes(attributes: &SearchAttributes) -> Result<(), Problem> {
     for (name, payload) in &attributes.indexed_fields {
         let size = payload.data.len();
-        if size > LARGEST_VALUE {
-            let text = format!("search attribute {name} value size {size} exceeds size limit {LARGEST_VALUE}");
+        if size > MAX_VALUE_SIZE {
+            let text = format!("search attribute {name} value size {size} exceeds size limit {MAX_VALUE_SIZE}");
             return Err(Problem::TooLarge(text));
         }
     }
@@ -94,32 +100,32 @@ fn check_sizes(attributes: &SearchAttributes) -> Result<(), Problem> {
 ///
 /// [`Problem::TooLarge`]
 pub fn check_total(bytes: usize) -> Result<(), Problem> {
-    if bytes <= LARGEST {
+    if bytes <= MAX_TOTAL_SIZE {
         return Ok(());
     }
-    Err(Problem::TooLarge(format!("total size of search attributes {bytes} exceeds size limit {LARGEST}")))
+    Err(Problem::TooLarge(format!("total size of search attributes {bytes} exceeds size limit {MAX_TOTAL_SIZE}")))
 }
 
 /// Formats a payload for an error message.
-fn shown(payload: &Payload) -> String {
+fn preview(payload: &Payload) -> String {
     let text = core::str::from_utf8(&payload.data).unwrap_or("bytes");
-    match text.char_indices().nth(LONGEST_SHOWN) {
+    match text.char_indices().nth(MAX_PREVIEW_LENGTH) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text.into(),
     }
 }
 
 /// The maximum number of attributes of a run.
-const MOST: usize = 100;
+const MAX_ATTRIBUTES: usize = 100;
 
 /// The maximum size of a value, in bytes.
-pub const LARGEST_VALUE: usize = 2 << 10;
+pub const MAX_VALUE_SIZE: usize = 2 << 10;
 
 /// The maximum total size of a run's attributes, in bytes.
-const LARGEST: usize = 40 << 10;
+const MAX_TOTAL_SIZE: usize = 40 << 10;
 
 /// The maximum number of characters of an invalid value that an error message shows.
-const LONGEST_SHOWN: usize = 100;
+const MAX_PREVIEW_LENGTH: usize = 100;
 
 #[cfg(test)]
 mod tests {
@@ -152,7 +158,7 @@ mod tests {
         assert_eq!(check_total(40_961), Err(Problem::TooLarge(text.into())));
         let many = (0..101).map(|number| (format!("{number}"), json("1"))).collect();
         let refused = check("shop", Names::new(&BTreeMap::new()), &SearchAttributes { indexed_fields: many });
-        assert_eq!(refused, Err(Problem::Wrong("number of search attributes 101 exceeds limit 100".into())));
+        assert_eq!(refused, Err(Problem::Invalid("number of search attributes 101 exceeds limit 100".into())));
     }
 
     /// Checks the type that is recorded in the value's metadata.

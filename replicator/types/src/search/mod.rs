@@ -62,7 +62,7 @@ impl Type {
 
     /// The type of that name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
@@ -82,7 +82,7 @@ impl Type {
 
     /// How many attributes of this type a namespace may have: as many as in Temporal Cloud.
     #[must_use]
-    pub fn most(self) -> usize {
+    pub fn max_count(self) -> usize {
         match self {
             Self::Keyword => 40,
             Self::Int | Self::Double | Self::Bool | Self::Datetime => 20,

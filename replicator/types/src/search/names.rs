@@ -13,7 +13,7 @@ pub struct Names<'a> {
 
 impl<'a> Names<'a> {
     /// The longest name that can be registered, in bytes.
-    pub const LONGEST: usize = 255;
+    pub const MAX_LENGTH: usize = 255;
 
     /// Wraps the aliases of a namespace record.
     #[must_use]
@@ -33,7 +33,7 @@ impl<'a> Names<'a> {
     /// The registered attributes, with their types. A peer's record may have fields that denote no type; their aliases
     /// are ignored.
     pub fn registered(&self) -> impl Iterator<Item = (&'a str, Type)> + use<'a> {
-        let names = self.registered.iter().filter(|(_, name)| (1..=Self::LONGEST).contains(&name.len()));
+        let names = self.registered.iter().filter(|(_, name)| (1..=Self::MAX_LENGTH).contains(&name.len()));
         names.filter_map(|(field, name)| Some((name.as_str(), type_of(field)?)))
     }
 
@@ -52,14 +52,14 @@ impl<'a> Names<'a> {
 
 /// The fields of a type, such as `Keyword01`.
 pub fn fields(kind: Type) -> impl Iterator<Item = String> {
-    (1..=kind.most()).map(move |number| format!("{}{number:02}", kind.name()))
+    (1..=kind.max_count()).map(move |number| format!("{}{number:02}", kind.name()))
 }
 
 /// The type that a field denotes.
 fn type_of(field: &str) -> Option<Type> {
     let name = field.trim_end_matches(|c: char| c.is_ascii_digit());
     let is_numbered = field.len() > name.len();
-    Type::named(name).filter(|_| is_numbered)
+    Type::from_name(name).filter(|_| is_numbered)
 }
 
 #[cfg(test)]
@@ -68,7 +68,7 @@ mod tests {
     use std::vec::Vec;
 
     #[test]
-    fn fields_tell_types() {
+    fn fields_determine_types() {
         let record = record([("Keyword01", "Colour"), ("KeywordList01", "Tags"), ("Keyword02", "Shop")]);
         let names = Names::new(&record);
         assert_eq!(names.find("Tags"), Some(Type::KeywordList));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_for_no_type_is_not_registered() {
+    fn fields_without_a_type_are_ignored() {
         let record = record([("Colour", "a"), ("Keyword", "b"), ("01", "c"), ("", "d"), ("Text01", "")]);
         assert_eq!(Names::new(&record).registered().collect::<Vec<_>>(), []);
     }

@@ -18,7 +18,7 @@ use super::{
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Value {
     /// An integer, a timestamp in nanoseconds since the epoch, or true (1) or false (0). A floating-point number is
-    /// encoded with [`real`].
+    /// encoded with [`sortable_double`].
     Number(i64),
     /// Text.
     Text(String),
@@ -30,31 +30,33 @@ pub enum Value {
 /// # Errors
 ///
 /// If the payload is not a valid value of this type.
-pub fn read(payload: &Payload, kind: Type) -> Result<Vec<Value>, NoValue> {
+pub fn read(payload: &Payload, kind: Type) -> Result<Vec<Value>, InvalidValue> {
     match encoding(payload) {
         b"binary/null" => return Ok(Vec::new()),
         b"json/plain" => {}
-        _ => return Err(NoValue),
+        _ => return Err(InvalidValue),
     }
-    let items = match json::parse(&payload.data).ok_or(NoValue)? {
+    let items = match json::parse(&payload.data).ok_or(InvalidValue)? {
         Json::Null => return Ok(Vec::new()),
         Json::List(items) if kind == Type::KeywordList || items.len() <= 1 => items,
-        Json::List(_) => return Err(NoValue),
-        _ if kind == Type::KeywordList => return Err(NoValue),
+        Json::List(_) => return Err(InvalidValue),
+        _ if kind == Type::KeywordList => return Err(InvalidValue),
         value => vec![value],
     };
-    items.into_iter().map(|item| value(item, kind).ok_or(NoValue)).collect()
+    items.into_iter().map(|item| value(item, kind).ok_or(InvalidValue)).collect()
 }
 
 /// A payload is not a valid value of the expected type.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct NoValue;
+pub struct InvalidValue;
 
 fn value(json: Json<'_>, kind: Type) -> Option<Value> {
     match (kind, json) {
         (Type::Text | Type::Keyword | Type::KeywordList, Json::Text(text)) => Some(Value::Text(text)),
         (Type::Int, Json::Number(number)) => number.parse().ok().map(Value::Number),
-        (Type::Double, Json::Number(number)) => number.parse().ok().map(|number| Value::Number(real(number))),
+        (Type::Double, Json::Number(number)) => {
+            number.parse().ok().map(|number| Value::Number(sortable_double(number)))
+        }
         (Type::Bool, Json::Bool(is_true)) => Some(Value::Number(is_true.into())),
         (Type::Datetime, Json::Text(text)) => datetime::parse(&text).map(Value::Number),
         _ => None,
@@ -63,7 +65,7 @@ fn value(json: Json<'_>, kind: Type) -> Option<Value> {
 
 /// Maps a floating-point number to an integer with the same sort order.
 #[must_use]
-pub fn real(number: f64) -> i64 {
+pub fn sortable_double(number: f64) -> i64 {
     // Without this, zero and minus zero would differ.
     let bits = (number + 0.0).to_bits().cast_signed();
     // The bits of negative numbers sort in reverse.
@@ -73,7 +75,7 @@ pub fn real(number: f64) -> i64 {
 /// The type of an attribute that a run has.
 #[must_use]
 pub fn type_of(name: &str, payload: &Payload) -> Option<Type> {
-    let noted = || Type::named(core::str::from_utf8(payload.metadata.get(TYPE)?).ok()?);
+    let noted = || Type::from_name(core::str::from_utf8(payload.metadata.get(TYPE)?).ok()?);
     builtin::find(name).map(|(kind, _)| kind).or_else(noted)
 }
 
@@ -88,7 +90,7 @@ pub fn each(attributes: &SearchAttributes) -> impl Iterator<Item = (&str, Type, 
 
 /// The null payload, which removes an attribute.
 #[must_use]
-pub fn nothing() -> Payload {
+pub fn null_payload() -> Payload {
     Payload { metadata: [(ENCODING.to_string(), "binary/null".into())].into(), ..Payload::default() }
 }
 
@@ -96,18 +98,18 @@ pub fn nothing() -> Payload {
 #[must_use]
 pub fn keywords<'a>(words: impl Iterator<Item = &'a str>) -> Payload {
     let words: Vec<String> = words.map(json::quoted).collect();
-    of_server(Type::KeywordList, format!("[{}]", words.join(",")))
+    typed_payload(Type::KeywordList, format!("[{}]", words.join(",")))
 }
 
 /// The payload of a keyword that the server sets on a run.
 #[must_use]
 pub fn keyword(word: &str) -> Payload {
-    of_server(Type::Keyword, json::quoted(word))
+    typed_payload(Type::Keyword, json::quoted(word))
 }
 
 /// The payload of a JSON value that the server sets on a run.
 #[must_use]
-pub fn of_server(kind: Type, json: String) -> Payload {
+pub fn typed_payload(kind: Type, json: String) -> Payload {
     let metadata = [(ENCODING.to_string(), "json/plain".into()), (TYPE.to_string(), kind.name().into())].into();
     Payload { metadata, data: json.into(), ..Payload::default() }
 }
@@ -123,7 +125,7 @@ pub fn with_values(attributes: SearchAttributes) -> SearchAttributes {
 
 /// The attributes of a run that callers see: those that its namespace has, each with its type.
 #[must_use]
-pub fn shown(attributes: SearchAttributes, names: Names<'_>) -> SearchAttributes {
+pub fn visible_attributes(attributes: SearchAttributes, names: Names<'_>) -> SearchAttributes {
     let typed = |(name, mut payload): (String, Payload)| {
         let kind = names.find(&name)?;
         payload.metadata.entry(TYPE.to_string()).or_insert_with(|| kind.name().into());
@@ -151,27 +153,27 @@ mod tests {
         for (json, kind, expected) in [
             ("\"red\"", Type::Keyword, Ok(vec![text("red")])),
             ("[\"red\"]", Type::Keyword, Ok(vec![text("red")])),
-            ("[\"red\",\"blue\"]", Type::Keyword, Err(NoValue)),
+            ("[\"red\",\"blue\"]", Type::Keyword, Err(InvalidValue)),
             ("[\"red\",\"blue\"]", Type::KeywordList, Ok(vec![text("red"), text("blue")])),
-            ("\"red\"", Type::KeywordList, Err(NoValue)),
+            ("\"red\"", Type::KeywordList, Err(InvalidValue)),
             ("[]", Type::KeywordList, Ok(vec![])),
             ("[]", Type::Int, Ok(vec![])),
             ("null", Type::Bool, Ok(vec![])),
-            ("5", Type::Keyword, Err(NoValue)),
+            ("5", Type::Keyword, Err(InvalidValue)),
             ("5", Type::Int, Ok(vec![Value::Number(5)])),
-            ("5.5", Type::Int, Err(NoValue)),
-            ("5", Type::Double, Ok(vec![Value::Number(real(5.0))])),
+            ("5.5", Type::Int, Err(InvalidValue)),
+            ("5", Type::Double, Ok(vec![Value::Number(sortable_double(5.0))])),
             ("true", Type::Bool, Ok(vec![Value::Number(1)])),
-            ("1", Type::Bool, Err(NoValue)),
+            ("1", Type::Bool, Err(InvalidValue)),
             ("\"1970-01-01T00:00:01Z\"", Type::Datetime, Ok(vec![Value::Number(1_000_000_000)])),
-            ("\"yesterday\"", Type::Datetime, Err(NoValue)),
-            ("\"a\" \"b\"", Type::Text, Err(NoValue)),
+            ("\"yesterday\"", Type::Datetime, Err(InvalidValue)),
+            ("\"a\" \"b\"", Type::Text, Err(InvalidValue)),
         ] {
             assert_eq!(read(&payload("json/plain", json), kind), expected, "{json} as {kind:?}");
         }
         assert_eq!(read(&payload("binary/null", ""), Type::Int), Ok(vec![]));
-        assert_eq!(read(&payload("binary/plain", "5"), Type::Int), Err(NoValue));
-        assert_eq!(read(&Payload::default(), Type::Text), Err(NoValue));
+        assert_eq!(read(&payload("binary/plain", "5"), Type::Int), Err(InvalidValue));
+        assert_eq!(read(&Payload::default(), Type::Text), Err(InvalidValue));
     }
 
     #[test]
@@ -182,10 +184,10 @@ mod tests {
     }
 
     #[test]
-    fn reals_are_ordered() {
+    fn doubles_keep_their_order() {
         let numbers = [f64::NEG_INFINITY, -1e300, -2.5, -1.0, -1e-300, 0.0, 1e-300, 1.0, 2.5, 1e300];
-        assert!(numbers.is_sorted_by(|a, b| real(*a) < real(*b)));
-        assert_eq!(real(-0.0), real(0.0));
+        assert!(numbers.is_sorted_by(|a, b| sortable_double(*a) < sortable_double(*b)));
+        assert_eq!(sortable_double(-0.0), sortable_double(0.0));
     }
 
     fn payload(encoding: &'static str, data: &str) -> Payload {

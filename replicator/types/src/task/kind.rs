@@ -142,7 +142,7 @@ pub enum TimerTask {
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicationTask {
     /// Events were written.
-    History(Box<HistoryStretch>),
+    History(Box<HistoryReplicationTask>),
     /// An activity changed without an event.
     SyncActivity {
         /// When the transaction was decided.
@@ -170,7 +170,7 @@ impl ReplicationTask {
     #[must_use]
     pub fn to(&self) -> Option<ClusterId> {
         match self {
-            Self::History(stretch) => stretch.to,
+            Self::History(task) => task.to,
             Self::SyncActivity { to, .. } | Self::Deletion { to, .. } => *to,
         }
     }
@@ -178,7 +178,7 @@ impl ReplicationTask {
 
 /// Replicates a batch of events that a transaction wrote, and the run that it started, if any.
 #[derive(Clone, Debug, PartialEq)]
-pub struct HistoryStretch {
+pub struct HistoryReplicationTask {
     /// When the transaction was decided.
     pub written: Timestamp,
     /// The batch.

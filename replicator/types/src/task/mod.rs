@@ -7,6 +7,6 @@ pub mod removal;
 mod stored;
 
 pub use key::{Category, TaskKey};
-pub use kind::{HistoryStretch, HistoryTask, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch};
+pub use kind::{HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch};
 pub use quarantined::Quarantined;
 pub use removal::{Removal, Tombstone};

@@ -17,7 +17,7 @@ pub struct Removal {
     /// Whether the run was closed and its retention had expired. If so, no cluster runs it again, even one that has
     /// more of its events. Otherwise a caller deleted it, and a cluster that has more of its events keeps it, because
     /// their writer did not know of the deletion.
-    pub is_over: bool,
+    pub is_expired: bool,
     /// The run that was current when this one was removed after its retention.
     pub successor: Option<RunId>,
     /// If a caller deleted the run while it was the current one: the task id of its last event.
@@ -27,14 +27,14 @@ pub struct Removal {
 impl Removal {
     /// A deletion of which only the run's last event is known.
     #[must_use]
-    pub fn after(last: VersionHistoryItem) -> Self {
-        Self::of(VersionHistory::new(last))
+    pub fn from_last_event(last: VersionHistoryItem) -> Self {
+        Self::from_versions(VersionHistory::new(last))
     }
 
     /// A deletion of which only the versions of the run's events are known.
     #[must_use]
-    pub fn of(versions: VersionHistory) -> Self {
-        Self { versions, is_over: false, successor: None, current_task_id: None }
+    pub fn from_versions(versions: VersionHistory) -> Self {
+        Self { versions, is_expired: false, successor: None, current_task_id: None }
     }
 
     /// The last event of the run.
@@ -48,7 +48,7 @@ impl Removal {
     pub fn covers(&self, event: VersionHistoryItem) -> bool {
         // Only one cluster writes under a version, so this is the order of writing.
         let order = |item: VersionHistoryItem| (item.version, item.event_id);
-        self.is_over || order(event) <= order(self.last())
+        self.is_expired || order(event) <= order(self.last())
     }
 
     /// Converts to the message form, with the run id.
@@ -58,7 +58,7 @@ impl Removal {
         ours::Removed {
             run_id: run.to_string(),
             version_history_items: items,
-            is_over: self.is_over,
+            is_over: self.is_expired,
             is_gone: false,
             successor_run_id: self.successor.map(|run| run.to_string()).unwrap_or_default(),
             current_task_id: self.current_task_id.map(|task| task.0),
@@ -76,7 +76,7 @@ impl Removal {
         let current_task_id = removed.current_task_id.map(TaskId);
         Some((
             RunId::parse(&removed.run_id).ok()?,
-            Self { versions, is_over: removed.is_over, successor, current_task_id },
+            Self { versions, is_expired: removed.is_over, successor, current_task_id },
         ))
     }
 }

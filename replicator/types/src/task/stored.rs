@@ -11,8 +11,8 @@ use proto::{
 };
 
 use super::{
-    HistoryStretch, HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind, TimerTask, Tombstone,
-    TransferTask, WrittenBatch,
+    HistoryReplicationTask, HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind, TimerTask,
+    Tombstone, TransferTask, WrittenBatch,
     removal::{items, versions},
 };
 use crate::{
@@ -43,7 +43,7 @@ impl HistoryTask {
                     event: last.event_id.0,
                     version: last.version.0,
                     before,
-                    is_over: tombstone.removal.is_over,
+                    is_over: tombstone.removal.is_expired,
                     successor: successor(&tombstone.removal),
                     current_task_id: tombstone.removal.current_task_id.map(|task| task.0),
                     awaits: tombstone.awaits.iter().map(|cluster| cluster.0).collect(),
@@ -56,7 +56,7 @@ impl HistoryTask {
                     event: last.event_id.0,
                     version: last.version.0,
                     before,
-                    is_over: removal.is_over,
+                    is_over: removal.is_expired,
                     successor: successor(removal),
                     current_task_id: removal.current_task_id.map(|task| task.0),
                     to_cluster: to_cluster(*to),
@@ -88,22 +88,24 @@ impl HistoryTask {
             TaskKind::Timer(TimerTask::ExecutionTimeout) => Kind::TimerExecutionTimeout(nothing),
             TaskKind::Timer(TimerTask::Retention) => Kind::TimerRetention(nothing),
             TaskKind::Timer(TimerTask::Archive) => Kind::TimerArchive(nothing),
-            TaskKind::Replication(ReplicationTask::History(stretch)) => Kind::ReplicationHistory(wire::TaskHistory {
-                written: stretch.written.0,
-                batch: Some(batch_to_wire(&stretch.batch)),
-                new_run: stretch.new_run.as_ref().map(|(run, batch)| wire::TaskNewRun {
-                    run: bytes_of(run.as_bytes()),
-                    batch: Some(batch_to_wire(batch)),
-                }),
-                base: stretch.base.as_ref().map(|base| wire::TaskBase {
-                    run: bytes_of(base.run.as_bytes()),
-                    event: base.last.event_id.0,
-                    version: base.last.version.0,
-                    request_id: base.request_id.clone(),
-                }),
-                is_past: stretch.is_past,
-                to_cluster: to_cluster(stretch.to),
-            }),
+            TaskKind::Replication(ReplicationTask::History(history_task)) => {
+                Kind::ReplicationHistory(wire::TaskHistory {
+                    written: history_task.written.0,
+                    batch: Some(batch_to_wire(&history_task.batch)),
+                    new_run: history_task.new_run.as_ref().map(|(run, batch)| wire::TaskNewRun {
+                        run: bytes_of(run.as_bytes()),
+                        batch: Some(batch_to_wire(batch)),
+                    }),
+                    base: history_task.base.as_ref().map(|base| wire::TaskBase {
+                        run: bytes_of(base.run.as_bytes()),
+                        event: base.last.event_id.0,
+                        version: base.last.version.0,
+                        request_id: base.request_id.clone(),
+                    }),
+                    is_past: history_task.is_past,
+                    to_cluster: to_cluster(history_task.to),
+                })
+            }
             TaskKind::Replication(ReplicationTask::SyncActivity { written, scheduled, attributes, to }) => {
                 Kind::ReplicationActivity(wire::TaskActivity {
                     written: written.0,
@@ -130,7 +132,7 @@ impl HistoryTask {
     /// [`MalformedTask`], naming what is wrong with the value.
     pub fn decode(key: TaskKey, value: Bytes) -> Result<Self, MalformedTask> {
         let task = wire::Task::decode(value).map_err(|_| MalformedTask("no task"))?;
-        let namespace = NamespaceId::from_bytes(sixteen(&task.namespace, "namespace")?);
+        let namespace = NamespaceId::from_bytes(id_bytes(&task.namespace, "namespace")?);
         let workflow = WorkflowKey { namespace, workflow: task.workflow.into() };
         let kind = match task.kind.ok_or(MalformedTask("kind"))? {
             Kind::TransferWorkflow(t) => {
@@ -185,14 +187,16 @@ impl HistoryTask {
             Kind::TimerExecutionTimeout(_) => TaskKind::Timer(TimerTask::ExecutionTimeout),
             Kind::TimerRetention(_) => TaskKind::Timer(TimerTask::Retention),
             Kind::TimerArchive(_) => TaskKind::Timer(TimerTask::Archive),
-            Kind::ReplicationHistory(t) => TaskKind::Replication(ReplicationTask::History(Box::new(HistoryStretch {
-                written: Timestamp(t.written),
-                batch: batch_from_wire(t.batch)?,
-                new_run: t.new_run.map(new_run).transpose()?,
-                base: t.base.map(base).transpose()?,
-                is_past: t.is_past,
-                to: one_cluster(t.to_cluster),
-            }))),
+            Kind::ReplicationHistory(t) => {
+                TaskKind::Replication(ReplicationTask::History(Box::new(HistoryReplicationTask {
+                    written: Timestamp(t.written),
+                    batch: batch_from_wire(t.batch)?,
+                    new_run: t.new_run.map(new_run).transpose()?,
+                    base: t.base.map(base).transpose()?,
+                    is_past: t.is_past,
+                    to: one_cluster(t.to_cluster),
+                })))
+            }
             Kind::ReplicationActivity(t) => TaskKind::Replication(ReplicationTask::SyncActivity {
                 written: Timestamp(t.written),
                 scheduled: EventId(t.scheduled),
@@ -200,7 +204,7 @@ impl HistoryTask {
                 to: one_cluster(t.to_cluster),
             }),
         };
-        let run = RunKey { workflow, run: RunId::from_bytes(sixteen(&task.run, "run")?) };
+        let run = RunKey { workflow, run: RunId::from_bytes(id_bytes(&task.run, "run")?) };
         Ok(Self { key, run, version: FailoverVersion(task.version), kind })
     }
 }
@@ -235,26 +239,26 @@ fn successor(removal: &Removal) -> Bytes {
 fn removal(
     last: VersionHistoryItem,
     before: &[history::VersionHistoryItem],
-    is_over: bool,
+    is_expired: bool,
     successor: &[u8],
     current_task_id: Option<i64>,
 ) -> Result<Removal, MalformedTask> {
     let successor = match successor {
         [] => None,
-        run => Some(RunId::from_bytes(sixteen(run, "successor")?)),
+        run => Some(RunId::from_bytes(id_bytes(run, "successor")?)),
     };
     let versions = versions(before, Some(last)).ok_or(MalformedTask("removed run"))?;
-    Ok(Removal { versions, is_over, successor, current_task_id: current_task_id.map(TaskId) })
+    Ok(Removal { versions, is_expired, successor, current_task_id: current_task_id.map(TaskId) })
 }
 
 fn new_run(new: wire::TaskNewRun) -> Result<(RunId, WrittenBatch), MalformedTask> {
-    let run = RunId::from_bytes(sixteen(&new.run, "new run")?);
+    let run = RunId::from_bytes(id_bytes(&new.run, "new run")?);
     Ok((run, batch_from_wire(new.batch)?))
 }
 
 fn base(base: wire::TaskBase) -> Result<Base, MalformedTask> {
     Ok(Base {
-        run: RunId::from_bytes(sixteen(&base.run, "base run")?),
+        run: RunId::from_bytes(id_bytes(&base.run, "base run")?),
         last: item(base.event, base.version),
         request_id: base.request_id,
     })
@@ -291,7 +295,7 @@ fn batch_from_wire(batch: Option<wire::WrittenBatch>) -> Result<WrittenBatch, Ma
     })
 }
 
-fn sixteen(bytes: &[u8], part: &'static str) -> Result<[u8; 16], MalformedTask> {
+fn id_bytes(bytes: &[u8], part: &'static str) -> Result<[u8; 16], MalformedTask> {
     bytes.try_into().map_err(|_| MalformedTask(part))
 }
 
@@ -323,10 +327,16 @@ mod tests {
             reset_request_id: "first reset".into(),
             digest: Some(u64::MAX),
         };
-        let stretch =
-            |new_run| HistoryStretch { written, batch: batch.clone(), new_run, base: None, is_past: false, to: None };
+        let history_task = |new_run| HistoryReplicationTask {
+            written,
+            batch: batch.clone(),
+            new_run,
+            base: None,
+            is_past: false,
+            to: None,
+        };
         let base = Base { run: entropy.run_id(), last: item, request_id: "reset".into() };
-        let shares = HistoryStretch { base: Some(base), is_past: true, ..stretch(None) };
+        let shares = HistoryReplicationTask { base: Some(base), is_past: true, ..history_task(None) };
         let mut kinds: Vec<_> = [
             TransferTask::Workflow { scheduled, attempt },
             TransferTask::Activity { scheduled, attempt },
@@ -339,7 +349,7 @@ mod tests {
         let later = VersionHistoryItem { event_id: EventId(11), version: FailoverVersion(21) };
         let removal = Removal {
             versions: VersionHistory::from_items(vec![item, later]).unwrap(),
-            is_over: true,
+            is_expired: true,
             successor: Some(RunId::from_bytes([7; 16])),
             current_task_id: Some(TaskId(12)),
         };
@@ -370,10 +380,10 @@ mod tests {
         );
         kinds.extend(
             [
-                ReplicationTask::History(Box::new(stretch(Some((entropy.run_id(), batch.clone()))))),
-                ReplicationTask::History(Box::new(stretch(None))),
+                ReplicationTask::History(Box::new(history_task(Some((entropy.run_id(), batch.clone()))))),
+                ReplicationTask::History(Box::new(history_task(None))),
                 ReplicationTask::History(Box::new(shares)),
-                ReplicationTask::Deletion { written, removal: Box::new(Removal::after(item)), to: None },
+                ReplicationTask::Deletion { written, removal: Box::new(Removal::from_last_event(item)), to: None },
                 ReplicationTask::Deletion { written, removal: Box::new(removal), to: Some(ClusterId(3)) },
                 ReplicationTask::SyncActivity {
                     written,

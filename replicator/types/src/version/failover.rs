@@ -134,7 +134,7 @@ impl Topology {
     }
 
     /// The shards of a peer that share workflows with a shard of this cluster; none when a count is not known.
-    pub fn joined(&self, shard: ShardId, peer: ClusterId) -> impl Iterator<Item = ShardId> + use<> {
+    pub fn overlapping_shards(&self, shard: ShardId, peer: ClusterId) -> impl Iterator<Item = ShardId> + use<> {
         let [ours, theirs] = [self.current_id(), peer].map(|id| self.shards.get(&id).copied().unwrap_or(0));
         let fewer = ours.min(theirs).max(1);
         (1..=if ours == 0 { 0 } else { theirs }).map(ShardId).filter(move |there| there.0 % fewer == shard.0 % fewer)
@@ -144,7 +144,7 @@ impl Topology {
     /// of cluster `end`, which is one of the two. If both have the same shard count, each stream connects equal shards
     /// and always matches. While a shard count is unknown, every stream matches.
     #[must_use]
-    pub fn is_way_of(&self, workflow: &WorkflowKey, peer: ClusterId, end: ClusterId, shard: ShardId) -> bool {
+    pub fn is_stream_for(&self, workflow: &WorkflowKey, peer: ClusterId, end: ClusterId, shard: ShardId) -> bool {
         let [ours, theirs, there] = [self.current_id(), peer, end].map(|id| self.shards.get(&id));
         ours == theirs || there.is_none_or(|count| shard_of(workflow.namespace, &workflow.workflow, *count) == shard)
     }
@@ -193,8 +193,11 @@ impl Topology {
     /// A version of `cluster` so far above `version` that it cannot have been used, even if the store has lost the
     /// latest versions. `None` for an unknown cluster.
     #[must_use]
-    pub fn leap(&self, cluster: &ClusterName, version: FailoverVersion) -> Option<FailoverVersion> {
-        self.next_version(cluster, FailoverVersion(version.0.saturating_add(self.increment.saturating_mul(ROUNDS))))
+    pub fn version_after_restore(&self, cluster: &ClusterName, version: FailoverVersion) -> Option<FailoverVersion> {
+        self.next_version(
+            cluster,
+            FailoverVersion(version.0.saturating_add(self.increment.saturating_mul(RESTORE_SKIP_ROUNDS))),
+        )
     }
 
     /// The id of the cluster that owns `version`. Version 0 has no owner.
@@ -219,8 +222,8 @@ impl Topology {
 #[must_use]
 pub fn next_version(id: ClusterId, increment: i64, version: FailoverVersion) -> FailoverVersion {
     let same_round = version.0 / increment * increment + i64::from(id.0);
-    let is_over = same_round < version.0 && !planted(Defect::VersionGoesBack);
-    FailoverVersion(if is_over { same_round + increment } else { same_round })
+    let is_behind = same_round < version.0 && !planted(Defect::VersionGoesBack);
+    FailoverVersion(if is_behind { same_round + increment } else { same_round })
 }
 
 /// Failover version settings that would not distinguish clusters.
@@ -245,7 +248,7 @@ impl fmt::Display for TopologyError {
 }
 
 /// More failovers than a namespace can have had since the backup.
-const ROUNDS: i64 = 1_000;
+const RESTORE_SKIP_ROUNDS: i64 = 1_000;
 
 #[cfg(test)]
 mod tests {

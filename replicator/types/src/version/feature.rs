@@ -54,7 +54,7 @@ impl Feature {
 
     /// The features with these numbers. Unknown numbers, which a later release may send, are ignored.
     #[must_use]
-    pub fn of_numbers(numbers: &[i32]) -> BTreeSet<Self> {
+    pub fn from_numbers(numbers: &[i32]) -> BTreeSet<Self> {
         Self::ALL.into_iter().filter(|feature| numbers.contains(&(*feature as i32))).collect()
     }
 
@@ -85,17 +85,17 @@ impl fmt::Display for Feature {
 
 /// The features that each peer has announced.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Announced(BTreeMap<ClusterId, BTreeSet<Feature>>);
+pub struct AnnouncedFeatures(BTreeMap<ClusterId, BTreeSet<Feature>>);
 
-impl Announced {
+impl AnnouncedFeatures {
     /// Replaces the features of a peer.
-    pub fn note(&mut self, peer: ClusterId, features: BTreeSet<Feature>) {
+    pub fn set(&mut self, peer: ClusterId, features: BTreeSet<Feature>) {
         self.0.insert(peer, features);
     }
 
     /// Whether a peer supports a feature.
     #[must_use]
-    pub fn knows(&self, peer: ClusterId, feature: Feature) -> bool {
+    pub fn supports(&self, peer: ClusterId, feature: Feature) -> bool {
         self.0.get(&peer).is_some_and(|features| features.contains(&feature))
     }
 }

@@ -114,7 +114,7 @@ impl VersionHistories {
     /// event, or else the current one. A peer whose own branch has lost gets all events, because the winning branch may
     /// be shorter.
     #[must_use]
-    pub fn filling(&self, (after, before): Gap) -> (&BranchHistory, Range<EventId>) {
+    pub fn events_for_gap(&self, (after, before): Gap) -> (&BranchHistory, Range<EventId>) {
         let branch = before.and_then(|before| self.containing(before)).unwrap_or_else(|| self.current());
         let last = branch.versions.last();
         let after = after.filter(|after| branch.versions.contains(*after) || last.version <= after.version);
@@ -131,7 +131,7 @@ mod tests {
 
     /// Branches as `3@1 5@2 | 3@1 6@3`.
     #[test]
-    fn of_branches_that_share_as_much_the_simpler_one_counts() {
+    fn the_branch_with_fewer_items_wins_among_equals() {
         check("3@1 5@2 | 3@1 6@3", "3@1 4@2", "0 at 4@2");
         check("3@1 5@2 | 3@1 6@3", "3@1 8@3", "1 at 6@3");
         check("3@1 5@2 7@12 | 3@1 6@3", "3@1 4@4", "1 at 3@1");

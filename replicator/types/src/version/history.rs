@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn append_extends_the_last_stretch_or_opens_a_new_one() {
+    fn append_extends_the_last_item_or_adds_a_new_one() {
         let mut history = branch("3@1");
         history.append(item("4@1"));
         history.append(item("6@12"));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_has_the_version_of_its_stretch() {
+    fn an_event_has_the_version_of_its_range() {
         let history = branch("3@1 7@12");
         for (event, version) in [(0, None), (1, Some(1)), (3, Some(1)), (4, Some(12)), (7, Some(12)), (8, None)] {
             assert_eq!(history.version_of(EventId(event)), version.map(FailoverVersion), "event {event}");
@@ -234,7 +234,7 @@ mod tests {
     proptest! {
         #[test]
         fn branches_that_fork_have_their_fork_as_ancestor(
-            trunk in stretches(0), left in stretches(1), right in stretches(2),
+            trunk in event_ranges(0), left in event_ranges(1), right in event_ranges(2),
         ) {
             let trunk_end = trunk.last().unwrap().0;
             let a = grow(&trunk, &left);
@@ -246,7 +246,7 @@ mod tests {
     }
 
     /// Event ranges as (last event, version). Each side (0 trunk, 1 left, 2 right) owns its residue of the versions.
-    fn stretches(side: i64) -> impl Strategy<Value = std::vec::Vec<(i64, i64)>> {
+    fn event_ranges(side: i64) -> impl Strategy<Value = std::vec::Vec<(i64, i64)>> {
         prop::collection::vec((1i64..9, 1i64..5), 1..5).prop_map(move |steps| {
             let (mut event, mut version) = (0, if side == 0 { 0 } else { 1000 });
             steps

@@ -10,7 +10,7 @@ mod stored;
 pub use crate::ids::FailoverVersion;
 pub use base::Base;
 pub use failover::{ClusterName, Topology};
-pub use feature::{Announced, Feature};
+pub use feature::{AnnouncedFeatures, Feature};
 pub use histories::VersionHistories;
 pub use history::{MalformedVersionHistory, VersionHistory, VersionHistoryItem};
 

@@ -10,7 +10,7 @@ use crate::{
     Verdict,
     args::Power,
     case::Case,
-    farm::{self, Done, Enough},
+    pool::{self, CaseResult, Stop},
     progress::{Goal, Progress},
 };
 
@@ -18,7 +18,7 @@ use crate::{
 struct Found {
     /// The number of seeds that it took.
     seeds: u64,
-    promise: &'static str,
+    invariant: &'static str,
 }
 
 /// Plants each defect, searches for it, and reports how many seeds that took.
@@ -27,14 +27,14 @@ pub(crate) fn power(args: &Power, defect: Option<Defect>, out: &mut impl Write) 
     writeln!(out, "| Defect | Found after | By |\n| --- | ---: | --- |")?;
     let (mut counts, mut survivors) = (Vec::new(), Vec::new());
     for defect in all {
-        let sentence = defect.sentence();
-        match look(args, defect)? {
-            Some(Found { seeds, promise }) => {
-                writeln!(out, "| `{defect:?}`: {sentence} | {seeds} | {promise} |")?;
+        let description = defect.sentence();
+        match search(args, defect)? {
+            Some(Found { seeds, invariant }) => {
+                writeln!(out, "| `{defect:?}`: {description} | {seeds} | {invariant} |")?;
                 counts.push(seeds);
             }
             None => {
-                writeln!(out, "| `{defect:?}`: {sentence} | not in {} | |", args.most)?;
+                writeln!(out, "| `{defect:?}`: {description} | not in {} | |", args.most)?;
                 survivors.push(format!("{defect:?}"));
             }
         }
@@ -46,10 +46,10 @@ pub(crate) fn power(args: &Power, defect: Option<Defect>, out: &mut impl Write) 
         writeln!(out, "\n{all} defects, {found} found, the median after {median} seeds")?;
     }
     if survivors.is_empty() {
-        return Ok(Verdict::Kept);
+        return Ok(Verdict::Passed);
     }
     writeln!(out, "\nsurvived: {}", survivors.join(", "))?;
-    Ok(Verdict::Broken)
+    Ok(Verdict::Failed)
 }
 
 /// Plants the named defect, and remembers it for the replay commands that are printed.
@@ -70,36 +70,36 @@ pub(crate) fn planted() -> &'static str {
 static PLANTED: OnceLock<String> = OnceLock::new();
 
 /// Runs seeds with a defect until one violates an invariant that it does not violate without the defect.
-fn look(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
+fn search(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
     let mut next = 0;
-    while let Some((place, promise)) = first_broken(args, defect, next)? {
+    while let Some((index, invariant)) = first_violation(args, defect, next)? {
         defects::plant(None);
-        let seed = args.from + place;
+        let seed = args.from + index;
         if Case::World(seed).run(false).violation.is_none() {
-            return Ok(Some(Found { seeds: place + 1, promise }));
+            return Ok(Some(Found { seeds: index + 1, invariant }));
         }
-        next = place + 1;
+        next = index + 1;
     }
     Ok(None)
 }
 
 /// The first seed, from index `next` on, that violates an invariant. No world is running at the moment the defect is
 /// planted.
-fn first_broken(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<(u64, &'static str)>> {
+fn first_violation(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<(u64, &'static str)>> {
     defects::plant(Some(defect));
     let from = args.from;
     // A conversation would hide a gap in the checkers.
     let cases = (next..args.most).map(move |number| Case::World(from + number));
     let mut first: Option<(u64, &'static str)> = None;
     let mut progress = Progress::new(Goal::Worlds(args.most));
-    farm::run(args.jobs.unwrap_or_else(farm::cores), cases, |Done { place, violation, .. }| {
+    pool::run(args.jobs.unwrap_or_else(pool::cores), cases, |CaseResult { index, violation, .. }| {
         progress.advance();
-        let Some(violation) = violation else { return Ok(Enough::No) };
-        let place = next + place as u64;
-        if first.is_none_or(|(earlier, _)| place < earlier) {
-            first = Some((place, violation.promise));
+        let Some(violation) = violation else { return Ok(Stop::No) };
+        let index = next + index as u64;
+        if first.is_none_or(|(earlier, _)| index < earlier) {
+            first = Some((index, violation.invariant));
         }
-        Ok(Enough::Yes)
+        Ok(Stop::Yes)
     })?;
     progress.clear();
     Ok(first)

@@ -8,14 +8,14 @@ use simulations::{plans::Plans, report::page, run, scenario};
 use crate::{
     Verdict,
     args::Replay,
-    args::Which,
+    args::WorldSelector,
     case::Case,
     report::{command, text},
 };
 
 /// Runs the world again, and prints its full log or the events that led to the violation.
 pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verdict> {
-    let case = which(&args.which)?;
+    let case = selected_case(&args.which)?;
     let (name, plan) = (case.name(), case.plan());
     let outcome = match args.until {
         Some(until) => run::run(&plan, true, Some(until)),
@@ -35,17 +35,17 @@ pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verd
             out,
             "{name}: no invariant violated in {:.6} s; {} events, trace {:016x}",
             outcome.elapsed.as_secs_f64(),
-            text::number(outcome.happenings),
+            text::number(outcome.event_count),
             outcome.hash,
         )?;
-        return Ok(Verdict::Kept);
+        return Ok(Verdict::Passed);
     };
-    text::broken(&name, violation, &outcome, out)?;
-    Ok(Verdict::Broken)
+    text::violation(&name, violation, &outcome, out)?;
+    Ok(Verdict::Failed)
 }
 
 /// The case that the arguments select.
-pub(crate) fn which(which: &Which) -> anyhow::Result<Case> {
+pub(crate) fn selected_case(which: &WorldSelector) -> anyhow::Result<Case> {
     if let Some(file) = &which.plan {
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
         return match Plans::read(&text) {

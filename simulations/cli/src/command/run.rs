@@ -14,7 +14,7 @@ use crate::{
     args::{Format, Run},
     case::Case,
     corpus,
-    farm::{self, Enough},
+    pool::{self, Stop},
     progress::{Goal, Progress},
     report::{annotations, json, junit, text},
     tally::Tally,
@@ -22,27 +22,27 @@ use crate::{
 
 /// Runs the requested cases, and reports.
 pub(crate) fn run(args: &Run, out: &mut impl Write) -> anyhow::Result<Verdict> {
-    let order = Order::of(args)?;
+    let workload = Workload::from_args(args)?;
     if args.format == Format::Text {
-        order.announce(out)?;
+        workload.announce(out)?;
         out.flush()?;
     }
     let begin = Instant::now();
-    let mut progress = Progress::new(order.goal());
+    let mut progress = Progress::new(workload.goal());
     let mut tally = Tally::default();
-    let is_over = |time: Option<Duration>| time.is_some_and(|time| begin.elapsed() >= time);
-    let of_seed = if args.no_conversations { Case::World } else { Case::Seed };
-    farm::run(args.jobs.unwrap_or_else(farm::cores), order.cases(of_seed), |done| {
+    let is_expired = |time: Option<Duration>| time.is_some_and(|time| begin.elapsed() >= time);
+    let case_for_seed = if args.no_conversations { Case::World } else { Case::Seed };
+    pool::run(args.jobs.unwrap_or_else(pool::cores), workload.cases(case_for_seed), |done| {
         progress.advance();
-        let is_enough = done.violation.is_some() && !args.keep_going || is_over(args.time);
+        let should_stop = done.violation.is_some() && !args.keep_going || is_expired(args.time);
         tally.add(done);
-        Ok(if is_enough { Enough::Yes } else { Enough::No })
+        Ok(if should_stop { Stop::Yes } else { Stop::No })
     })?;
     progress.clear();
     tally.close(begin.elapsed());
     report(args, &tally, out)?;
-    let is_covered = !args.all_covered || tally.never().is_empty();
-    Ok(if tally.broken().next().is_none() && is_covered { Verdict::Kept } else { Verdict::Broken })
+    let is_covered = !args.all_covered || tally.unexercised().is_empty();
+    Ok(if tally.violations().next().is_none() && is_covered { Verdict::Passed } else { Verdict::Failed })
 }
 
 fn report(args: &Run, tally: &Tally, out: &mut impl Write) -> anyhow::Result<()> {
@@ -62,35 +62,36 @@ fn report(args: &Run, tally: &Tally, out: &mut impl Write) -> anyhow::Result<()>
         Format::Json => out.write_all(document()?.as_bytes())?,
         Format::Text => {
             text::summary(tally, out)?;
-            first_broken(tally, out)?;
+            print_violations(tally, out)?;
         }
     }
     Ok(())
 }
 
 /// Prints the first violation in full, and the others by name.
-fn first_broken(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
-    let mut broken = tally.broken();
-    let Some((first, violation)) = broken.next() else { return Ok(()) };
-    let others: Vec<String> = broken.map(|(world, violation)| world_line(&world.case, violation.promise)).collect();
+fn print_violations(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
+    let mut violations = tally.violations();
+    let Some((first, violation)) = violations.next() else { return Ok(()) };
+    let others: Vec<String> =
+        violations.map(|(world, violation)| world_line(&world.case, violation.invariant)).collect();
     if !others.is_empty() {
         writeln!(out, "broken, too:")?;
         others.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         writeln!(out)?;
     }
-    if let Some(showed) = first.case.note() {
-        writeln!(out, "{} failed before. It violated this invariant: {showed}", first.case.title())?;
+    if let Some(note) = first.case.note() {
+        writeln!(out, "{} failed before. It violated this invariant: {note}", first.case.title())?;
     }
     let outcome = first.case.run(true);
-    text::broken(&first.case.name(), violation, &outcome, out)
+    text::violation(&first.case.name(), violation, &outcome, out)
 }
 
-fn world_line(case: &Case, promise: &str) -> String {
-    format!("{} {promise}", case.name())
+fn world_line(case: &Case, invariant: &str) -> String {
+    format!("{} {invariant}", case.name())
 }
 
 /// The cases to run.
-struct Order {
+struct Workload {
     /// The cases that run first.
     before: Vec<Case>,
     /// The first of the seeds that follow, and how many.
@@ -99,8 +100,8 @@ struct Order {
     time: Option<Duration>,
 }
 
-impl Order {
-    fn of(args: &Run) -> anyhow::Result<Self> {
+impl Workload {
+    fn from_args(args: &Run) -> anyhow::Result<Self> {
         if let Some(seed) = args.seed {
             return Ok(Self { before: Vec::new(), first: seed, count: 1, time: None });
         }
@@ -113,7 +114,7 @@ impl Order {
             (None, None) => corpus::built_in()?,
         };
         let count = if args.time.is_some() { u64::MAX } else { args.seeds };
-        Ok(Self { before, first: args.from.unwrap_or_else(seed_of_now), count, time: args.time })
+        Ok(Self { before, first: args.from.unwrap_or_else(seed_from_clock), count, time: args.time })
     }
 
     fn announce(&self, out: &mut impl Write) -> io::Result<()> {
@@ -135,14 +136,17 @@ impl Order {
         self.time.map_or(Goal::Worlds((self.before.len() as u64).saturating_add(self.count)), Goal::Time)
     }
 
-    fn cases(&self, of_seed: fn(u64) -> Case) -> impl Iterator<Item = Case> + Send + use<> {
+    fn cases(&self, case_for_seed: fn(u64) -> Case) -> impl Iterator<Item = Case> + Send + use<> {
         let first = self.first;
-        self.before.clone().into_iter().chain((0..self.count).map(move |number| of_seed(first.wrapping_add(number))))
+        self.before
+            .clone()
+            .into_iter()
+            .chain((0..self.count).map(move |number| case_for_seed(first.wrapping_add(number))))
     }
 }
 
 /// A fresh seed, derived from the clock.
-pub(super) fn seed_of_now() -> u64 {
+pub(super) fn seed_from_clock() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(0)
 }

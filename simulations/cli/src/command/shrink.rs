@@ -8,21 +8,21 @@ use std::{
 
 use simulations::{run, shrink, written};
 
-use super::replay::{which, write};
+use super::replay::{selected_case, write};
 use crate::{
     Verdict,
     args::Shrink,
-    case::{Case, broken_conversation},
+    case::{Case, failing_conversation},
     progress::{Goal, Progress},
     report::text,
 };
 
 /// Shrinks the plan, prints the result, and writes it to a file.
 pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verdict> {
-    let case = which(&args.which)?;
+    let case = selected_case(&args.which)?;
     let (name, plan) = (case.name(), case.plan());
     let begin = Instant::now();
-    let time = args.time.unwrap_or(TIME);
+    let time = args.time.unwrap_or(DEFAULT_TIME_LIMIT);
     let mut progress = Progress::new(Goal::Time(time));
     let shrunk = shrink::shrink(&plan, &mut |_, _| {
         progress.advance();
@@ -31,15 +31,15 @@ pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verd
     progress.clear();
     let Some(shrunk) = shrunk else {
         if let Case::Seed(seed) = case
-            && let Some(outcome) = broken_conversation(seed, true)
+            && let Some(outcome) = failing_conversation(seed, true)
             && let Some(violation) = &outcome.violation
         {
             writeln!(out, "A conversation of {name} violates an invariant. It has no plan to shrink.\n")?;
-            text::broken(&name, violation, &outcome, out)?;
-            return Ok(Verdict::Broken);
+            text::violation(&name, violation, &outcome, out)?;
+            return Ok(Verdict::Failed);
         }
         writeln!(out, "{name} violated no invariant: there is nothing to shrink")?;
-        return Ok(Verdict::Kept);
+        return Ok(Verdict::Passed);
     };
     let file = args.out.clone().unwrap_or_else(|| file_of(&case));
     write(&file, &written::write(&shrunk.plan))?;
@@ -62,8 +62,8 @@ pub(crate) fn shrink(args: &Shrink, out: &mut impl Write) -> anyhow::Result<Verd
     writeln!(out)?;
     let outcome = run::run(&shrunk.plan, true, None);
     let name = Case::Plan(file, Box::new(shrunk.plan.into())).name();
-    text::broken(&name, &shrunk.violation, &outcome, out)?;
-    Ok(Verdict::Broken)
+    text::violation(&name, &shrunk.violation, &outcome, out)?;
+    Ok(Verdict::Failed)
 }
 
 fn file_of(case: &Case) -> PathBuf {
@@ -72,4 +72,4 @@ fn file_of(case: &Case) -> PathBuf {
 }
 
 /// Default time limit for shrinking.
-const TIME: Duration = Duration::from_secs(120);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(120);

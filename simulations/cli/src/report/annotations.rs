@@ -2,14 +2,14 @@
 
 use std::io::{self, Write};
 
-use super::replays;
+use super::replay_command;
 use crate::tally::Tally;
 
 /// Writes a line for each violation.
 pub(crate) fn write(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
-    for (world, violation) in tally.broken() {
-        let title = property(&format!("seed {}: {}", world.case.name(), violation.promise));
-        let text = format!("{}\nReplay it: {}", violation.finding.text, replays(world));
+    for (world, violation) in tally.violations() {
+        let title = property(&format!("seed {}: {}", world.case.name(), violation.invariant));
+        let text = format!("{}\nReplay it: {}", violation.finding.text, replay_command(world));
         writeln!(out, "::error title={title}::{}", data(&text))?;
     }
     Ok(())

@@ -2,21 +2,21 @@
 
 use serde_json::{Value, json};
 
-use super::replays;
+use super::replay_command;
 use crate::tally::Tally;
 
 /// Builds the document.
 pub(crate) fn document(tally: &Tally) -> Value {
-    let (median, pace) = (tally.median(), tally.pace());
-    let broken = tally.broken().map(|(world, violation)| {
+    let (median, pace) = (tally.median(), tally.throughput());
+    let violations = tally.violations().map(|(world, violation)| {
         json!({
             "group": world.case.group(),
             "name": world.case.name(),
             "at_seconds": violation.at.as_secs_f64(),
-            "promise": violation.promise,
+            "promise": violation.invariant,
             "found": violation.finding.text,
             "about": violation.finding.subject.as_ref().map(|subject| subject.as_str()),
-            "replay": replays(world),
+            "replay": replay_command(world),
         })
     });
     let ends = |group: &str| {
@@ -28,18 +28,18 @@ pub(crate) fn document(tally: &Tally) -> Value {
     json!({
         "worlds": tally.worlds.len(),
         "fresh": ends("fresh"),
-        "broken": broken.collect::<Vec<Value>>(),
+        "broken": violations.collect::<Vec<Value>>(),
         "took_seconds": tally.took.as_secs_f64(),
         "simulated_seconds": tally.simulated().as_secs_f64(),
         "seeds_per_minute": pace.seeds_per_minute,
         "simulated_seconds_per_core_second": pace.simulated_per_core_second,
         "median": {
-            "happenings": median.happenings,
+            "happenings": median.events,
             "failovers": median.failovers,
             "kinds_of_fault": median.faults,
         },
         "exercised": tally.coverage.table().map(|(what, count)| (what.to_owned(), count.into())).collect::<serde_json::Map<String, Value>>(),
-        "never": tally.never(),
+        "never": tally.unexercised(),
         "trace": format!("{:016x}", tally.hash()),
     })
 }

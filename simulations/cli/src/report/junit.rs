@@ -2,12 +2,12 @@
 
 use std::io::{self, Write};
 
-use super::replays;
+use super::replay_command;
 use crate::tally::Tally;
 
 /// Write the document.
 pub(crate) fn write(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
-    let (tests, failures) = (tally.worlds.len(), tally.broken().count());
+    let (tests, failures) = (tally.worlds.len(), tally.violations().count());
     writeln!(out, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
     let time = tally.took.as_secs_f64();
     writeln!(out, r#"<testsuites tests="{tests}" failures="{failures}" time="{time:.3}">"#)?;
@@ -19,9 +19,14 @@ pub(crate) fn write(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
         match &world.violation {
             None => writeln!(out, "/>")?,
             Some(violation) => {
-                let text = format!("{}\nReplay it: {}", violation.finding.text, replays(world));
+                let text = format!("{}\nReplay it: {}", violation.finding.text, replay_command(world));
                 writeln!(out, ">")?;
-                writeln!(out, r#"      <failure message="{}">{}</failure>"#, escape(violation.promise), escape(&text))?;
+                writeln!(
+                    out,
+                    r#"      <failure message="{}">{}</failure>"#,
+                    escape(violation.invariant),
+                    escape(&text)
+                )?;
                 writeln!(out, "    </testcase>")?;
             }
         }

@@ -8,7 +8,7 @@ pub(crate) mod text;
 use crate::tally::World;
 
 /// The command that replays a world.
-pub(crate) fn replays(world: &World) -> String {
+pub(crate) fn replay_command(world: &World) -> String {
     command(&world.case.name())
 }
 
@@ -35,8 +35,8 @@ mod tests {
     use crate::{case::Case, tally::Tally};
 
     #[test]
-    fn every_reader_is_told_of_a_broken_promise_and_how_to_see_it_again() {
-        let tally = broken("two runs, <1> & <2>");
+    fn every_format_reports_a_violation_and_its_replay_command() {
+        let tally = tally_with_violation("two runs, <1> & <2>");
         let written = |write: &dyn Fn(&mut Vec<u8>)| {
             let mut text = Vec::new();
             write(&mut text);
@@ -64,13 +64,13 @@ mod tests {
     }
 
     /// A corpus seed that passed and a fresh one that violated an invariant.
-    fn broken(found: &str) -> Tally {
-        let world = |place, case, violation| World {
-            place,
+    fn tally_with_violation(found: &str) -> Tally {
+        let world = |index, case, violation| World {
+            index,
             case,
             violation,
             simulated: Duration::from_secs(60),
-            happenings: 1_000,
+            events: 1_000,
             failovers: 1,
             faults: 2,
             hash: 3,
@@ -78,7 +78,7 @@ mod tests {
         };
         let violation = Violation {
             at: Duration::from_secs(9),
-            promise: "at most one run is open",
+            invariant: "at most one run is open",
             finding: Finding { subject: Some("order-1".into()), text: found.into() },
         };
         let worlds = vec![world(0, Case::Corpus(7, "it broke".into()), None), world(1, Case::Seed(8), Some(violation))];

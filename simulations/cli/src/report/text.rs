@@ -2,20 +2,20 @@
 
 use std::io::{self, Write};
 
-use simulations::{checkers::Violation, report::story::Story, world::Outcome};
+use simulations::{checkers::Violation, report::excerpt::Excerpt, world::Outcome};
 
 use super::command;
 use crate::tally::Tally;
 
 /// Prints the throughput, what was exercised, and what never happened.
 pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
-    let (count, broken) = (tally.worlds.len() as u64, tally.broken().count() as u64);
-    let kept = match broken {
+    let (count, failed) = (tally.worlds.len() as u64, tally.violations().count() as u64);
+    let verdict = match failed {
         0 => "no invariant violated".to_owned(),
-        broken => format!("{} violated an invariant", number(broken)),
+        failed => format!("{} violated an invariant", number(failed)),
     };
-    writeln!(out, "{} worlds in {:.1} s, {kept}", number(count), tally.took.as_secs_f64())?;
-    let (median, pace) = (tally.median(), tally.pace());
+    writeln!(out, "{} worlds in {:.1} s, {verdict}", number(count), tally.took.as_secs_f64())?;
+    let (median, pace) = (tally.median(), tally.throughput());
     writeln!(
         out,
         "{} seeds/min; {} simulated s, {} per core-second",
@@ -26,7 +26,7 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     writeln!(
         out,
         "median world: {} events, {} failovers, {} kinds of fault; trace {:016x}",
-        number(median.happenings),
+        number(median.events),
         median.failovers,
         median.faults,
         tally.hash(),
@@ -35,7 +35,7 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     for (what, count) in tally.coverage.table().filter(|(_, count)| *count > 0) {
         writeln!(out, "  {what:<40} {:>12}", number(count))?;
     }
-    let never = tally.never();
+    let never = tally.unexercised();
     if !never.is_empty() {
         writeln!(out, "\nrequired but never exercised")?;
         never.iter().try_for_each(|what| writeln!(out, "  {what}"))?;
@@ -44,16 +44,16 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Prints a violation. The name of the world is both the first and the last word.
-pub(crate) fn broken(name: &str, violation: &Violation, outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn violation(name: &str, violation: &Violation, outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{name} violated an invariant after {:.6} s", violation.at.as_secs_f64())?;
-    writeln!(out, "  promise: {}", violation.promise)?;
+    writeln!(out, "  promise: {}", violation.invariant)?;
     writeln!(out, "  found:   {}", violation.finding.text)?;
     if let Some(subject) = &violation.finding.subject {
         writeln!(out, "  about:   {subject}")?;
     }
-    let story = Story::of(outcome);
-    let told = story.beginning.len() + story.end.len();
-    writeln!(out, "\n{told} of {} events are relevant:", number(outcome.happenings))?;
+    let story = Excerpt::of(outcome);
+    let shown = story.beginning.len() + story.end.len();
+    writeln!(out, "\n{shown} of {} events are relevant:", number(outcome.event_count))?;
     for line in story.print() {
         writeln!(out, "{line}")?;
     }
@@ -64,8 +64,8 @@ pub(crate) fn broken(name: &str, violation: &Violation, outcome: &Outcome, out: 
 pub(crate) fn number(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);

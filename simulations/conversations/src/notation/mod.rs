@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named() {
+    fn a_parse_error_names_its_cause() {
         assert!(format!("{:#}", message::<Start>("task_queue.nmae=q").unwrap_err()).contains("no field nmae"));
         assert!(message::<Start>("memo={a=1").is_err());
     }

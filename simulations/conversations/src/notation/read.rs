@@ -57,8 +57,8 @@ impl Node {
     }
 }
 
-fn skip(rest: &mut &str, sign: char) -> bool {
-    rest.strip_prefix(sign).map(|after| *rest = after).is_some()
+fn skip(rest: &mut &str, symbol: char) -> bool {
+    rest.strip_prefix(symbol).map(|after| *rest = after).is_some()
 }
 
 fn items<T>(rest: &mut &str, end: char, item: fn(&mut &str) -> Result<T>) -> Result<Vec<T>> {
@@ -76,7 +76,7 @@ fn word<const N: usize>(rest: &mut &str, ends: &[u8; N]) -> Result<String> {
     let parts = match skip(rest, '\'') {
         true => rest.split_once('\''),
         false => {
-            rest.bytes().position(|sign| ends.contains(&sign)).filter(|end| 0 < *end).map(|end| rest.split_at(end))
+            rest.bytes().position(|symbol| ends.contains(&symbol)).filter(|end| 0 < *end).map(|end| rest.split_at(end))
         }
     };
     let (word, after) = parts.with_context(|| format!("a word or a bracket is missing before {rest:?}"))?;

@@ -13,10 +13,10 @@ pub(crate) fn show(message: &impl Name) -> String {
     fields(&reflect(message), &|_| true)
 }
 
-/// The fields whose names `is_wanted` accepts.
-pub(crate) fn fields(message: &DynamicMessage, is_wanted: &dyn Fn(&str) -> bool) -> String {
-    let wanted = message.fields().filter(|(field, _)| is_wanted(field.name()));
-    joined(wanted.map(|(field, value)| format!("{}={}", field.name(), of_field(&field, value))))
+/// The fields whose names `is_selected` accepts.
+pub(crate) fn fields(message: &DynamicMessage, is_selected: &dyn Fn(&str) -> bool) -> String {
+    let selected = message.fields().filter(|(field, _)| is_selected(field.name()));
+    joined(selected.map(|(field, value)| format!("{}={}", field.name(), of_field(&field, value))))
 }
 
 /// The fields in which a message differs from an earlier one, except those in `VARYING`.
@@ -25,7 +25,7 @@ pub(crate) fn changes(old: &DynamicMessage, new: &DynamicMessage) -> String {
         let [was, is] = [old, new].map(|message| message.has_field(&field).then(|| message.get_field(&field)));
         let [before, after] =
             [&was, &is].map(|value| value.as_ref().map_or("-".into(), |value| of_field(&field, value)));
-        let text = match was.as_deref().and_then(only).zip(is.as_deref().and_then(only)) {
+        let text = match was.as_deref().and_then(single_message).zip(is.as_deref().and_then(single_message)) {
             _ if before == after || VARYING.contains(&field.name()) => return None,
             Some((was, is)) if after.starts_with('{') && 1 < is.descriptor().fields().len() => {
                 format!("{{{}}}", Some(changes(was, is)).filter(|text| !text.is_empty())?)
@@ -37,7 +37,7 @@ pub(crate) fn changes(old: &DynamicMessage, new: &DynamicMessage) -> String {
     joined(new.descriptor().fields().filter_map(change))
 }
 
-fn only(value: &Value) -> Option<&DynamicMessage> {
+fn single_message(value: &Value) -> Option<&DynamicMessage> {
     match value.as_list() {
         Some([one]) => one.as_message(),
         _ => value.as_message(),

@@ -20,15 +20,15 @@ impl Fields {
     }
 
     pub(super) fn of_event(event: &HistoryEvent) -> Self {
-        Self::inside(reflect(event))
+        Self::of_attributes(reflect(event))
     }
 
     pub(super) fn of_command(command: &Command) -> Self {
-        Self::inside(reflect(command))
+        Self::of_attributes(reflect(command))
     }
 
     /// The attributes of an event or a command.
-    fn inside(mut outer: DynamicMessage) -> Self {
+    fn of_attributes(mut outer: DynamicMessage) -> Self {
         let own = outer.fields().map(|(field, _)| field).find(|field| field.containing_oneof().is_some());
         match own.and_then(|field| outer.take_field(&field)) {
             Some(Value::Message(own)) => Self(own, Some(outer)),
@@ -38,7 +38,8 @@ impl Fields {
 
     /// A field of the message, whether or not it is set.
     pub(super) fn get(&self, name: &str) -> Option<(FieldDescriptor, Value)> {
-        let mut both = [Some(&self.0), self.1.as_ref().filter(|_| BESIDE.contains(&name))].into_iter().flatten();
+        let mut both =
+            [Some(&self.0), self.1.as_ref().filter(|_| METADATA_FIELDS.contains(&name))].into_iter().flatten();
         both.find_map(|message| {
             let field = message.descriptor().get_field_by_name(name)?;
             Some((field.clone(), message.get_field(&field).into_owned()))
@@ -52,22 +53,26 @@ impl Fields {
 
     /// Checks that every field set here has the same value in the other message, if that has a field of the same name.
     ///
-    /// `but` lists exceptions: `a` is skipped, and `a>b` is called `b` in the other message. A timeout may be capped to
+    /// `exceptions` lists exceptions: `a` is skipped, and `a>b` is called `b` in the other message. A timeout may be capped to
     /// another timeout of that message, or to `limit`.
-    pub(super) fn are_in(&self, other: &Self, but: &str, limit: Duration) -> Verdict {
-        let beside = self.1.iter().flat_map(DynamicMessage::fields).filter(|(field, _)| BESIDE.contains(&field.name()));
+    pub(super) fn are_in(&self, other: &Self, exceptions: &str, limit: Duration) -> Verdict {
+        let beside =
+            self.1.iter().flat_map(DynamicMessage::fields).filter(|(field, _)| METADATA_FIELDS.contains(&field.name()));
         for (field, value) in self.0.fields().chain(beside) {
-            let exception = but.split(' ').find(|word| word.split('>').next() == Some(field.name()));
+            let exception = exceptions.split(' ').find(|word| word.split('>').next() == Some(field.name()));
             let name = exception.map_or(Some(field.name()), |word| word.split('>').nth(1));
-            let Some((theirs, has)) = name.and_then(|name| other.get(name)) else { continue };
-            let is_cut = || {
-                let all = other.0.fields().filter(|(it, _)| *it != theirs).filter_map(|(_, value)| span(value));
-                let mut limits = all.chain([limit, LONGEST_TASK]);
-                let (wanted, has) = (span(value).unwrap_or_default(), span(&has).unwrap_or_default());
+            let Some((theirs, actual)) = name.and_then(|name| other.get(name)) else { continue };
+            let is_capped = || {
+                let all = other.0.fields().filter(|(it, _)| *it != theirs).filter_map(|(_, value)| as_duration(value));
+                let mut limits = all.chain([limit, MAX_WORKFLOW_TASK_TIMEOUT]);
+                let (expected, actual) =
+                    (as_duration(value).unwrap_or_default(), as_duration(&actual).unwrap_or_default());
                 field.name().ends_with("timeout")
-                    && (wanted.is_zero() || !has.is_zero() && has < wanted && limits.any(|it| it == has))
+                    && (expected.is_zero() || !actual.is_zero() && actual < expected && limits.any(|it| it == actual))
             };
-            if (theirs.kind() == field.kind() || theirs.is_map() && field.is_map()) && !covers(&has, value) && !is_cut()
+            if (theirs.kind() == field.kind() || theirs.is_map() && field.is_map())
+                && !covers(&actual, value)
+                && !is_capped()
             {
                 let [from, to] = [self, other].map(|it| it.0.descriptor().name().to_owned());
                 return Err(format!("{} of {from} is not in {to}", field.name()));
@@ -78,38 +83,40 @@ impl Fields {
 
     /// Like `are_in`, for the named fields only.
     pub(super) fn some_are_in(&self, other: &Self, names: &str) -> Verdict {
-        let others = self.0.fields().map(|(field, _)| field.name().to_owned()).chain(BESIDE.map(String::from));
-        let but: Vec<_> = others.filter(|name| !names.split(' ').any(|wanted| wanted == name)).collect();
-        self.are_in(other, &but.join(" "), Duration::ZERO)
+        let others = self.0.fields().map(|(field, _)| field.name().to_owned()).chain(METADATA_FIELDS.map(String::from));
+        let exceptions: Vec<_> = others.filter(|name| !names.split(' ').any(|expected| expected == name)).collect();
+        self.are_in(other, &exceptions.join(" "), Duration::ZERO)
     }
 }
 
-fn span(value: &Value) -> Option<Duration> {
+fn as_duration(value: &Value) -> Option<Duration> {
     let message = value.as_message().filter(|message| message.descriptor().name() == "Duration")?;
     Some(duration(message.transcode_to().ok().as_ref()))
 }
 
-/// Whether `has` contains everything in `wanted`. A cluster may add to a value.
-fn covers(has: &Value, wanted: &Value) -> bool {
-    match (has, wanted) {
-        (Value::Message(has), Value::Message(wanted)) => match wanted.descriptor().name() {
-            "Duration" | "Timestamp" => has == wanted || wanted.encoded_len() == 0,
-            _ => wanted.fields().all(|(field, value)| covers(&has.get_field(&field), value)),
+/// Whether `actual` contains everything in `expected`. A cluster may add to a value.
+fn covers(actual: &Value, expected: &Value) -> bool {
+    match (actual, expected) {
+        (Value::Message(actual), Value::Message(expected)) => match expected.descriptor().name() {
+            "Duration" | "Timestamp" => actual == expected || expected.encoded_len() == 0,
+            _ => expected.fields().all(|(field, value)| covers(&actual.get_field(&field), value)),
         },
-        (Value::List(has), Value::List(wanted)) => wanted.iter().all(|one| has.iter().any(|other| covers(other, one))),
-        (Value::Map(has), Value::Map(wanted)) => wanted.iter().all(|(key, value)| {
+        (Value::List(actual), Value::List(expected)) => {
+            expected.iter().all(|one| actual.iter().any(|other| covers(other, one)))
+        }
+        (Value::Map(actual), Value::Map(expected)) => expected.iter().all(|(key, value)| {
             // Header names are case-insensitive, and an empty value only removes its key.
-            let small = MapKey::String(key.as_str().unwrap_or_default().to_lowercase());
+            let lowercase = MapKey::String(key.as_str().unwrap_or_default().to_lowercase());
             let is_empty = value
                 .as_message()
                 .and_then(|it| it.get_field_by_name("data"))
                 .is_some_and(|data| data.as_bytes().is_some_and(|data| data.is_empty() || data == "[]"));
-            is_empty || has.get(key).or(has.get(&small)).is_some_and(|has| covers(has, value))
+            is_empty || actual.get(key).or(actual.get(&lowercase)).is_some_and(|actual| covers(actual, value))
         }),
-        _ => has == wanted,
+        _ => actual == expected,
     }
 }
 
 /// The fields that events and commands have in addition to their attributes.
-const BESIDE: [&str; 3] = ["event_group_markers", "links", "user_metadata"];
-const LONGEST_TASK: Duration = Duration::from_secs(120);
+const METADATA_FIELDS: [&str; 3] = ["event_group_markers", "links", "user_metadata"];
+const MAX_WORKFLOW_TASK_TIMEOUT: Duration = Duration::from_secs(120);

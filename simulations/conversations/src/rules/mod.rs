@@ -5,51 +5,51 @@
 
 mod past;
 
-mod backlogs;
-mod batches;
-mod calls;
-mod changes;
-mod checked;
-mod complete;
-mod conflicts;
-mod couriers;
-mod dissolved;
-mod due;
-mod events;
-mod family;
+mod awaited_peers;
+mod backlog_retention;
+mod batch_jobs;
+mod child_workflows;
+mod describe_matches_history;
+mod error_reasons;
+mod external_requests;
 mod fields;
-mod frames;
-mod handed_over;
-mod heard;
-mod heirs;
-mod kept;
-mod namespaces;
-mod offers;
-mod once;
-mod operations;
-mod partners;
-mod peers;
-mod quarantines;
-mod questions;
-mod recoveries;
-mod refusals;
-mod removals;
-mod repeats;
-mod reports;
-mod resends;
+mod frame_packing;
+mod handovers;
+mod idempotent_requests;
+mod inbound_task_reports;
+mod inputs_applied_once;
+mod inputs_survive_conflicts;
+mod namespace_changes;
+mod nexus_requests;
+mod nothing_overdue;
+mod operator_reports;
+mod operator_settings;
+mod outbound_concurrency;
+mod prompt_replication;
+mod quarantine_retries;
+mod quiescent_shard;
+mod removed_namespaces;
+mod removed_runs;
+mod replayable_events;
+mod request_fields_preserved;
+mod required_fields;
 mod resets;
-mod rest;
+mod restore_recovery;
+mod resync_requests;
+mod run_inheritance;
+mod run_transitions;
 mod schedules;
-mod sent;
-mod settings;
-mod shown;
-mod standalone;
-mod status;
-mod stored;
+mod sent_matches_stored;
+mod shard_status;
+mod standalone_executions;
+mod stored_state;
+mod sync_replicas;
+mod task_dispatch;
 mod updates;
-mod versions;
-mod waiting;
-mod writes;
+mod waiting_callers;
+mod worker_versioning;
+mod world_checkers;
+mod write_limits;
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunKey},
     io::{Call, Delivery, OutboundId, Output, Request, RequestId, Response, StartedWorkflowTask, Transaction},
     namespace::{Namespace, Pause},
-    shard::Confirmation,
+    shard::ConfirmationStatus,
     workflow::MutableState,
 };
 use simulations::{
@@ -70,51 +70,51 @@ use simulations::{
 };
 
 pub(crate) use self::{
-    namespaces::{Wanted, Wish},
-    past::{Past, Trouble},
+    namespace_changes::{NamespaceRequest, RequestKind},
+    past::{Disturbance, Past},
 };
-use crate::stage::{Cluster, Stage};
+use crate::testbed::{Cluster, Testbed};
 
 /// Something that happens in one cluster.
-pub(crate) enum Moment<'a> {
+pub(crate) enum ClusterEvent<'a> {
     /// A step starts, with this verb and these arguments.
     Step(&'a str, &'a str),
-    Asked(RequestId, &'a Request),
+    Requested(RequestId, &'a Request),
     /// The shard emits an output. An interceptor may still hold it.
-    Said(&'a Output),
-    Answered(&'a Exchange<'a>),
+    Emitted(&'a Output),
+    Replied(&'a Exchange<'a>),
     /// A transaction is durable. The second field has the previous states of its runs.
     Committed(&'a Transaction, &'a [Arc<MutableState>]),
     /// A peer's task arrives, with any changes that interceptors have made.
-    Heard(&'a ReplicationTask),
+    TaskReceived(&'a ReplicationTask),
     /// A handler has responded.
     Delivered(&'a OutboundId, &'a Delivery),
     /// An operator or a peer requests a change to a namespace.
-    Wished(&'a Wish<'a>),
+    NamespaceRequested(&'a NamespaceRequest<'a>),
     /// A shard reports the confirmation status of a namespace's writes.
-    Confirms(NamespaceId, &'a Confirmation),
+    ConfirmationReported(NamespaceId, &'a ConfirmationStatus),
     /// The record of a namespace has changed.
-    Changed,
+    NamespaceChanged,
     /// The store was restored from a backup.
     Restored,
     /// The process has restarted.
     Restarted,
     /// Everything that takes no time has happened.
-    Settled,
+    Idle,
 }
 
 /// The testbed, as seen from the cluster in which something happens.
 #[derive(Clone, Copy)]
-struct Scene<'a> {
-    stage: &'a Stage,
+struct Context<'a> {
+    testbed: &'a Testbed,
     past: &'a Past,
     at: usize,
 }
 
 trait Rule {
-    fn promise(&self) -> &'static str;
+    fn invariant(&self) -> &'static str;
 
-    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict;
+    fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict;
 }
 
 /// All rules.
@@ -124,99 +124,109 @@ pub(crate) struct Rules {
 }
 
 /// Rules, with the disturbance that disables them.
-type Group = (Option<Trouble>, Vec<Box<dyn Rule>>);
+type Group = (Option<Disturbance>, Vec<Box<dyn Rule>>);
 
 impl Rules {
     pub(crate) fn new() -> Self {
         let always: Vec<Box<dyn Rule>> = vec![
-            Box::new(frames::Frames::default()),
-            Box::new(heard::Heard::default()),
-            Box::new(quarantines::Quarantines::default()),
-            Box::new(questions::Questions::default()),
-            Box::new(removals::Removals::default()),
-            Box::new(reports::Reports::default()),
-            Box::new(resends::Resends::default()),
-            Box::new(status::Status::default()),
-            Box::new(writes::Writes),
+            Box::new(frame_packing::FramePacking::default()),
+            Box::new(inbound_task_reports::InboundTaskReports::default()),
+            Box::new(quarantine_retries::QuarantineRetries::default()),
+            Box::new(resync_requests::ResyncRequests::default()),
+            Box::new(removed_runs::RemovedRuns::default()),
+            Box::new(operator_reports::OperatorReports::default()),
+            Box::new(awaited_peers::AwaitedPeers::default()),
+            Box::new(shard_status::ShardStatus::default()),
+            Box::new(write_limits::WriteLimits),
         ];
         let of_one_cluster: Vec<Box<dyn Rule>> = vec![
-            Box::new(batches::Batches),
-            Box::new(calls::Calls::default()),
-            Box::new(changes::Changes),
-            Box::new(checked::Checked::new()),
-            Box::new(couriers::Couriers::default()),
-            Box::new(dissolved::Dissolved),
-            Box::new(due::Due),
-            Box::new(events::Events),
-            Box::new(heirs::Heirs),
-            Box::new(kept::Kept),
-            Box::new(namespaces::Namespaces),
-            Box::new(offers::Offers::default()),
-            Box::new(once::Once::default()),
-            Box::new(operations::Operations::default()),
-            Box::new(refusals::Refusals),
-            Box::new(repeats::Repeats::default()),
+            Box::new(batch_jobs::BatchJobs),
+            Box::new(external_requests::ExternalRequests::default()),
+            Box::new(run_transitions::RunTransitions),
+            Box::new(world_checkers::WorldCheckers::new()),
+            Box::new(outbound_concurrency::OutboundConcurrency::default()),
+            Box::new(removed_namespaces::RemovedNamespaces),
+            Box::new(nothing_overdue::NothingOverdue),
+            Box::new(replayable_events::ReplayableEvents),
+            Box::new(run_inheritance::RunInheritance),
+            Box::new(request_fields_preserved::RequestFieldsPreserved),
+            Box::new(namespace_changes::NamespaceChanges),
+            Box::new(task_dispatch::TaskDispatch::default()),
+            Box::new(inputs_applied_once::InputsAppliedOnce::default()),
+            Box::new(nexus_requests::NexusRequests::default()),
+            Box::new(error_reasons::ErrorReasons),
+            Box::new(idempotent_requests::IdempotentRequests::default()),
             Box::new(resets::Resets::default()),
             Box::new(schedules::Schedules),
-            Box::new(sent::Sent::default()),
-            Box::new(settings::Settings),
-            Box::new(shown::Shown),
-            Box::new(standalone::Standalone::default()),
-            Box::new(stored::Stored),
+            Box::new(sent_matches_stored::SentMatchesStored::default()),
+            Box::new(operator_settings::OperatorSettings),
+            Box::new(describe_matches_history::DescribeMatchesHistory),
+            Box::new(standalone_executions::StandaloneExecutions::default()),
+            Box::new(stored_state::StoredState),
             Box::new(updates::Updates::default()),
-            Box::new(versions::Versions),
-            Box::new(waiting::Waiting::default()),
+            Box::new(worker_versioning::WorkerVersioning),
+            Box::new(waiting_callers::WaitingCallers::default()),
         ];
         let among_peers: Vec<Box<dyn Rule>> = vec![
-            Box::new(backlogs::Backlogs::default()),
-            Box::new(complete::Complete),
-            Box::new(conflicts::Conflicts),
-            Box::new(family::Family),
-            Box::new(handed_over::HandedOver::default()),
-            Box::new(partners::Partners::default()),
-            Box::new(peers::Peers::default()),
-            Box::new(recoveries::Recoveries),
-            Box::new(rest::Rest::default()),
+            Box::new(backlog_retention::BacklogRetention::default()),
+            Box::new(required_fields::RequiredFields),
+            Box::new(inputs_survive_conflicts::InputsSurviveConflicts),
+            Box::new(child_workflows::ChildWorkflows),
+            Box::new(handovers::Handovers::default()),
+            Box::new(sync_replicas::SyncReplicas::default()),
+            Box::new(prompt_replication::PromptReplication::default()),
+            Box::new(restore_recovery::RestoreRecovery),
+            Box::new(quiescent_shard::QuiescentShard::default()),
         ];
-        let groups = [(None, always), (Some(Trouble::Damage), of_one_cluster), (Some(Trouble::Forgery), among_peers)];
+        let groups = [
+            (None, always),
+            (Some(Disturbance::Corruption), of_one_cluster),
+            (Some(Disturbance::Forgery), among_peers),
+        ];
         Self { past: Past::default(), groups }
     }
 
     /// Fails with the violated invariant and a description of the violation.
-    pub(crate) fn see(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> Verdict {
-        if !self.past.note(stage, at, moment) {
+    pub(crate) fn observe(&mut self, testbed: &Testbed, at: usize, observed: &ClusterEvent<'_>) -> Verdict {
+        if !self.past.note(testbed, at, observed) {
             return Ok(());
         }
-        self.show(stage, at, moment)?;
-        let Moment::Said(Output::Reply(id, reply)) = moment else { return Ok(()) };
-        let Some(asked) = self.past.asked.remove(id) else { return Ok(()) };
-        let exchange = asked.exchange(reply, stage);
-        exchange.map_or(Ok(()), |exchange| self.show(stage, at, &Moment::Answered(&exchange)))
+        self.run_rules(testbed, at, observed)?;
+        let ClusterEvent::Emitted(Output::Reply(id, reply)) = observed else { return Ok(()) };
+        let Some(pending) = self.past.pending.remove(id) else { return Ok(()) };
+        let exchange = pending.exchange(reply, testbed);
+        exchange.map_or(Ok(()), |exchange| self.run_rules(testbed, at, &ClusterEvent::Replied(&exchange)))
     }
 
-    fn show(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> Verdict {
-        let scene = Scene { stage, past: &self.past, at };
-        let holding = self.groups.iter_mut().filter(|(end, _)| !scene.past.had(end.as_slice()));
-        let mut rules = holding.flat_map(|(_, rules)| rules);
-        rules.try_for_each(|rule| rule.see(scene, moment).map_err(|text| format!("{}: {text}", rule.promise())))
+    fn run_rules(&mut self, testbed: &Testbed, at: usize, observed: &ClusterEvent<'_>) -> Verdict {
+        let context = Context { testbed, past: &self.past, at };
+        let enabled = self.groups.iter_mut().filter(|(end, _)| !context.past.had(end.as_slice()));
+        let mut rules = enabled.flat_map(|(_, rules)| rules);
+        rules.try_for_each(|rule| {
+            rule.observe(context, observed).map_err(|text| format!("{}: {text}", rule.invariant()))
+        })
     }
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Context<'a> {
     fn here(self) -> &'a Cluster {
-        &self.stage.clusters[self.at]
+        &self.testbed.clusters[self.at]
     }
 
     /// Whether no disturbance of these kinds has occurred in the last `millis` milliseconds.
-    fn is_calm(self, kinds: &[Trouble], millis: u64) -> bool {
-        self.past.is_calm(self.stage.now, kinds, millis)
+    fn is_free_of(self, kinds: &[Disturbance], millis: u64) -> bool {
+        self.past.is_free_of(self.testbed.now, kinds, millis)
     }
 
     /// Whether the shard has had time to recover from held or broken outputs.
-    fn is_well(self) -> bool {
+    fn is_healthy(self) -> bool {
         // Streams block a shard only after a namespace has changed.
-        let valves = if self.past.had(&[Trouble::Change]) { Trouble::Valve } else { Trouble::InnerValve };
-        self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_calm(&[valves], 500)
+        let fault = if self.past.had(&[Disturbance::NamespaceChange]) {
+            Disturbance::ChannelFault
+        } else {
+            Disturbance::LocalChannelFault
+        };
+        self.here().shard.is_ready() && !self.here().shard.is_recovering() && self.is_free_of(&[fault], 500)
     }
 
     /// Whether the cluster knows a namespace to be active in it.
@@ -236,13 +246,14 @@ impl<'a> Scene<'a> {
     /// Whether a run's namespace is only in this cluster, while a former member may still send what it wrote.
     fn has_lost_its_peers(self, run: &RunKey) -> bool {
         let record = self.here().records.get(&run.workflow.namespace);
-        record.is_some_and(|it| it.is_global && !it.is_replicated()) && self.past.had(&[Trouble::Cut, Trouble::Valve])
+        record.is_some_and(|it| it.is_global && !it.is_replicated())
+            && self.past.had(&[Disturbance::Partition, Disturbance::ChannelFault])
     }
 
     /// The pause under which the cluster currently holds back a namespace's writes.
     fn pause(self, namespace: NamespaceId) -> Option<&'a Pause> {
         let pause = self.here().records.get(&namespace)?.replication_state.pause();
-        pause.filter(|pause| self.is_active(namespace) && self.stage.now < pause.until)
+        pause.filter(|pause| self.is_active(namespace) && self.testbed.now < pause.until)
     }
 
     /// The runs that a transaction wrote and did not remove: each one's previous state, unless it is new, and its
@@ -257,15 +268,15 @@ impl<'a> Scene<'a> {
     }
 
     /// The record of a namespace, if the cluster currently decides for it.
-    fn deciding(self, namespace: NamespaceId) -> Option<&'a Namespace> {
+    fn writable_namespace(self, namespace: NamespaceId) -> Option<&'a Namespace> {
         let record = self.here().records.get(&namespace).filter(|record| !record.is_removed());
-        record.filter(|_| self.is_active(namespace) && self.pause(namespace).is_none() && self.is_well())
+        record.filter(|_| self.is_active(namespace) && self.pause(namespace).is_none() && self.is_healthy())
     }
 
     /// The runs that the cluster currently decides for.
-    fn decided(self) -> impl Iterator<Item = &'a MutableState> {
+    fn writable_runs(self) -> impl Iterator<Item = &'a MutableState> {
         self.here().states().filter(move |run| {
-            let record = self.deciding(run.run.workflow.namespace);
+            let record = self.writable_namespace(run.run.workflow.namespace);
             record.is_some_and(|record| run.newest_version() <= record.failover_version) && !run.execution.is_zombie()
         })
     }
@@ -283,7 +294,7 @@ impl<'a> Scene<'a> {
 }
 
 /// Whether a run's workflow task is started.
-fn is_worked_on(run: &MutableState) -> bool {
+fn has_started_task(run: &MutableState) -> bool {
     run.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some())
 }
 
@@ -293,8 +304,8 @@ fn is_heartbeat(completion: &Completion) -> bool {
 }
 
 /// The workflow task that a response carries.
-fn task_of(answer: &Response) -> Option<&StartedWorkflowTask> {
-    match answer {
+fn task_of(response: &Response) -> Option<&StartedWorkflowTask> {
+    match response {
         Response::WorkflowTask(task) | Response::StartedEagerly(_, task) => Some(task),
         Response::WorkflowTaskCompleted { next, .. } => next.as_deref(),
         _ => None,

@@ -14,47 +14,47 @@ use replicator::{
     workflow::MutableState,
 };
 use simulations::{
-    checkers::{Exchange, Setting},
+    checkers::{ClusterContext, Exchange},
     world::is_decided_here,
 };
 
-use super::Moment;
-use crate::stage::{Stage, number_of};
+use super::ClusterEvent;
+use crate::testbed::{Testbed, number_of};
 
 /// Something that may exempt a cluster from a rule for a while.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Trouble {
+pub(crate) enum Disturbance {
     /// An interceptor holds or breaks outputs.
-    Valve,
-    /// Like `Valve`, on a channel that does not belong to a stream between clusters.
-    InnerValve,
+    ChannelFault,
+    /// Like `ChannelFault`, on a channel that does not belong to a stream between clusters.
+    LocalChannelFault,
     /// Two clusters are disconnected.
-    Cut,
+    Partition,
     /// A shard is reacquired.
     Restart,
     Restore,
     /// The record of a namespace changes.
-    Change,
+    NamespaceChange,
     /// A step injects a namespace record, or the quorum changes the record in one cluster.
-    Hearsay,
+    InjectedRecord,
     /// A limit differs from its default.
-    Setting,
+    ConfigChange,
     /// A run is written, or a task enters or leaves quarantine.
     Write,
     /// A step forges a message, corrupts the store, or leaves the clusters permanently diverged.
     Forgery,
     /// A forgery after which a cluster may hold invalid state, or state that the testbed does not know.
-    Damage,
+    Corruption,
     /// A stream stays open though it has lost a message, or a shard no longer serves it.
-    Loss,
+    StreamLoss,
     /// A cluster asks a peer for events of a run that the peer has removed.
-    Gone,
+    RemovedRunFetch,
 }
 
 #[derive(Default)]
 pub(crate) struct Past {
-    last: BTreeMap<Trouble, Timestamp>,
-    pub(super) asked: BTreeMap<RequestId, Asked>,
+    last: BTreeMap<Disturbance, Timestamp>,
+    pub(super) pending: BTreeMap<RequestId, PendingRequest>,
     /// The workflows in which a caller has deleted a run.
     pub(crate) deleted: BTreeSet<WorkflowKey>,
     /// The runs that each cluster has removed.
@@ -64,13 +64,13 @@ pub(crate) struct Past {
     /// The channels that a step has held or broken.
     channels: BTreeSet<String>,
     /// When an interceptor first held or broke outputs.
-    first_valve: Option<Timestamp>,
+    first_channel_fault: Option<Timestamp>,
     /// When each cluster was last checked while idle, unless something has happened since.
-    looked: BTreeMap<usize, Timestamp>,
+    last_checked: BTreeMap<usize, Timestamp>,
 }
 
 /// A request that has no response yet.
-pub(super) struct Asked {
+pub(super) struct PendingRequest {
     pub(super) at: usize,
     pub(super) request: Request,
     pub(super) time: Timestamp,
@@ -83,26 +83,30 @@ pub(super) struct Asked {
 }
 
 impl Past {
-    pub(crate) fn had(&self, kinds: &[Trouble]) -> bool {
+    pub(crate) fn had(&self, kinds: &[Disturbance]) -> bool {
         kinds.iter().any(|kind| self.last.contains_key(kind))
     }
 
     /// Whether a step has held or broken any of these channels.
-    pub(crate) fn touched(&self, channels: &[&str]) -> bool {
+    pub(crate) fn intercepted(&self, channels: &[&str]) -> bool {
         channels.iter().any(|channel| self.channels.contains(*channel))
     }
 
-    pub(super) fn is_calm(&self, now: Timestamp, kinds: &[Trouble], millis: u64) -> bool {
+    pub(super) fn is_free_of(&self, now: Timestamp, kinds: &[Disturbance], millis: u64) -> bool {
         kinds.iter().filter_map(|kind| self.last.get(kind)).all(|last| *last + Duration::from_millis(millis) <= now)
     }
 
     /// The maximum backoff before a cluster retries, in milliseconds. The backoff grows while a fault lasts.
-    pub(super) fn longest_rest(&self) -> u64 {
+    pub(super) fn max_backoff_millis(&self) -> u64 {
         if self.has_long_outage() { 30_000 } else { 1_000 }
     }
 
     pub(super) fn has_long_outage(&self) -> bool {
-        let outage = self.last.get(&Trouble::Valve).zip(self.first_valve).map(|(last, first)| last.since(first));
+        let outage = self
+            .last
+            .get(&Disturbance::ChannelFault)
+            .zip(self.first_channel_fault)
+            .map(|(last, first)| last.since(first));
         outage > Some(Duration::from_secs(20))
     }
 
@@ -112,91 +116,93 @@ impl Past {
     }
 
     /// Records an event. Returns whether it adds anything new.
-    pub(super) fn note(&mut self, stage: &Stage, at: usize, moment: &Moment<'_>) -> bool {
-        let (here, now) = (&stage.clusters[at], stage.now);
-        if matches!(moment, Moment::Settled) && self.looked.insert(at, now) == Some(now) {
+    pub(super) fn note(&mut self, testbed: &Testbed, at: usize, observed: &ClusterEvent<'_>) -> bool {
+        let (here, now) = (&testbed.clusters[at], testbed.now);
+        if matches!(observed, ClusterEvent::Idle) && self.last_checked.insert(at, now) == Some(now) {
             return false;
         }
-        if !matches!(moment, Moment::Settled) {
-            self.looked.clear();
+        if !matches!(observed, ClusterEvent::Idle) {
+            self.last_checked.clear();
         }
-        let valves = stage.clusters.iter().flat_map(|it| &it.valves);
-        let mut stuck = valves.filter(|(_, it)| it.held.is_some() || it.fault.is_some()).peekable();
+        let interceptors = testbed.clusters.iter().flat_map(|it| &it.interceptors);
+        let mut stuck = interceptors.filter(|(_, it)| it.held.is_some() || it.fault.is_some()).peekable();
         let is_stuck = stuck.peek().is_some();
-        let is_inner = stuck.any(|(channel, _)| !["acks", "backlog", "frames", "runs"].contains(channel));
-        if let Moment::Committed(transaction, _) = moment {
+        let is_local = stuck.any(|(channel, _)| !["acks", "backlog", "frames", "runs"].contains(channel));
+        if let ClusterEvent::Committed(transaction, _) = observed {
             self.removed.extend(transaction.removed().map(|run| (at, run.run)));
         }
-        let trouble = match moment {
-            Moment::Said(Output::Load(_, Load::PeerHistory { from, run, .. })) => {
-                self.removed.contains(&(number_of(*from), run.run)).then_some(Trouble::Gone)
+        let disturbance = match observed {
+            ClusterEvent::Emitted(Output::Load(_, Load::PeerHistory { from, run, .. })) => {
+                self.removed.contains(&(number_of(*from), run.run)).then_some(Disturbance::RemovedRunFetch)
             }
-            Moment::Step(verb, rest) => {
-                self.last.extend(of_step(verb, rest).iter().map(|kind| (*kind, now)));
-                let turns_valve = matches!(*verb, "hold" | "pass" | "break" | "spoil");
-                self.channels.extend(rest.split(' ').next().filter(|_| turns_valve).map(String::from));
+            ClusterEvent::Step(verb, rest) => {
+                self.last.extend(step_disturbances(verb, rest).iter().map(|kind| (*kind, now)));
+                let intercepts = matches!(*verb, "hold" | "pass" | "break" | "spoil");
+                self.channels.extend(rest.split(' ').next().filter(|_| intercepts).map(String::from));
                 None
             }
-            Moment::Asked(id, request) => {
+            ClusterEvent::Requested(id, request) => {
                 self.deleted.extend((request.call == Call::Delete).then(|| request.workflow.clone()));
                 let mut others =
-                    self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == request.workflow);
-                let is_crowded = others.by_ref().fold(false, |is, other| {
+                    self.pending.values_mut().filter(|it| it.at == at && it.request.workflow == request.workflow);
+                let has_concurrent = others.by_ref().fold(false, |is, other| {
                     other.writes += 2;
                     is || !other.request.call.may_wait()
                 });
-                let is_clash = self.asked.values().any(|other| clash(&other.request, request));
-                let writes = if is_crowded || here.shard.is_writing() { 2 } else { 0 };
-                let before = here.run(&request.workflow, named(request)).cloned();
-                self.asked
-                    .insert(*id, Asked { at, request: (*request).clone(), time: now, before, writes, commits: 0 });
-                self.last.extend(is_clash.then_some((Trouble::Damage, now)));
-                is_clash.then_some(Trouble::Forgery)
+                let is_conflict = self.pending.values().any(|other| starts_conflict(&other.request, request));
+                let writes = if has_concurrent || here.shard.is_writing() { 2 } else { 0 };
+                let before = here.run(&request.workflow, target_run(request)).cloned();
+                self.pending.insert(
+                    *id,
+                    PendingRequest { at, request: (*request).clone(), time: now, before, writes, commits: 0 },
+                );
+                self.last.extend(is_conflict.then_some((Disturbance::Corruption, now)));
+                is_conflict.then_some(Disturbance::Forgery)
             }
-            Moment::Committed(transaction, _) => transaction
+            ClusterEvent::Committed(transaction, _) => transaction
                 .runs
                 .first()
                 .map(|write| {
-                    let asked =
-                        self.asked.values_mut().filter(|it| it.at == at && it.request.workflow == write.run.workflow);
+                    let pending =
+                        self.pending.values_mut().filter(|it| it.at == at && it.request.workflow == write.run.workflow);
                     // A peer's events were not caused by the request.
                     let is_replicated =
                         here.records.get(&write.run.workflow.namespace).is_some_and(|it| it.is_replicated());
-                    let is_heard = is_replicated
+                    let is_from_peer = is_replicated
                         && !transaction.history.is_empty()
                         && !is_decided_here(at, transaction, &write.run);
-                    for asked in asked {
-                        asked.writes += if is_heard { 2 } else { 1 };
-                        asked.commits += 1;
+                    for pending in pending {
+                        pending.writes += if is_from_peer { 2 } else { 1 };
+                        pending.commits += 1;
                     }
-                    Trouble::Write
+                    Disturbance::Write
                 })
                 .or_else(|| {
                     let is_quarantined = |task: &HistoryTask| matches!(task.kind, TaskKind::Quarantined(_));
                     let releases = transaction.completed.iter().any(|(kind, _)| *kind == Category::Quarantine);
-                    (releases || transaction.tasks.iter().any(is_quarantined)).then_some(Trouble::Write)
+                    (releases || transaction.tasks.iter().any(is_quarantined)).then_some(Disturbance::Write)
                 }),
-            Moment::Changed => Some(Trouble::Change),
-            Moment::Restored => {
+            ClusterEvent::NamespaceChanged => Some(Disturbance::NamespaceChange),
+            ClusterEvent::Restored => {
                 self.restored.insert(at);
-                Some(Trouble::Restore)
+                Some(Disturbance::Restore)
             }
-            Moment::Restarted => Some(Trouble::Restart),
-            Moment::Settled => {
+            ClusterEvent::Restarted => Some(Disturbance::Restart),
+            ClusterEvent::Idle => {
                 // A request that is still pending gets its response because of something else. Some callers have
                 // disconnected.
-                self.asked.retain(|id, _| stage.callers.contains_key(id));
-                self.asked.values_mut().for_each(|asked| asked.writes += 2);
+                self.pending.retain(|id, _| testbed.callers.contains_key(id));
+                self.pending.values_mut().for_each(|pending| pending.writes += 2);
                 None
             }
             _ => None,
         };
-        self.first_valve = self.first_valve.or(is_stuck.then_some(now));
+        self.first_channel_fault = self.first_channel_fault.or(is_stuck.then_some(now));
         let all = [
-            trouble,
-            is_stuck.then_some(Trouble::Valve),
-            is_inner.then_some(Trouble::InnerValve),
-            stage.has_cut().then_some(Trouble::Cut),
+            disturbance,
+            is_stuck.then_some(Disturbance::ChannelFault),
+            is_local.then_some(Disturbance::LocalChannelFault),
+            testbed.is_partitioned().then_some(Disturbance::Partition),
         ];
         self.last.extend(all.into_iter().flatten().map(|kind| (kind, now)));
         true
@@ -204,7 +210,7 @@ impl Past {
 }
 
 /// The run that a request targets. `None` means the current run.
-pub(super) fn named(request: &Request) -> Option<RunId> {
+pub(super) fn target_run(request: &Request) -> Option<RunId> {
     let is_start = matches!(
         request.call,
         Call::Start(_)
@@ -217,7 +223,7 @@ pub(super) fn named(request: &Request) -> Option<RunId> {
 }
 
 /// Whether two different starts share a request id. Then a run cannot be attributed to either.
-fn clash(one: &Request, other: &Request) -> bool {
+fn starts_conflict(one: &Request, other: &Request) -> bool {
     start_id(&one.call).is_some_and(|id| start_id(&other.call) == Some(id))
         && one.workflow == other.workflow
         && one.call != other.call
@@ -231,58 +237,58 @@ fn start_id(call: &Call) -> Option<&str> {
     }
 }
 
-fn of_step(verb: &str, rest: &str) -> &'static [Trouble] {
+fn step_disturbances(verb: &str, rest: &str) -> &'static [Disturbance] {
     match (verb, rest.split_once(' ').unwrap_or((rest, ""))) {
-        ("spoil" | "break", ("frames" | "acks", "")) => &[Trouble::Forgery, Trouble::Loss],
+        ("spoil" | "break", ("frames" | "acks", "")) => &[Disturbance::Forgery, Disturbance::StreamLoss],
         ("spoil" | "break", ("acks", _)) | ("release" | "disconnect" | "remove-cluster", _) => {
-            &[Trouble::Forgery, Trouble::Damage, Trouble::Loss]
+            &[Disturbance::Forgery, Disturbance::Corruption, Disturbance::StreamLoss]
         }
-        ("spoil" | "break", ("frames", _) | (_, "damaged")) => &[Trouble::Forgery, Trouble::Damage],
-        ("ends-apart" | "skip" | "errand", _) => &[Trouble::Forgery],
+        ("spoil" | "break", ("frames", _) | (_, "damaged")) => &[Disturbance::Forgery, Disturbance::Corruption],
+        ("ends-apart" | "skip" | "errand", _) => &[Disturbance::Forgery],
         // The frontend gives every start a request id.
         _ if rest.contains("request_id=-") && ["_eager_", "attach_"].iter().any(|it| rest.contains(it)) => {
-            &[Trouble::Forgery, Trouble::Damage]
+            &[Disturbance::Forgery, Disturbance::Corruption]
         }
-        ("doubt", _) => &[Trouble::Restart],
-        ("namespace", ("hear" | "decided" | "resume", _)) => &[Trouble::Hearsay],
-        ("set", _) => &[Trouble::Setting],
+        ("doubt", _) => &[Disturbance::Restart],
+        ("namespace", ("hear" | "decided" | "resume", _)) => &[Disturbance::InjectedRecord],
+        ("set", _) => &[Disturbance::ConfigChange],
         _ => &[],
     }
 }
 
-impl Asked {
+impl PendingRequest {
     /// Returns `None` if the response only defers the caller, or may reflect an earlier state.
-    pub(super) fn exchange<'a>(&'a self, reply: &'a Reply, stage: &'a Stage) -> Option<Exchange<'a>> {
-        let (here, Request { workflow, call, .. }) = (&stage.clusters[self.at], &self.request);
-        let is_put_off = matches!(
+    pub(super) fn exchange<'a>(&'a self, reply: &'a Reply, testbed: &'a Testbed) -> Option<Exchange<'a>> {
+        let (here, Request { workflow, call, .. }) = (&testbed.clusters[self.at], &self.request);
+        let is_deferred = matches!(
             reply,
             Err(Failure::NotActive { .. } | Failure::Unavailable(_) | Failure::ResourceExhausted { .. })
         );
         let record = here
             .records
             .get(&workflow.namespace)
-            .filter(|it| !is_put_off && !it.is_removed() && it.partner.is_none())?;
+            .filter(|it| !is_deferred && !it.is_removed() && it.sync_replica.is_none())?;
         let after = match &self.before {
             Some(before) => Some(here.run(workflow, Some(before.run.run))?),
-            None => here.run(workflow, named(&self.request)),
+            None => here.run(workflow, target_run(&self.request)),
         };
         let is_active = record.is_active_in(here.federation.topology.current());
-        let setting = Setting {
-            limits: &stage.settings.limits.usual,
-            is_surely_active: is_active && stage.peers(self.at).len() + 1 == stage.clusters.len(),
-            may_route: stage.settings.routing != Default::default(),
+        let context = ClusterContext {
+            limits: &testbed.settings.limits.defaults,
+            is_surely_active: is_active && testbed.peers(self.at).len() + 1 == testbed.clusters.len(),
+            may_route: testbed.settings.routing != Default::default(),
             has_programs: false,
         };
         Some(Exchange {
             call,
             reply,
             now: self.time,
-            is_alone: self.writes <= 1 && self.time == stage.now,
+            is_isolated: self.writes <= 1 && self.time == testbed.now,
             before: self.before.as_deref(),
             after: after.map(AsRef::as_ref),
             current: here.run(workflow, None).map(AsRef::as_ref),
             store: &here.store,
-            setting,
+            context,
         })
     }
 }

@@ -17,48 +17,48 @@ use replicator::{
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 
-use super::{Moment, Rule, Scene, Trouble};
+use super::{ClusterEvent, Context, Disturbance, Rule};
 
 #[derive(Default)]
 pub(super) struct Resets {
     /// The run that each request has created in each cluster.
-    made: BTreeMap<(usize, String), RunId>,
+    created: BTreeMap<(usize, String), RunId>,
     /// The run that the response to the last reset must name, if that reset is a retry.
     repeated: Option<RunId>,
 }
 
 impl Rule for Resets {
-    fn promise(&self) -> &'static str {
+    fn invariant(&self) -> &'static str {
         "a reset happens once, and reapplies later inputs"
     }
 
-    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
-        match *moment {
-            Moment::Restored => self.made.clear(),
-            Moment::Asked(_, request) => {
-                let Call::Reset(wanted) = &request.call else { return Ok(()) };
-                let current = scene.here().run(&request.workflow, None).filter(|run| run.is_open());
-                let made = self.made.get(&(scene.at, wanted.request_id.clone())).copied();
-                self.repeated = made.filter(|made| current.is_some_and(|run| run.run.run == *made));
+    fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
+        match *observed {
+            ClusterEvent::Restored => self.created.clear(),
+            ClusterEvent::Requested(_, request) => {
+                let Call::Reset(reset) = &request.call else { return Ok(()) };
+                let current = context.here().run(&request.workflow, None).filter(|run| run.is_open());
+                let created = self.created.get(&(context.at, reset.request_id.clone())).copied();
+                self.repeated = created.filter(|created| current.is_some_and(|run| run.run.run == *created));
             }
-            Moment::Answered(exchange) if exchange.is_alone && scene.past.deleted.is_empty() => {
-                let (Call::Reset(wanted), Ok(Response::Reset(told)), Some(base), Some(new)) =
+            ClusterEvent::Replied(exchange) if exchange.is_isolated && context.past.deleted.is_empty() => {
+                let (Call::Reset(reset), Ok(Response::Reset(response)), Some(base), Some(new)) =
                     (exchange.call, exchange.reply, exchange.after, exchange.current)
                 else {
                     return Ok(());
                 };
-                if let Some(made) = self.repeated.take() {
-                    return same("the run of a retried reset", &told.run_id, &made.to_string());
+                if let Some(created) = self.repeated.take() {
+                    return same("the run of a retried reset", &response.run_id, &created.to_string());
                 }
-                let is_made_now = exchange.before.is_some_and(|it| it.local.reset_run != base.local.reset_run);
-                if is_made_now && told.run_id == new.run.run.to_string() {
-                    if !wanted.request_id.is_empty() {
-                        self.made.insert((scene.at, wanted.request_id.clone()), new.run.run);
+                let is_created_now = exchange.before.is_some_and(|it| it.local.reset_run != base.local.reset_run);
+                if is_created_now && response.run_id == new.run.run.to_string() {
+                    if !reset.request_id.is_empty() {
+                        self.created.insert((context.at, reset.request_id.clone()), new.run.run);
                     }
-                    check_reason(scene, wanted, base, new)?;
-                    if !scene.past.had(&[Trouble::Cut, Trouble::Valve]) {
-                        check_signals(scene, wanted, base, new)?;
-                        check_updates(scene, wanted, base, new)?;
+                    check_reason(context, reset, base, new)?;
+                    if !context.past.had(&[Disturbance::Partition, Disturbance::ChannelFault]) {
+                        check_signals(context, reset, base, new)?;
+                        check_updates(context, reset, base, new)?;
                     }
                 }
             }
@@ -69,51 +69,51 @@ impl Rule for Resets {
 }
 
 /// The workflow task at the reset point fails, and carries the reset's reason.
-fn check_reason(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
-    let finish = EventId(wanted.workflow_task_finish_event_id);
-    let failed = scene.events(new, finish).find_map(|event| match &event.attributes {
+fn check_reason(context: Context<'_>, reset: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
+    let finish = EventId(reset.workflow_task_finish_event_id);
+    let failed = context.events(new, finish).find_map(|event| match &event.attributes {
         Some(E::WorkflowTaskFailedEventAttributes(it)) => Some(it),
         _ => None,
     });
     let failed = failed.ok_or("no workflow task fails")?;
-    let start = scene.event(new, failed.started_event_id).and_then(|event| event.attributes.as_ref());
+    let start = context.event(new, failed.started_event_id).and_then(|event| event.attributes.as_ref());
     require(matches!(start, Some(E::WorkflowTaskStartedEventAttributes(_))), "the task that fails has started")?;
-    let added = wanted.post_reset_operations.last().and_then(|last| last.variant.as_ref());
-    let sender = scene.events(new, finish).filter_map(|event| match &event.attributes {
+    let added = reset.post_reset_operations.last().and_then(|last| last.variant.as_ref());
+    let sender = context.events(new, finish).filter_map(|event| match &event.attributes {
         Some(E::WorkflowExecutionSignaledEventAttributes(it)) => Some(&it.identity),
         _ => None,
     });
     let sender = sender.last().filter(|_| matches!(added, Some(Variant::SignalWorkflow(_))));
-    require(sender.is_none_or(|it| *it == wanted.identity), "its own signal is from its caller")?;
+    require(sender.is_none_or(|it| *it == reset.identity), "its own signal is from its caller")?;
     same(
         "the failure's identity, reason and runs",
         (&*failed.identity, failed.failure.as_ref().map(|it| &it.message), &failed.base_run_id, &failed.new_run_id),
-        ("history-service", Some(&wanted.reason), &base.run.run.to_string(), &new.run.run.to_string()),
+        ("history-service", Some(&reset.reason), &base.run.run.to_string(), &new.run.run.to_string()),
     )
 }
 
 #[allow(deprecated, reason = "callers still use `reset_reapply_type`")]
-fn check_signals(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
-    let (here, workflow) = (scene.here(), &base.run.workflow);
-    if wanted.reset_reapply_exclude_types.contains(&Exclude::Signal.into())
-        || wanted.reset_reapply_type() == Reapply::None
+fn check_signals(context: Context<'_>, reset: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
+    let (here, workflow) = (context.here(), &base.run.workflow);
+    if reset.reset_reapply_exclude_types.contains(&Exclude::Signal.into())
+        || reset.reset_reapply_type() == Reapply::None
     {
         return Ok(());
     }
     let me = here.federation.topology.current();
-    let has_peers = here.records.get(&workflow.namespace).is_some_and(|record| record.has_others_than(me));
-    let finish = EventId(wanted.workflow_task_finish_event_id);
-    let had = Vec::from_iter(scene.events(new, EventId::FIRST).filter_map(signal));
+    let has_peers = here.records.get(&workflow.namespace).is_some_and(|record| record.has_members_other_than(me));
+    let finish = EventId(reset.workflow_task_finish_event_id);
+    let had = Vec::from_iter(context.events(new, EventId::FIRST).filter_map(signal));
     let mut seen = Vec::from_iter(had.iter().filter(|(_, event)| event.event_id < finish.0).map(|(id, _)| *id));
-    for run in chain(scene, base) {
+    for run in chain(context, base) {
         let first = if run.run == base.run { finish } else { EventId::FIRST };
-        for (id, event) in scene.events(run, first).filter_map(signal) {
+        for (id, event) in context.events(run, first).filter_map(signal) {
             if seen.contains(&id) {
                 continue;
             }
             seen.push(id);
             let (_, again) = had.iter().find(|(other, _)| *other == id).ok_or("it lacks a signal")?;
-            let adds_link = has_peers && Origin::named_by(event).is_none();
+            let adds_link = has_peers && Origin::from_links(event).is_none();
             same("the links of a signal", again.links.len(), event.links.len() + usize::from(adds_link))?;
         }
     }
@@ -121,17 +121,17 @@ fn check_signals(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &Mu
 }
 
 #[allow(deprecated, reason = "callers still use `reset_reapply_type`")]
-fn check_updates(scene: Scene<'_>, wanted: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
-    let is_excluded = wanted.reset_reapply_exclude_types.contains(&Exclude::Update.into())
-        || matches!(wanted.reset_reapply_type(), Reapply::None | Reapply::Signal);
-    let mut updates = chain(scene, base).skip(1).flat_map(|run| run.updates.table.keys());
+fn check_updates(context: Context<'_>, reset: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
+    let is_excluded = reset.reset_reapply_exclude_types.contains(&Exclude::Update.into())
+        || matches!(reset.reset_reapply_type(), Reapply::None | Reapply::Signal);
+    let mut updates = chain(context, base).skip(1).flat_map(|run| run.updates.table.keys());
     require(is_excluded || updates.all(|id| new.updates.table.get(id).is_some()), "it has the updates of later runs")
 }
 
 /// A run and its successors.
-fn chain<'a>(scene: Scene<'a>, base: &'a MutableState) -> impl Iterator<Item = &'a MutableState> {
+fn chain<'a>(context: Context<'a>, base: &'a MutableState) -> impl Iterator<Item = &'a MutableState> {
     std::iter::successors(Some(base), move |run| {
-        scene.here().run(&base.run.workflow, Some(run.execution.close()?.next_run?)).map(AsRef::as_ref)
+        context.here().run(&base.run.workflow, Some(run.execution.close()?.next_run?)).map(AsRef::as_ref)
     })
 }
 

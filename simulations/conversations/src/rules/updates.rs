@@ -20,8 +20,8 @@ use simulations::checkers::{
 };
 
 use super::{
-    Moment, Rule, Scene, Trouble, is_heartbeat, is_worked_on,
-    past::{Asked, named},
+    ClusterEvent, Context, Disturbance, Rule, has_started_task, is_heartbeat,
+    past::{PendingRequest, target_run},
     task_of, update_of,
 };
 
@@ -29,9 +29,9 @@ use super::{
 pub(super) struct Updates {
     workflows: BTreeMap<(usize, WorkflowKey), Workflow>,
     /// The callers that must get a response before the testbed is idle, and whether it must be an error.
-    owed: BTreeMap<RequestId, bool>,
+    due_replies: BTreeMap<RequestId, bool>,
     /// Whether a shard may have lost state that it had only in memory.
-    has_forgotten: bool,
+    may_have_lost_state: bool,
 }
 
 #[derive(Default)]
@@ -39,32 +39,34 @@ struct Workflow {
     /// The updates that callers have sent, except those reported as rejected.
     sent: BTreeSet<String>,
     /// The updates delivered to a worker, and the run to which they belong.
-    carried: BTreeSet<String>,
+    delivered: BTreeSet<String>,
     run: Option<RunId>,
     /// The run whose worker has tried to close it, and will try again.
     closing: Option<RunId>,
 }
 
 impl Rule for Updates {
-    fn promise(&self) -> &'static str {
+    fn invariant(&self) -> &'static str {
         "an update gets its response"
     }
 
-    fn see(&mut self, scene: Scene<'_>, moment: &Moment<'_>) -> Verdict {
-        match *moment {
-            Moment::Step("evict" | "doubt", _) | Moment::Restarted => self.has_forgotten = true,
-            Moment::Asked(id, request) => self.on_request(scene, id, request),
-            Moment::Said(Output::Reply(id, reply)) => {
+    fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
+        match *observed {
+            ClusterEvent::Step("evict" | "doubt", _) | ClusterEvent::Restarted => self.may_have_lost_state = true,
+            ClusterEvent::Requested(id, request) => self.on_request(context, id, request),
+            ClusterEvent::Emitted(Output::Reply(id, reply)) => {
                 require(
-                    self.owed.remove(id) != Some(true) || reply.is_err(),
+                    self.due_replies.remove(id) != Some(true) || reply.is_err(),
                     "no update is admitted while its run is closing",
                 )?;
-                scene.past.asked.get(id).map_or(Ok(()), |asked| self.on_reply(scene, asked, reply))?;
+                context.past.pending.get(id).map_or(Ok(()), |pending| self.on_reply(context, pending, reply))?;
             }
-            Moment::Committed(transaction, before) if !transaction.history.is_empty() => {
-                scene.written(transaction, before).try_for_each(|(_, run)| check_known(scene, run))?;
+            ClusterEvent::Committed(transaction, before) if !transaction.history.is_empty() => {
+                context.written(transaction, before).try_for_each(|(_, run)| check_known(context, run))?;
             }
-            Moment::Settled => require(self.owed.is_empty(), "a caller gets a response when its update is decided")?,
+            ClusterEvent::Idle => {
+                require(self.due_replies.is_empty(), "a caller gets a response when its update is decided")?
+            }
             _ => {}
         }
         Ok(())
@@ -72,52 +74,62 @@ impl Rule for Updates {
 }
 
 impl Updates {
-    fn is_sure(&self, scene: Scene<'_>) -> bool {
-        !self.has_forgotten && !scene.past.had(&[Trouble::Valve, Trouble::Change, Trouble::Restore, Trouble::Setting])
+    fn is_sure(&self, context: Context<'_>) -> bool {
+        !self.may_have_lost_state
+            && !context.past.had(&[
+                Disturbance::ChannelFault,
+                Disturbance::NamespaceChange,
+                Disturbance::Restore,
+                Disturbance::ConfigChange,
+            ])
     }
 
-    fn on_request(&mut self, scene: Scene<'_>, id: RequestId, request: &Request) {
-        let (Some(update), is_sure) = (update_of(&request.call), self.is_sure(scene)) else { return };
-        let workflow = self.workflows.entry((scene.at, request.workflow.clone())).or_default();
+    fn on_request(&mut self, context: Context<'_>, id: RequestId, request: &Request) {
+        let (Some(update), is_sure) = (update_of(&request.call), self.is_sure(context)) else { return };
+        let workflow = self.workflows.entry((context.at, request.workflow.clone())).or_default();
         let is_new = workflow.sent.insert(update.into()) && matches!(request.call, Call::Update(_));
-        let is_closing = scene.here().run(&request.workflow, named(request)).is_some_and(|run| workflow.closes(run));
-        self.owed.extend((is_sure && is_new && is_closing).then_some((id, true)));
+        let is_closing =
+            context.here().run(&request.workflow, target_run(request)).is_some_and(|run| workflow.closes(run));
+        self.due_replies.extend((is_sure && is_new && is_closing).then_some((id, true)));
     }
 
-    fn on_reply(&mut self, scene: Scene<'_>, asked: &Asked, reply: &Reply) -> Verdict {
-        let (request, is_sure) = (&asked.request, self.is_sure(scene));
-        let Some(run) = scene.here().run(&request.workflow, named(request)) else { return Ok(()) };
-        let workflow = self.workflows.entry((scene.at, request.workflow.clone())).or_default();
+    fn on_reply(&mut self, context: Context<'_>, pending: &PendingRequest, reply: &Reply) -> Verdict {
+        let (request, is_sure) = (&pending.request, self.is_sure(context));
+        let Some(run) = context.here().run(&request.workflow, target_run(request)) else { return Ok(()) };
+        let workflow = self.workflows.entry((context.at, request.workflow.clone())).or_default();
         if let Some(update) = update_of(&request.call) {
-            let is_at_once = is_sure && asked.commits == 0 && asked.time == scene.stage.now;
+            let is_immediate = is_sure && pending.commits == 0 && pending.time == context.testbed.now;
             require(
-                !is_at_once || !is_refused_for(reply, "is closing") || workflow.closes(run),
+                !is_immediate || !is_refused_for(reply, "is closing") || workflow.closes(run),
                 "its run is about to close",
             )?;
-            workflow.on_answer(update, run, reply)?;
+            workflow.on_update_reply(update, run, reply)?;
         }
         if let Call::CompleteWorkflowTask(claim, completion) = &request.call {
-            let waiting = scene.past.asked.iter().filter(|(_, it)| it.at == scene.at && is_sure);
+            let waiting = context.past.pending.iter().filter(|(_, it)| it.at == context.at && is_sure);
             let waiting = waiting.filter(|(_, it)| it.request.workflow == request.workflow);
             let undecided = waiting.filter_map(|(id, it)| Some((*id, update_of(&it.request.call)?)));
             let undecided = undecided.filter(|(_, update)| run.updates.table.get(&String::from(*update)).is_none());
-            let (carried, left): (Vec<_>, Vec<_>) = undecided.partition(|(_, it)| workflow.carried.contains(*it));
+            let (delivered, left): (Vec<_>, Vec<_>) = undecided.partition(|(_, it)| workflow.delivered.contains(*it));
             if workflow.on_completion(run, claim, completion, reply) {
-                self.owed.extend(carried.into_iter().map(|(id, _)| (id, false)));
+                self.due_replies.extend(delivered.into_iter().map(|(id, _)| (id, false)));
             }
-            let goes_on = run.is_open() && !run.is_paused() && run.execution.versioning.is_none();
-            let wants_next = completion.return_new_workflow_task && completion.deployment_options.is_none();
+            let continues = run.is_open() && !run.is_paused() && run.execution.versioning.is_none();
+            let requests_next = completion.return_new_workflow_task && completion.deployment_options.is_none();
             let has_none = matches!(reply, Ok(Response::WorkflowTaskCompleted { next: None, .. }));
             // A worker may reject an update that it was not sent.
             let is_answered = |update: &str| completion.messages.iter().any(|it| it.protocol_instance_id == update);
             let is_done = left.iter().all(|(_, update)| is_answered(update));
-            require(!(goes_on && wants_next && has_none) || is_done, "a worker that requests the next task gets it")?;
+            require(
+                !(continues && requests_next && has_none) || is_done,
+                "a worker that requests the next task gets it",
+            )?;
         }
         if let Some(task) = reply.as_ref().ok().and_then(task_of) {
             if workflow.run.replace(task.view.run.run) != Some(task.view.run.run) {
-                workflow.carried.clear();
+                workflow.delivered.clear();
             }
-            workflow.carried.extend(task.messages.iter().map(|message| message.protocol_instance_id.clone()));
+            workflow.delivered.extend(task.messages.iter().map(|message| message.protocol_instance_id.clone()));
         }
         Ok(())
     }
@@ -125,23 +137,23 @@ impl Updates {
 
 impl Workflow {
     fn closes(&self, run: &MutableState) -> bool {
-        self.closing == Some(run.run.run) && is_worked_on(run)
+        self.closing == Some(run.run.run) && has_started_task(run)
     }
 
-    fn on_answer(&mut self, update: &str, run: &MutableState, reply: &Reply) -> Verdict {
+    fn on_update_reply(&mut self, update: &str, run: &MutableState, reply: &Reply) -> Verdict {
         if is_refused_for(reply, "concurrent in-flight") {
             let all = BTreeSet::from_iter(self.sent.iter().chain(run.updates.open.values()));
             let is_open = |id: &&&String| **id != update && run.updates.get(id).is_none_or(|it| !it.is_completed());
             return require(
-                MOST_OPEN <= all.iter().filter(is_open).count(),
+                MAX_IN_FLIGHT <= all.iter().filter(is_open).count(),
                 "its run has reached the limit of in-flight updates",
             );
         }
-        let Ok(Response::Updated(told)) = reply else { return Ok(()) };
-        if told.is_rejected {
+        let Ok(Response::Updated(updated)) = reply else { return Ok(()) };
+        if updated.is_rejected {
             self.sent.remove(update);
         }
-        let Some(UpdateOutcome::Known(outcome)) = &told.outcome else { return Ok(()) };
+        let Some(UpdateOutcome::Known(outcome)) = &updated.outcome else { return Ok(()) };
         let Outcome { value: Some(Value::Failure(failure)) } = &**outcome else { return Ok(()) };
         let has_type = matches!(&failure.failure_info, Some(FailureInfo::ApplicationFailureInfo(it))
             if it.non_retryable && !it.r#type.is_empty());
@@ -152,22 +164,22 @@ impl Workflow {
     fn on_completion(&mut self, run: &MutableState, claim: &TaskClaim, completion: &Completion, reply: &Reply) -> bool {
         match reply {
             Ok(_) => self.closing = None,
-            Err(Failure::InvalidArgument(why)) if why.starts_with("UnhandledCommand") => {
+            Err(Failure::InvalidArgument(reason)) if reason.starts_with("UnhandledCommand") => {
                 self.closing = Some(run.run.run);
             }
-            Err(Failure::InvalidArgument(why)) if claim.attempt == 1 && why.starts_with(char::is_uppercase) => {
+            Err(Failure::InvalidArgument(reason)) if claim.attempt == 1 && reason.starts_with(char::is_uppercase) => {
                 self.closing = None;
             }
             Err(_) => return false,
         }
-        self.carried.retain(|_| is_heartbeat(completion));
+        self.delivered.retain(|_| is_heartbeat(completion));
         !is_heartbeat(completion)
     }
 }
 
 /// A run's entry for each update points to the update's last event.
-fn check_known(scene: Scene<'_>, run: &MutableState) -> Verdict {
-    let events = scene.events(run, EventId::FIRST).filter_map(|event| {
+fn check_known(context: Context<'_>, run: &MutableState) -> Verdict {
+    let events = context.events(run, EventId::FIRST).filter_map(|event| {
         let id = match event.attributes.as_ref()? {
             E::WorkflowExecutionUpdateAdmittedEventAttributes(it) => &it.request.as_ref()?.meta.as_ref()?.update_id,
             E::WorkflowExecutionUpdateAcceptedEventAttributes(it) => &it.protocol_instance_id,
@@ -181,4 +193,4 @@ fn check_known(scene: Scene<'_>, run: &MutableState) -> Verdict {
 }
 
 /// The maximum number of a run's updates without an outcome.
-const MOST_OPEN: usize = 10;
+const MAX_IN_FLIGHT: usize = 10;

@@ -6,61 +6,63 @@ use anyhow::{Context, Result};
 use prost::Name;
 use replicator::{activity, batch, io::Call, nexus, schedule};
 
-use super::{Speakers, first_word};
+use super::{Actors, first_word};
 use crate::notation::message;
 
-impl Speakers {
+impl Actors {
     pub(super) fn client(&mut self, verb: &str, rest: &str) -> Result<bool> {
         let (word, more) = first_word(rest);
         let call = match verb {
             "start" => Call::Start(self.start(rest)?),
             "signal-with-start" => Call::SignalWithStart(self.start(&format!("signal_name=go {rest}"))?),
             "update-with-start" => Call::UpdateWithStart(self.start(more)?, update(word, "")?),
-            "signal" => Call::Signal(self.once(&format!("signal_name={word}"), more)?),
+            "signal" => Call::Signal(self.with_request_id(&format!("signal_name={word}"), more)?),
             "update" => Call::Update(update(word, more)?),
-            "poll-update" => Call::PollUpdate(with(&format!("update_ref.update_id={word}"), more)?),
-            "query" => Call::Query { question: with("query=count", rest)?, deadline: self.stage.now + PATIENCE },
-            "cancel" => Call::RequestCancel(self.once("", rest)?),
-            "terminate" => Call::Terminate(with("", rest)?),
-            "reset" => Call::Reset(self.once(&format!("workflow_task_finish_event_id={word}"), more)?),
-            "options" => Call::UpdateOptions(with("", rest)?),
-            "pause" => Call::Pause(self.once("", rest)?),
-            "unpause" => Call::Unpause(self.once("", rest)?),
+            "poll-update" => Call::PollUpdate(with_defaults(&format!("update_ref.update_id={word}"), more)?),
+            "query" => {
+                Call::Query { query: with_defaults("query=count", rest)?, deadline: self.testbed.now + QUERY_TIMEOUT }
+            }
+            "cancel" => Call::RequestCancel(self.with_request_id("", rest)?),
+            "terminate" => Call::Terminate(with_defaults("", rest)?),
+            "reset" => Call::Reset(self.with_request_id(&format!("workflow_task_finish_event_id={word}"), more)?),
+            "options" => Call::UpdateOptions(with_defaults("", rest)?),
+            "pause" => Call::Pause(self.with_request_id("", rest)?),
+            "unpause" => Call::Unpause(self.with_request_id("", rest)?),
             "delete" => Call::Delete,
             "unstick" => Call::ResetSticky,
             "view" => Call::View,
             "branches" => Call::Divergence,
             "describe" => Call::Describe,
-            "errand" => Call::Errand(with("", rest)?),
+            "errand" => Call::ExternalRequest(with_defaults("", rest)?),
             "activity" => self.activity(word, more)?,
             "operation" => self.operation(word, more)?,
             "schedule" => self.schedule(word, more)?,
             "batch" => self.batch(word, more)?,
             "hang-up" => {
-                let (id, (at, _)) = self.stage.callers.pop_last().context("no caller is waiting")?;
-                self.stage.clusters[at].shard.handle_gone(&self.workflow, id);
+                let (id, (at, _)) = self.testbed.callers.pop_last().context("no caller is waiting")?;
+                self.testbed.clusters[at].shard.handle_caller_gone(&self.workflow, id);
                 return Ok(true);
             }
             _ => return Ok(false),
         };
-        self.ask(self.run, call);
+        self.send_request(self.run, call);
         Ok(true)
     }
 
     fn activity(&mut self, verb: &str, rest: &str) -> Result<Call> {
         Ok(match verb {
             "start" => {
-                let id = self.turn_to(activity::PREFIX);
-                let usual = format!("activity_id={id} activity_type=pay task_queue=q start_to_close_timeout=60s");
-                Call::StartActivityExecution(self.once(&usual, rest)?)
+                let id = self.select_kind(activity::PREFIX);
+                let defaults = format!("activity_id={id} activity_type=pay task_queue=q start_to_close_timeout=60s");
+                Call::StartActivityExecution(self.with_request_id(&defaults, rest)?)
             }
-            "cancel" => Call::CancelActivityExecution(self.once("", rest)?),
-            "terminate" => Call::TerminateActivityExecution(self.once("", rest)?),
+            "cancel" => Call::CancelActivityExecution(self.with_request_id("", rest)?),
+            "terminate" => Call::TerminateActivityExecution(self.with_request_id("", rest)?),
             "describe" => Call::DescribeActivityExecution,
-            "pause" => Call::PauseActivity(self.once("", rest)?),
-            "unpause" => Call::UnpauseActivity(with("", rest)?),
-            "reset" => Call::ResetActivity(with("", rest)?),
-            "options" => Call::UpdateActivityOptions(with("", rest)?),
+            "pause" => Call::PauseActivity(self.with_request_id("", rest)?),
+            "unpause" => Call::UnpauseActivity(with_defaults("", rest)?),
+            "reset" => Call::ResetActivity(with_defaults("", rest)?),
+            "options" => Call::UpdateActivityOptions(with_defaults("", rest)?),
             _ => anyhow::bail!("unknown activity step {verb}"),
         })
     }
@@ -68,63 +70,69 @@ impl Speakers {
     fn operation(&mut self, verb: &str, rest: &str) -> Result<Call> {
         Ok(match verb {
             "start" => {
-                let id = self.turn_to(nexus::PREFIX);
+                let id = self.select_kind(nexus::PREFIX);
                 Call::StartOperation(
-                    self.once(&format!("operation_id={id} endpoint=bank service=cards operation=pay"), rest)?,
+                    self.with_request_id(
+                        &format!("operation_id={id} endpoint=bank service=cards operation=pay"),
+                        rest,
+                    )?,
                 )
             }
-            "cancel" => Call::CancelOperation(self.once("", rest)?),
-            "terminate" => Call::TerminateOperation(self.once("", rest)?),
+            "cancel" => Call::CancelOperation(self.with_request_id("", rest)?),
+            "terminate" => Call::TerminateOperation(self.with_request_id("", rest)?),
             "describe" => Call::DescribeOperation,
             _ => anyhow::bail!("unknown operation step {verb}"),
         })
     }
 
     fn schedule(&mut self, verb: &str, rest: &str) -> Result<Call> {
-        const USUAL: &str =
+        const DEFAULTS: &str =
             "schedule={spec.interval=60s action.start_workflow={workflow_id=job workflow_type=order task_queue=q}}";
-        let id = self.turn_to(schedule::PREFIX);
+        let id = self.select_kind(schedule::PREFIX);
         Ok(match verb {
-            "create" => Call::CreateSchedule(self.once(&format!("schedule_id={id} {USUAL}"), rest)?),
-            "update" => Call::UpdateSchedule(self.once(USUAL, rest)?),
-            "patch" => Call::PatchSchedule(self.once("", rest)?),
+            "create" => Call::CreateSchedule(self.with_request_id(&format!("schedule_id={id} {DEFAULTS}"), rest)?),
+            "update" => Call::UpdateSchedule(self.with_request_id(DEFAULTS, rest)?),
+            "patch" => Call::PatchSchedule(self.with_request_id("", rest)?),
             _ => anyhow::bail!("unknown schedule step {verb}"),
         })
     }
 
     fn batch(&mut self, verb: &str, rest: &str) -> Result<Call> {
-        let id = self.turn_to(batch::PREFIX);
+        let id = self.select_kind(batch::PREFIX);
         Ok(match verb {
-            "start" => Call::StartBatch(with(&format!("job_id={id}"), "")?, message(rest)?),
-            "advance" | "end" => Call::TellBatch { progress: message(rest)?, is_over: verb == "end" },
+            "start" => Call::StartBatch(with_defaults(&format!("job_id={id}"), "")?, message(rest)?),
+            "advance" | "end" => Call::ReportBatchProgress { progress: message(rest)?, is_done: verb == "end" },
             _ => anyhow::bail!("unknown batch job step {verb}"),
         })
     }
 
     /// Directs later steps to the run that backs an execution of this kind. Returns its public id.
-    fn turn_to(&mut self, prefix: &str) -> String {
+    fn select_kind(&mut self, prefix: &str) -> String {
         let id = self.workflow.workflow.as_str().trim_start_matches(prefix).to_owned();
         self.workflow.workflow = format!("{prefix}{id}").into();
         id
     }
 
     fn start<M: Name + Default>(&mut self, fields: &str) -> Result<Box<M>> {
-        self.once(&format!("workflow_id={} workflow_type=order task_queue=q", self.workflow.workflow), fields)
+        self.with_request_id(
+            &format!("workflow_id={} workflow_type=order task_queue=q", self.workflow.workflow),
+            fields,
+        )
     }
 
     /// A request with a fresh request id.
-    fn once<M: Name + Default>(&mut self, usual: &str, fields: &str) -> Result<Box<M>> {
-        with(&format!("request_id={} {usual}", self.request_id()), fields)
+    fn with_request_id<M: Name + Default>(&mut self, defaults: &str, fields: &str) -> Result<Box<M>> {
+        with_defaults(&format!("request_id={} {defaults}", self.request_id()), fields)
     }
 }
 
-pub(super) fn with<M: Name + Default>(usual: &str, fields: &str) -> Result<Box<M>> {
-    message(&format!("{usual} {fields}")).map(Box::new)
+pub(super) fn with_defaults<M: Name + Default>(defaults: &str, fields: &str) -> Result<Box<M>> {
+    message(&format!("{defaults} {fields}")).map(Box::new)
 }
 
 fn update<M: Name + Default>(id: &str, fields: &str) -> Result<Box<M>> {
-    with(&format!("request={{meta={id} input.name=add}} wait_policy=COMPLETED"), fields)
+    with_defaults(&format!("request={{meta={id} input.name=add}} wait_policy=COMPLETED"), fields)
 }
 
 /// The timeout that the caller of a query specifies.
-const PATIENCE: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use proto::temporal::api::{
 };
 use replicator::io::StartedWorkflowTask;
 
-use super::{clients::with, first_word};
+use super::{clients::with_defaults, first_word};
 use crate::notation::{change, message};
 
 pub(super) fn completion(task: &StartedWorkflowTask, text: &str) -> Result<Completion> {
@@ -40,21 +40,24 @@ fn add(completion: &mut Completion, task: &StartedWorkflowTask, part: &str) -> R
             }
         }
         "reply" => {
-            let result = with("result_type=ANSWERED", rest)?;
+            let result = with_defaults("result_type=ANSWERED", rest)?;
             completion.query_results.extend(task.queries.keys().cloned().zip([*result]));
         }
         "accept" => {
-            let usual = format!("accepted_request_message_id={word}/request accepted_request_sequencing_event_id=2");
-            completion.messages.push(about::<Acceptance>(word, verb, &usual, more)?);
+            let defaults = format!("accepted_request_message_id={word}/request accepted_request_sequencing_event_id=2");
+            completion.messages.push(update_message::<Acceptance>(word, verb, &defaults, more)?);
         }
-        "reject" => completion.messages.push(about::<Rejection>(word, verb, "failure=no", more)?),
-        "answer" => {
-            completion.messages.push(about::<Response>(word, verb, &format!("meta={word} outcome.success=1"), more)?)
-        }
+        "reject" => completion.messages.push(update_message::<Rejection>(word, verb, "failure=no", more)?),
+        "answer" => completion.messages.push(update_message::<Response>(
+            word,
+            verb,
+            &format!("meta={word} outcome.success=1"),
+            more,
+        )?),
         _ => {
-            let (_, kind, usual) =
+            let (_, kind, defaults) =
                 COMMANDS.iter().find(|(name, ..)| *name == verb).context("there is no such command")?;
-            let text = format!("command_type={} {kind}_command_attributes={{{usual} {rest}}}", kind.to_uppercase());
+            let text = format!("command_type={} {kind}_command_attributes={{{defaults} {rest}}}", kind.to_uppercase());
             completion.commands.push(message(&text)?);
         }
     }
@@ -66,8 +69,8 @@ pub(super) fn version(build: &str) -> String {
     format!("deployment_options={{deployment_name=d build_id={build} worker_versioning_mode=VERSIONED}}")
 }
 
-fn about<M: Name + Default>(update: &str, verb: &str, usual: &str, fields: &str) -> Result<Message> {
-    let body = Some(Any::from_msg(&*with::<M>(usual, fields)?)?);
+fn update_message<M: Name + Default>(update: &str, verb: &str, defaults: &str, fields: &str) -> Result<Message> {
+    let body = Some(Any::from_msg(&*with_defaults::<M>(defaults, fields)?)?);
     Ok(Message { id: format!("{update}/{verb}"), protocol_instance_id: update.into(), body, sequencing_id: None })
 }
 

@@ -7,14 +7,14 @@ use replicator::{
     io::{Call, Delivery, Outbound},
 };
 
-use super::{Speakers, clients::with, first_word};
+use super::{Actors, clients::with_defaults, first_word};
 use crate::{
     notation::{change, duration, message, show},
-    rules::Moment,
-    sights::{Detail, only_if},
+    printer::{Detail, only_if},
+    rules::ClusterEvent,
 };
 
-impl Speakers {
+impl Actors {
     pub(super) fn handler(&mut self, verb: &str, rest: &str) -> Result<bool> {
         match verb {
             "handler" => self.deliver(delivery(first_word(rest))?),
@@ -22,7 +22,10 @@ impl Speakers {
                 let (completion, reference) = rest.split_once(';').unwrap_or((rest, ""));
                 let reference = change(&self.operation, reference)?;
                 let run = RunId::parse(&reference.run_id).ok();
-                self.ask(run, Call::CompleteOperation(reference.into(), with("operation_token=token", completion)?));
+                self.send_request(
+                    run,
+                    Call::CompleteOperation(reference.into(), with_defaults("operation_token=token", completion)?),
+                );
             }
             _ => return Ok(false),
         }
@@ -31,12 +34,12 @@ impl Speakers {
 
     /// Responds to the workflow's first outbound request.
     fn deliver(&mut self, delivery: Delivery) {
-        let here = &mut self.stage.clusters[self.at];
+        let here = &mut self.testbed.clusters[self.at];
         let next = here.outbound.extract_if(.., |id, _| id.run.workflow == self.workflow).next();
-        let Some((id, request)) = next else { return self.stage.see("no request") };
-        let what = format!("{:?}", id.purpose);
-        self.stage.witness(self.at, &Moment::Delivered(&id, &delivery));
-        self.stage.clusters[self.at].shard.handle_delivery(self.stage.now, id, delivery);
+        let Some((id, request)) = next else { return self.testbed.print("no request") };
+        let purpose = format!("{:?}", id.purpose);
+        self.testbed.notify_rules(self.at, &ClusterEvent::Delivered(&id, &delivery));
+        self.testbed.clusters[self.at].shard.handle_delivery(self.testbed.now, id, delivery);
         let contents = match request {
             Outbound::Start { operation, reference, link, timeout } => {
                 self.operation = reference;
@@ -45,7 +48,7 @@ impl Speakers {
             Outbound::Cancel { operation, token } => format!("{} {token}", show(&*operation)),
             Outbound::Callback { to, completion } => format!("{} {}", show(&to), show(&*completion)),
         };
-        self.stage.see(&format!("{what} {}", only_if(Detail::Most <= self.stage.sights.detail, contents)));
+        self.testbed.print(&format!("{purpose} {}", only_if(Detail::Most <= self.testbed.printer.detail, contents)));
     }
 }
 
@@ -54,8 +57,8 @@ fn delivery((verb, rest): (&str, &str)) -> Result<Delivery> {
         "starts" => Delivery::Started("token".into(), message::<Completion>(rest)?.links),
         "ends" => message(rest).map(|end: Completion| Delivery::Ended(end.outcome.unwrap_or_default(), end.links))?,
         "accepts" => Delivery::Accepted,
-        "refuses" => Delivery::Refused(*with("message=never", rest)?),
-        "fails" => Delivery::Failed(*with("message=later", rest)?),
+        "refuses" => Delivery::Refused(*with_defaults("message=never", rest)?),
+        "fails" => Delivery::Failed(*with_defaults("message=later", rest)?),
         "is-blocked" => Delivery::Blocked("the circuit is open".into(), duration(rest)?),
         _ => bail!("unknown handler step {verb}"),
     })

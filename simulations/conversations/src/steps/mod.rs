@@ -2,11 +2,11 @@
 
 mod clients;
 mod commands;
+mod environment;
 mod handlers;
 mod handovers;
-mod looks;
+mod inspection;
 mod namespaces;
-mod surroundings;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -21,14 +21,14 @@ use replicator::{
 use simulations::{store::Store, trace::number};
 
 use crate::{
-    rules::Moment,
-    sights::Detail,
-    stage::{Caller, Cluster, FIRST, Stage},
+    printer::Detail,
+    rules::ClusterEvent,
+    testbed::{Caller, Cluster, FIRST_NAMESPACE, Testbed},
 };
 
 /// The clients, workers, handlers and operators that call the clusters, and their state.
-pub(crate) struct Speakers {
-    pub(crate) stage: Stage,
+pub(crate) struct Actors {
+    pub(crate) testbed: Testbed,
     /// The cluster to which steps are sent.
     pub(crate) at: usize,
     /// The workflow that steps apply to, and its run, unless that is the current one.
@@ -47,18 +47,18 @@ pub(crate) struct Speakers {
     backup: Option<(Store, BTreeMap<NamespaceId, Namespace>)>,
     handover: Option<Handover>,
     /// Whether the clusters may differ at the end of the conversation.
-    pub(crate) ends_apart: bool,
+    pub(crate) may_diverge: bool,
 }
 
 /// Executes a step, given its verb and arguments. Returns whether it knows the verb.
-type Speaker = fn(&mut Speakers, &str, &str) -> Result<bool>;
+type StepHandler = fn(&mut Actors, &str, &str) -> Result<bool>;
 
-impl Speakers {
+impl Actors {
     pub(crate) fn new() -> Self {
         Self {
-            stage: Stage::new(2),
+            testbed: Testbed::new(2),
             at: 0,
-            workflow: WorkflowKey { namespace: FIRST, workflow: "w".into() },
+            workflow: WorkflowKey { namespace: FIRST_NAMESPACE, workflow: "w".into() },
             run: None,
             tasks: BTreeMap::new(),
             attempt: None,
@@ -68,38 +68,39 @@ impl Speakers {
             requests: 0,
             backup: None,
             handover: None,
-            ends_apart: false,
+            may_diverge: false,
         }
     }
 
     /// Executes the steps of a line. Returns their output.
-    pub(crate) fn line(&mut self, line: &str) -> Result<Vec<String>> {
-        self.stage.sights.since = self.stage.now;
+    pub(crate) fn run_line(&mut self, line: &str) -> Result<Vec<String>> {
+        self.testbed.printer.since = self.testbed.now;
         if !line.starts_with('#') {
-            let line = self.stage.sights.names.expand(line);
+            let line = self.testbed.printer.names.expand(line);
             line.split(" & ").try_for_each(|step| self.step(step))?;
         }
-        let seen = self.stage.sights.take();
-        self.stage.sights.detail = Detail::Brief;
-        Ok(seen)
+        let output = self.testbed.printer.take();
+        self.testbed.printer.detail = Detail::Brief;
+        Ok(output)
     }
 
     pub(crate) fn step(&mut self, step: &str) -> Result<()> {
-        const SPEAKERS: [Speaker; 7] = [
-            Speakers::direct,
-            Speakers::client,
-            Speakers::worker,
-            Speakers::handler,
-            Speakers::look,
-            Speakers::operator,
-            Speakers::surroundings,
+        const HANDLERS: [StepHandler; 7] = [
+            Actors::modifier,
+            Actors::client,
+            Actors::worker,
+            Actors::handler,
+            Actors::inspect,
+            Actors::operator,
+            Actors::environment,
         ];
         let (verb, rest) = first_word(step);
-        self.stage.witness(self.at, &Moment::Step(verb, rest));
-        for speaker in SPEAKERS {
-            if speaker(self, verb, rest)? {
-                self.settle();
-                for (_, caller) in self.stage.callers.values_mut().filter(|(_, caller)| matches!(caller, Caller::Step))
+        self.testbed.notify_rules(self.at, &ClusterEvent::Step(verb, rest));
+        for handler in HANDLERS {
+            if handler(self, verb, rest)? {
+                self.run_until_idle();
+                for (_, caller) in
+                    self.testbed.callers.values_mut().filter(|(_, caller)| matches!(caller, Caller::Step))
                 {
                     *caller = Caller::Earlier(verb.into());
                 }
@@ -110,20 +111,20 @@ impl Speakers {
     }
 
     /// Steps that modify or repeat other steps.
-    fn direct(&mut self, verb: &str, rest: &str) -> Result<bool> {
+    fn modifier(&mut self, verb: &str, rest: &str) -> Result<bool> {
         let (word, step) = first_word(rest);
         match verb {
             "given" => self.with_detail(Detail::Hidden, rest)?,
             "!" => self.with_detail(Detail::Most, rest)?,
             "!!" => self.with_detail(Detail::All, rest)?,
-            "show" => self.stage.sights.chosen = rest.split(' ').map(String::from).collect(),
-            "use" => self.aim(word)?,
+            "show" => self.testbed.printer.selected = rest.split(' ').map(String::from).collect(),
+            "use" => self.select(word)?,
             "on" | "at" => {
                 let before = (self.at, self.workflow.clone(), self.run);
                 if verb == "at" {
                     self.at = self.cluster(word)?
                 } else {
-                    self.aim(word)?
+                    self.select(word)?
                 }
                 let outcome = self.step(step);
                 (self.at, self.workflow, self.run) = before;
@@ -134,20 +135,24 @@ impl Speakers {
                     step.replace("$i", &round.to_string()).split(" + ").try_for_each(|step| self.step(step))?;
                 }
             }
-            "again" => self.stage.ask(self.at, self.last.clone().context("there is no earlier request")?, Caller::Step),
+            "again" => self.testbed.send_request(
+                self.at,
+                self.last.clone().context("there is no earlier request")?,
+                Caller::Step,
+            ),
             _ => return Ok(false),
         }
         Ok(true)
     }
 
     fn with_detail(&mut self, detail: Detail, step: &str) -> Result<()> {
-        self.stage.sights.detail = detail;
+        self.testbed.printer.detail = detail;
         self.step(step)
     }
 
     /// Selects a namespace, a run of this workflow, or another workflow.
-    fn aim(&mut self, word: &str) -> Result<()> {
-        let is_known = |id: &NamespaceId| self.stage.clusters.iter().any(|cluster| cluster.records.contains_key(id));
+    fn select(&mut self, word: &str) -> Result<()> {
+        let is_known = |id: &NamespaceId| self.testbed.clusters.iter().any(|cluster| cluster.records.contains_key(id));
         match (NamespaceId::parse(word).ok().filter(is_known), RunId::parse(word).ok()) {
             (Some(namespace), _) => self.workflow.namespace = namespace,
             (None, Some(run)) => self.run = Some(run),
@@ -159,12 +164,12 @@ impl Speakers {
 
     fn cluster(&self, word: &str) -> Result<usize> {
         number(word)
-            .filter(|at| *at < self.stage.clusters.len())
+            .filter(|at| *at < self.testbed.clusters.len())
             .with_context(|| format!("there is no cluster {word:?}"))
     }
 
     fn here(&mut self) -> &mut Cluster {
-        &mut self.stage.clusters[self.at]
+        &mut self.testbed.clusters[self.at]
     }
 
     fn request_id(&mut self) -> String {
@@ -172,16 +177,16 @@ impl Speakers {
         format!("r{}", self.requests)
     }
 
-    fn ask(&mut self, run: Option<RunId>, call: Call) {
+    fn send_request(&mut self, run: Option<RunId>, call: Call) {
         let request = Request { workflow: self.workflow.clone(), run, call };
         self.last = Some(request.clone());
-        self.stage.ask(self.at, request, Caller::Step);
-        self.settle();
+        self.testbed.send_request(self.at, request, Caller::Step);
+        self.run_until_idle();
     }
 
-    fn settle(&mut self) {
-        self.stage.settle();
-        std::mem::take(&mut self.stage.replies).into_iter().flatten().for_each(|response| self.keep_tasks(response));
+    fn run_until_idle(&mut self) {
+        self.testbed.run_until_idle();
+        std::mem::take(&mut self.testbed.replies).into_iter().flatten().for_each(|response| self.keep_tasks(response));
     }
 }
 

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, bail};
 use proto::temporal::api::workflowservice::v1 as api;
 use replicator::io::{ActivityClaim, Call, Dispatch, DispatchQueue, Response, StartedWorkflowTask};
 
-use super::{Speakers, clients::with, commands, first_word};
+use super::{Actors, clients::with_defaults, commands, first_word};
 
-impl Speakers {
+impl Actors {
     pub(super) fn worker(&mut self, verb: &str, rest: &str) -> Result<bool> {
         match verb {
             "poll" => self.poll(rest)?,
@@ -20,16 +20,16 @@ impl Speakers {
             "complete" => {
                 let task = self.task()?.clone();
                 let completion = commands::completion(&task, rest)?.into();
-                self.ask(Some(task.view.run.run), Call::CompleteWorkflowTask(task.claim, completion));
+                self.send_request(Some(task.view.run.run), Call::CompleteWorkflowTask(task.claim, completion));
             }
             "fail-task" => {
                 let (task, failed) =
-                    (self.task()?.clone(), with("identity=worker cause=NON_DETERMINISTIC_ERROR", rest)?);
-                self.ask(Some(task.view.run.run), Call::FailWorkflowTask(task.claim, failed));
+                    (self.task()?.clone(), with_defaults("identity=worker cause=NON_DETERMINISTIC_ERROR", rest)?);
+                self.send_request(Some(task.view.run.run), Call::FailWorkflowTask(task.claim, failed));
             }
             "other" => self.with_other(first_word(rest))?,
             "take" => self.take(rest)?,
-            "finish" | "fail" | "beat" | "give-up" => self.ask(self.run, self.of_activity(verb, rest)?),
+            "finish" | "fail" | "beat" | "give-up" => self.send_request(self.run, self.activity_call(verb, rest)?),
             _ => return Ok(false),
         }
         Ok(true)
@@ -39,25 +39,29 @@ impl Speakers {
         let Some(offer) = self.next_offer(false) else { return Ok(()) };
         let (DispatchQueue::Workflow(queue) | DispatchQueue::Sticky(queue, _) | DispatchQueue::Activity(queue)) =
             &offer.queue;
-        let (poll, request_id) = (with(&format!("identity=worker task_queue={queue}"), fields)?, self.request_id());
-        self.ask(Some(offer.run.run), Call::StartWorkflowTask { scheduled: offer.scheduled, request_id, poll });
+        let (poll, request_id) =
+            (with_defaults(&format!("identity=worker task_queue={queue}"), fields)?, self.request_id());
+        self.send_request(
+            Some(offer.run.run),
+            Call::StartWorkflowTask { scheduled: offer.scheduled, request_id, poll },
+        );
         Ok(())
     }
 
     fn take(&mut self, fields: &str) -> Result<()> {
         let Some(Dispatch { run, scheduled, attempt, .. }) = self.next_offer(true) else { return Ok(()) };
-        let (poll, request_id) = (with("identity=worker", fields)?, self.request_id());
-        self.ask(Some(run.run), Call::StartActivity { scheduled, attempt, request_id, poll });
+        let (poll, request_id) = (with_defaults("identity=worker", fields)?, self.request_id());
+        self.send_request(Some(run.run), Call::StartActivity { scheduled, attempt, request_id, poll });
         Ok(())
     }
 
     fn next_offer(&mut self, is_activity: bool) -> Option<Dispatch> {
-        let is_meant = |_: &_, offer: &mut Dispatch| {
+        let is_match = |_: &_, offer: &mut Dispatch| {
             offer.run.workflow == self.workflow && matches!(offer.queue, DispatchQueue::Activity(_)) == is_activity
         };
-        let offer = self.stage.clusters[self.at].offers.extract_if(.., is_meant).next();
+        let offer = self.testbed.clusters[self.at].offers.extract_if(.., is_match).next();
         if offer.is_none() {
-            self.stage.see("no task");
+            self.testbed.print("no task");
         }
         offer.map(|(_, offer)| offer)
     }
@@ -86,7 +90,7 @@ impl Speakers {
             ("version", _) => self.task()?.claim.version.0 += 1,
             ("scheduled", _) => self.task()?.claim.scheduled.0 += 1,
             ("started", _) => self.task()?.claim.started.0 += 1,
-            ("time", _) => self.task()?.claim.started_time = self.stage.now + Duration::from_secs(1),
+            ("time", _) => self.task()?.claim.started_time = self.testbed.now + Duration::from_secs(1),
             _ => bail!("a token has no {part}"),
         }
         let outcome = self.step(step);
@@ -95,8 +99,8 @@ impl Speakers {
     }
 
     /// A call for the most recently started attempt, or for the activity whose id the step names.
-    fn of_activity(&self, verb: &str, fields: &str) -> Result<Call> {
-        const WHO: &str = "identity=worker";
+    fn activity_call(&self, verb: &str, fields: &str) -> Result<Call> {
+        const IDENTITY: &str = "identity=worker";
         let claim = |id: String| match id.is_empty() {
             true => self.attempt.clone().context("no worker has had an activity"),
             false => Ok(ActivityClaim::ById(id)),
@@ -104,12 +108,12 @@ impl Speakers {
         Ok(match verb {
             "finish" => {
                 let api::RespondActivityTaskCompletedByIdRequest { activity_id, result, identity, .. } =
-                    *with(WHO, fields)?;
+                    *with_defaults(IDENTITY, fields)?;
                 Call::CompleteActivity { activity: claim(activity_id)?, result, identity }
             }
             "fail" => {
                 let failed: api::RespondActivityTaskFailedByIdRequest =
-                    *with("identity=worker failure=broken", fields)?;
+                    *with_defaults("identity=worker failure=broken", fields)?;
                 let (failure, last_heartbeat) = (failed.failure.map(Box::new), failed.last_heartbeat_details);
                 Call::FailActivity {
                     activity: claim(failed.activity_id)?,
@@ -120,12 +124,12 @@ impl Speakers {
             }
             "beat" => {
                 let api::RecordActivityTaskHeartbeatByIdRequest { activity_id, details, identity, .. } =
-                    *with(WHO, fields)?;
+                    *with_defaults(IDENTITY, fields)?;
                 Call::HeartbeatActivity { activity: claim(activity_id)?, details, identity }
             }
             _ => {
                 let api::RespondActivityTaskCanceledByIdRequest { activity_id, details, identity, .. } =
-                    *with(WHO, fields)?;
+                    *with_defaults(IDENTITY, fields)?;
                 Call::CancelActivity { activity: claim(activity_id)?, details, identity }
             }
         })

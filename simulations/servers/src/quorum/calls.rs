@@ -30,11 +30,11 @@ use crate::{client::NAMESPACE, configuration::address};
 pub(super) struct Calls(pub(super) Vec<Channel>);
 
 /// A response, or an error message.
-pub(super) type Answer<T = ()> = Result<T, String>;
+pub(super) type CallResult<T = ()> = Result<T, String>;
 
 impl Calls {
     /// Registers the namespace in the first cluster only.
-    pub(super) async fn register(&self) -> Answer {
+    pub(super) async fn register(&self) -> CallResult {
         let request = RegisterNamespaceRequest {
             namespace: NAMESPACE.into(),
             workflow_execution_retention_period: Some(proto_duration(Duration::from_secs(86_400))),
@@ -43,57 +43,59 @@ impl Calls {
             is_global_namespace: true,
             ..Default::default()
         };
-        ask(self.workflows(0).register_namespace(request)).await.map(drop)
+        with_timeout(self.workflows(0).register_namespace(request)).await.map(drop)
     }
 
-    pub(super) async fn connect(&self, here: usize, there: usize) -> Answer {
+    pub(super) async fn connect(&self, here: usize, there: usize) -> CallResult {
         let request = AddOrUpdateRemoteClusterRequest {
             frontend_address: address(NAMES[there]),
             enable_remote_cluster_connection: true,
             enable_replication: true,
             ..Default::default()
         };
-        ask(OperatorServiceClient::new(self.0[here].clone()).add_or_update_remote_cluster(request)).await.map(drop)
+        with_timeout(OperatorServiceClient::new(self.0[here].clone()).add_or_update_remote_cluster(request))
+            .await
+            .map(drop)
     }
 
     /// Adds all clusters to the namespace.
-    pub(super) async fn share(&self) -> Answer {
+    pub(super) async fn share(&self) -> CallResult {
         self.update(0, NamespaceReplicationConfig { clusters: clusters(self.0.len()), ..Default::default() }).await
     }
 
-    pub(super) async fn force(&self, to: usize) -> Answer {
+    pub(super) async fn force(&self, to: usize) -> CallResult {
         self.update(to, NamespaceReplicationConfig { active_cluster_name: NAMES[to].into(), ..Default::default() })
             .await
     }
 
-    pub(super) async fn hand_over(&self, to: usize) -> Answer {
+    pub(super) async fn hand_over(&self, to: usize) -> CallResult {
         let request =
             HandOverRequest { namespace: NAMESPACE.into(), to_cluster: NAMES[to].into(), ..Default::default() };
-        let mut stages = ask(FailoverServiceClient::new(self.0[to].clone()).hand_over(request)).await?;
-        while let Ok(Ok(Some(_))) = timeout(PATIENCE, stages.message()).await {}
+        let mut stages = with_timeout(FailoverServiceClient::new(self.0[to].clone()).hand_over(request)).await?;
+        while let Ok(Ok(Some(_))) = timeout(CALL_TIMEOUT, stages.message()).await {}
         Ok(())
     }
 
     /// The active cluster and the failover version, as a cluster knows them.
-    pub(super) async fn place(&self, at: usize) -> Answer<(String, i64)> {
+    pub(super) async fn active_cluster(&self, at: usize) -> CallResult<(String, i64)> {
         let request = DescribeNamespaceRequest { namespace: NAMESPACE.into(), ..Default::default() };
-        let known = ask(self.workflows(at).describe_namespace(request)).await?;
+        let known = with_timeout(self.workflows(at).describe_namespace(request)).await?;
         Ok((known.replication_config.unwrap_or_default().active_cluster_name, known.failover_version))
     }
 
-    pub(super) async fn add(&self, at: usize, member: usize) -> Answer {
+    pub(super) async fn add(&self, at: usize, member: usize) -> CallResult {
         let request = match member < CLUSTERS {
             true => AddMemberRequest { cluster: NAMES[member].into(), ..Default::default() },
             false => AddMemberRequest { address: address(NAMES[member]), ..Default::default() },
         };
-        ask(self.quorum(at).add_member(request)).await.map(drop)
+        with_timeout(self.quorum(at).add_member(request)).await.map(drop)
     }
 
-    pub(super) async fn remove(&self, member: usize) -> Answer {
-        ask(self.quorum(0).remove_member(RemoveMemberRequest { name: NAMES[member].into() })).await.map(drop)
+    pub(super) async fn remove(&self, member: usize) -> CallResult {
+        with_timeout(self.quorum(0).remove_member(RemoveMemberRequest { name: NAMES[member].into() })).await.map(drop)
     }
 
-    pub(super) async fn set_policy(&self, plan: &Plan, minimum_stay: Duration) -> Answer {
+    pub(super) async fn set_policy(&self, plan: &Plan, minimum_stay: Duration) -> CallResult {
         let policy = Policy {
             mode: Mode::Automatic.into(),
             order: NAMES[..plan.ordered].iter().map(ToString::to_string).collect(),
@@ -103,25 +105,25 @@ impl Calls {
             durability: plan.durability.into(),
         };
         let request = SetPolicyRequest { namespace: NAMESPACE.into(), policy: Some(policy), ..Default::default() };
-        ask(self.quorum(0).set_policy(request)).await.map(drop)
+        with_timeout(self.quorum(0).set_policy(request)).await.map(drop)
     }
 
     /// The first cluster's view of the quorum, if every member is a voter and no restored one awaits readmission.
-    pub(super) async fn whole_quorum(&self) -> Answer<GetQuorumResponse> {
-        let first = self.whole_at(0).await?;
+    pub(super) async fn healthy_quorum(&self) -> CallResult<GetQuorumResponse> {
+        let first = self.healthy_at(0).await?;
         for (cluster, name) in NAMES.iter().enumerate().take(self.0.len()).skip(1) {
             if first.members.iter().any(|member| member.name == *name) {
-                self.whole_at(cluster).await?;
+                self.healthy_at(cluster).await?;
             }
         }
         Ok(first)
     }
 
-    pub(super) async fn quorum_at(&self, cluster: usize) -> Answer<GetQuorumResponse> {
-        ask(self.quorum(cluster).get_quorum(GetQuorumRequest {})).await
+    pub(super) async fn quorum_at(&self, cluster: usize) -> CallResult<GetQuorumResponse> {
+        with_timeout(self.quorum(cluster).get_quorum(GetQuorumRequest {})).await
     }
 
-    async fn whole_at(&self, cluster: usize) -> Answer<GetQuorumResponse> {
+    async fn healthy_at(&self, cluster: usize) -> CallResult<GetQuorumResponse> {
         let known = self.quorum_at(cluster).await?;
         let voters: BTreeSet<_> = known.members.iter().filter(|it| it.is_voter).map(|member| &member.name).collect();
         if known.leader.is_empty() || voters.len() != known.members.len() {
@@ -130,13 +132,13 @@ impl Calls {
         Ok(known)
     }
 
-    async fn update(&self, at: usize, config: NamespaceReplicationConfig) -> Answer {
+    async fn update(&self, at: usize, config: NamespaceReplicationConfig) -> CallResult {
         let request = UpdateNamespaceRequest {
             namespace: NAMESPACE.into(),
             replication_config: Some(config),
             ..Default::default()
         };
-        ask(self.workflows(at).update_namespace(request)).await.map(drop)
+        with_timeout(self.workflows(at).update_namespace(request)).await.map(drop)
     }
 
     fn workflows(&self, at: usize) -> WorkflowServiceClient<Channel> {
@@ -153,9 +155,9 @@ fn clusters(count: usize) -> Vec<ClusterReplicationConfig> {
     NAMES[..count].iter().map(cluster).collect()
 }
 
-async fn ask<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Answer<T> {
-    let answer = timeout(PATIENCE, call).await.map_err(|_| "no response".to_owned())?;
-    answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
+async fn with_timeout<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> CallResult<T> {
+    let response = timeout(CALL_TIMEOUT, call).await.map_err(|_| "no response".to_owned())?;
+    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
-const PATIENCE: Duration = Duration::from_secs(15);
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -21,7 +21,7 @@ use simulations::random::{Random, Range};
 use tokio::time::{Instant, sleep};
 
 use self::{
-    calls::{Answer, Calls},
+    calls::{CallResult, Calls},
     plan::{CLUSTERS, Fault, NAMES, Plan, Stage, Step},
     writers::Writers,
 };
@@ -30,7 +30,7 @@ use crate::{
     host::{Background, Clock, Host},
     ledger::Ledger,
     network::{Network, Site},
-    store::{Hardware, Tables, Weather},
+    store::{DiskProfile, Storage, Tables},
 };
 
 /// A simulated deployment with a quorum.
@@ -39,7 +39,7 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) network: Network,
     /// By member.
-    machines: BTreeMap<usize, (Host, Arc<Hardware>)>,
+    machines: BTreeMap<usize, (Host, Arc<Storage>)>,
     /// The latest backup of each cluster.
     backups: Mutex<BTreeMap<usize, Tables>>,
     calls: Calls,
@@ -49,78 +49,78 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
-        let (plan, ledger) = (Plan::of(seed), Ledger::new(true));
+        let (plan, ledger) = (Plan::from_seed(seed), Ledger::new(true));
         let network = Network::new(Random::of(seed, "network", 0), Range::millis(0, 2), plan.far);
         let (writers, background) = (Writers::new(&ledger), Background::new(&ledger));
         let machine = |member: usize| {
             let seen = writers.clone();
             let seen = Box::new(move |transaction: &_, tables: &_| seen.committed(transaction, tables));
-            let disk = Arc::new(Hardware::new(Random::of(seed, "disk", member as u64), seen));
+            let disk = Arc::new(Storage::new(Random::of(seed, "disk", member as u64), seen));
             let host =
                 Host::new((member, 0), config(&plan, member), disk.clone(), &network, &ledger, Clock::new(0), seed);
             (member, (if member < CLUSTERS { host } else { host.into_witness() }, disk))
         };
         let machines = plan.members.iter().copied().map(machine).collect();
         let channel =
-            |at: usize| network.channel(Site::People(at), &configuration::address(NAMES[at]), background.clone());
+            |at: usize| network.channel(Site::Callers(at), &configuration::address(NAMES[at]), background.clone());
         let calls = Calls((0..plan.clusters).map(channel).collect());
         Self { plan, ledger, network, machines, backups: Mutex::default(), calls, writers, background }
     }
 
     /// Runs the world until it ends or violates an invariant.
-    pub(crate) async fn play(&self) {
+    pub(crate) async fn run(&self) {
         self.ledger.note(format!("{:?}", self.plan));
         tokio::select! {
             biased;
-            () = self.ledger.until_broken() => {}
-            () = self.live() => {}
+            () = self.ledger.until_violation() => {}
+            () = self.simulate() => {}
         }
     }
 
-    async fn live(&self) {
+    async fn simulate(&self) {
         self.machines.values().for_each(|(host, _)| host.start());
-        if let Err(why) = self.prepare().await {
-            return self.ledger.broken("a quorum can be set up", why);
+        if let Err(reason) = self.prepare().await {
+            return self.ledger.report_violation("a quorum can be set up", reason);
         }
-        self.machines.values().for_each(|(_, disk)| disk.set_weather(self.plan.weather));
+        self.machines.values().for_each(|(_, disk)| disk.set_profile(self.plan.disk_profile));
         self.begin_writing();
-        let faults = join_all(self.plan.faults.iter().map(|(at, fault, time)| self.happen(*at, *fault, *time)));
+        let faults = join_all(self.plan.faults.iter().map(|(at, fault, time)| self.inject(*at, *fault, *time)));
         join(faults, self.operate()).await;
 
         self.ledger.note("all faults are repaired".into());
-        self.machines
-            .values()
-            .for_each(|(_, disk)| disk.set_weather(Weather { refused: 0, doubtful: 0, ..self.plan.weather }));
-        if let Err(why) = retry(REST_WITHIN, async || self.check_rest().await).await {
-            self.ledger.broken("one cluster serves and the quorum decides when faults end", why);
+        self.machines.values().for_each(|(_, disk)| {
+            disk.set_profile(DiskProfile { refused: 0, unknown_outcome: 0, ..self.plan.disk_profile })
+        });
+        if let Err(reason) = retry(QUIESCENCE_TIMEOUT, async || self.check_quiescent().await).await {
+            self.ledger.report_violation("one cluster serves and the quorum decides when faults end", reason);
         }
     }
 
-    async fn prepare(&self) -> Answer {
+    async fn prepare(&self) -> CallResult {
         let (calls, plan, clusters) = (&self.calls, &self.plan, 0..self.plan.clusters);
         // A backup from before a cluster's first start would be that of another cluster.
         for cluster in clusters.clone() {
-            retry(STEP_WITHIN, async || calls.quorum_at(cluster).await).await?;
+            retry(STEP_TIMEOUT, async || calls.quorum_at(cluster).await).await?;
         }
-        retry(STEP_WITHIN, async || calls.register().await).await?;
+        retry(STEP_TIMEOUT, async || calls.register().await).await?;
         self.reached(Stage::Alone);
         for (here, there) in clusters.clone().flat_map(|here| clusters.clone().map(move |there| (here, there))) {
             if here != there {
-                retry(STEP_WITHIN, async || calls.connect(here, there).await).await?;
+                retry(STEP_TIMEOUT, async || calls.connect(here, there).await).await?;
             }
         }
         self.reached(Stage::Joined);
-        retry(STEP_WITHIN, async || calls.share().await).await?;
+        retry(STEP_TIMEOUT, async || calls.share().await).await?;
         for cluster in clusters {
-            retry(STEP_WITHIN, async || calls.place(cluster).await).await?;
+            retry(STEP_TIMEOUT, async || calls.active_cluster(cluster).await).await?;
         }
         self.reached(Stage::Shared);
         for member in plan.members.iter().filter(|member| **member != plan.founder) {
-            retry(STEP_WITHIN, async || calls.add(plan.founder, *member).await).await?;
+            retry(STEP_TIMEOUT, async || calls.add(plan.founder, *member).await).await?;
         }
-        retry(STEP_WITHIN, async || calls.whole_quorum().await).await?;
+        retry(STEP_TIMEOUT, async || calls.healthy_quorum().await).await?;
         self.reached(Stage::Founded);
-        retry(STEP_WITHIN, async || calls.set_policy(plan, MINIMUM_STAY).await).await?;
+        retry(STEP_TIMEOUT, async || calls.set_policy(plan, MINIMUM_STAY).await).await?;
         self.reached(Stage::Governed);
         Ok(())
     }
@@ -155,9 +155,9 @@ impl World {
     async fn operate(&self) {
         for (pause, step) in &self.plan.steps {
             sleep(*pause).await;
-            let Ok(quorum) = retry(STEP_WITHIN, async || self.calls.whole_quorum().await).await else { continue };
+            let Ok(quorum) = retry(STEP_TIMEOUT, async || self.calls.healthy_quorum().await).await else { continue };
             self.ledger.note(format!("{step:?}"));
-            let (what, answer) = match *step {
+            let (what, result) = match *step {
                 Step::BackUp(cluster) => {
                     self.back_up(cluster);
                     continue;
@@ -177,15 +177,15 @@ impl World {
                     ("operator: leader removed", self.calls.remove(member).await)
                 }
                 Step::Toggle(member) => ("operator: member removed", self.calls.remove(member).await),
-                Step::Move(to, true) => ("operator: forced", self.calls.force(to).await),
-                Step::Move(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
+                Step::FailOver(to, true) => ("operator: forced", self.calls.force(to).await),
+                Step::FailOver(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
             };
-            self.ledger.count(if answer.is_ok() { what } else { "operator: refused" });
-            self.ledger.note(format!("{what}: {answer:?}"));
+            self.ledger.count(if result.is_ok() { what } else { "operator: refused" });
+            self.ledger.note(format!("{what}: {result:?}"));
         }
     }
 
-    async fn happen(&self, at: Duration, fault: Fault, time: Duration) {
+    async fn inject(&self, at: Duration, fault: Fault, time: Duration) {
         sleep(at).await;
         self.ledger.note(format!("{fault:?} for {time:?}"));
         let cut = |from, to| self.network.cut(Site::Host(from, 0), Site::Host(to, 0), time);
@@ -214,27 +214,27 @@ impl World {
 
     /// Checks that the quorum is healthy and can decide, the clusters agree with it, and the active one accepts a
     /// write.
-    async fn check_rest(&self) -> Answer {
-        self.calls.whole_quorum().await?;
+    async fn check_quiescent(&self) -> CallResult {
+        self.calls.healthy_quorum().await?;
         self.calls.set_policy(&self.plan, 2 * MINIMUM_STAY).await?;
-        let decisions = self.calls.whole_quorum().await?.decisions.unwrap_or_default();
+        let decisions = self.calls.healthy_quorum().await?.decisions.unwrap_or_default();
         let governed = decisions.namespaces.first().ok_or("the quorum has no namespace")?;
         let decided = (governed.holder.clone(), governed.failover_version);
         for (cluster, name) in NAMES.iter().enumerate().take(self.plan.clusters) {
-            let place = self.calls.place(cluster).await.map_err(|why| format!("{name}: {why}"))?;
-            if place != decided {
-                return Err(format!("{name} says {place:?}, and the quorum {decided:?}"));
+            let known = self.calls.active_cluster(cluster).await.map_err(|reason| format!("{name}: {reason}"))?;
+            if known != decided {
+                return Err(format!("{name} says {known:?}, and the quorum {decided:?}"));
             }
         }
         let active = NAMES.iter().position(|name| *name == decided.0).ok_or("an unknown cluster is active")?;
         if !self.writers.write(active, self.calls.0[active].clone()).await {
             return Err(format!("{} accepts no write", decided.0));
         }
-        for moved in decisions.journal.iter().filter(|deed| deed.kind() == Kind::Moved) {
+        for failover in decisions.journal.iter().filter(|entry| entry.kind() == Kind::Moved) {
             self.ledger.count("quorum: moved");
-            if moved.who != "the quorum" && !self.plan.has_moves() {
-                let text = format!("{} failed it over to {}: {}", moved.who, moved.to, moved.why);
-                self.ledger.broken("only the quorum and operators fail a namespace over", text);
+            if failover.who != "the quorum" && !self.plan.has_failovers() {
+                let text = format!("{} failed it over to {}: {}", failover.who, failover.to, failover.why);
+                self.ledger.report_violation("only the quorum and operators fail a namespace over", text);
             }
         }
         Ok(())
@@ -243,33 +243,37 @@ impl World {
 
 /// Every cluster's configuration names the others, so that one whose backup has no peers consults them.
 fn config(plan: &Plan, member: usize) -> Config {
-    let mut config =
-        configuration::of(NAMES[member], member, plan.shards, SocketAddr::from(([10, 0, member as u8, 1], 7233)));
+    let mut config = configuration::single_process(
+        NAMES[member],
+        member,
+        plan.shards,
+        SocketAddr::from(([10, 0, member as u8, 1], 7233)),
+    );
     let others = NAMES[..plan.clusters].iter().filter(|name| **name != NAMES[member]);
     config.cluster.peers = others.map(|name| ((*name).to_owned(), configuration::address(name))).collect();
     Config { redirection: Redirection::Noop, ..config }
 }
 
 /// Retries until the attempt succeeds or the time is up.
-async fn retry<T>(within: Duration, attempt: impl AsyncFn() -> Answer<T>) -> Answer<T> {
+async fn retry<T>(within: Duration, attempt: impl AsyncFn() -> CallResult<T>) -> CallResult<T> {
     let end = Instant::now() + within;
     loop {
         match attempt().await {
-            Err(_) if Instant::now() < end => sleep(RETRY).await,
-            answer => return answer,
+            Err(_) if Instant::now() < end => sleep(RETRY_INTERVAL).await,
+            result => return result,
         }
     }
 }
 
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const BETWEEN_WRITES: Range = Range::millis(50, 450);
 const MINIMUM_STAY: Duration = Duration::from_secs(10);
 
 /// Timeout for one step of the operator.
-const STEP_WITHIN: Duration = Duration::from_secs(30);
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The world must be quiescent within this time after the last fault.
-const REST_WITHIN: Duration = Duration::from_secs(120);
+const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {
@@ -283,7 +287,7 @@ mod tests {
         let world = World::new(1);
         world.machines.values().for_each(|(host, _)| host.start());
         world.prepare().await.expect("a quorum");
-        let (active, _) = world.calls.place(0).await.expect("a namespace");
+        let (active, _) = world.calls.active_cluster(0).await.expect("a namespace");
         let (from, to) = if active == NAMES[0] { (0, 1) } else { (1, 0) };
         world.network.cut(Site::Host(from, 0), Site::Host(to, 0), Duration::from_secs(60));
         let request = PlanFailoverRequest {

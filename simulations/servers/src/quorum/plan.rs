@@ -5,7 +5,7 @@ use std::time::Duration;
 use proto::meridian::quorum::v1::Durability;
 use simulations::random::{Random, Range};
 
-use crate::store::Weather;
+use crate::store::DiskProfile;
 
 /// The plan of a world. Members are numbered as in [`NAMES`].
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Plan {
     pub(super) shards: u32,
     /// The latency between members.
     pub(super) far: Range,
-    pub(super) weather: Weather,
+    pub(super) disk_profile: DiskProfile,
     /// When the first backup of each cluster is made.
     pub(super) backups: [Stage; CLUSTERS],
     /// The operator's steps in order, each after a pause.
@@ -57,7 +57,7 @@ pub(super) enum Step {
     /// Remove a member, which keeps running, or add it again.
     Toggle(usize),
     /// Fail over to a cluster, by force or gracefully.
-    Move(usize, bool),
+    FailOver(usize, bool),
 }
 
 /// An injected fault.
@@ -73,7 +73,7 @@ pub(super) enum Fault {
 }
 
 impl Plan {
-    pub(super) fn of(seed: u64) -> Self {
+    pub(super) fn from_seed(seed: u64) -> Self {
         let mut random = Random::of(seed, "plan of a quorum", 0);
         let choices: [&[usize]; 5] = [&[0, 1, 3], &[0, 1, 3], &[0, 1, 3, 4], &[0, 1, 2], &[0, 1, 2, 3]];
         let members = *random.pick(&choices);
@@ -90,11 +90,11 @@ impl Plan {
             durability: *random.pick(&[Durability::Unspecified, Durability::Unspecified, Durability::Remote]),
             shards: *random.pick(&[1, 1, 2]),
             far: *random.pick(&[Range::millis(1, 4), Range::millis(10, 30), Range::millis(40, 120)]),
-            weather: Weather {
+            disk_profile: DiskProfile {
                 write: Range::millis(1, 8),
                 refused: *random.pick(&[0, 0, 5_000]),
-                doubtful: *random.pick(&[0, 0, 5_000]),
-                ..Weather::CALM
+                unknown_outcome: *random.pick(&[0, 0, 5_000]),
+                ..DiskProfile::IDEAL
             },
             backups: [(); CLUSTERS].map(|()| *random.pick(&stages)),
             steps: (0..=random.below(3)).map(|_| step(&mut random, clusters, &members[ordered..])).collect(),
@@ -103,8 +103,8 @@ impl Plan {
     }
 
     /// Whether the operator fails the namespace over.
-    pub(super) fn has_moves(&self) -> bool {
-        self.steps.iter().any(|(_, step)| matches!(step, Step::Move(..)))
+    pub(super) fn has_failovers(&self) -> bool {
+        self.steps.iter().any(|(_, step)| matches!(step, Step::FailOver(..)))
     }
 }
 
@@ -117,7 +117,7 @@ fn step(random: &mut Random, clusters: usize, may_leave: &[usize]) -> (Duration,
         }
         5 => Step::BackUp(random.index(clusters)),
         6 | 7 if !may_leave.is_empty() => Step::Toggle(*random.pick(may_leave)),
-        _ => Step::Move(random.index(2), random.chance(500_000)),
+        _ => Step::FailOver(random.index(2), random.chance(500_000)),
     };
     (random.duration(Range::millis(0, 3_000)), step)
 }

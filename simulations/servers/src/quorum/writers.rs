@@ -65,20 +65,21 @@ impl Writers {
             request_id: id.clone(),
             ..Default::default()
         };
-        let Ok(Ok(_)) = timeout(PATIENCE, WorkflowServiceClient::new(channel).start_workflow_execution(request)).await
+        let Ok(Ok(_)) =
+            timeout(WRITE_TIMEOUT, WorkflowServiceClient::new(channel).start_workflow_execution(request)).await
         else {
             return false;
         };
         self.ledger.count("client: start acknowledged");
         let (name, mut state) = (NAMES[cluster], self.lock());
         let Some(version) = state.versions.get(&id).copied() else {
-            self.ledger.broken("what is acknowledged is durable", format!("{name} has not written {id}"));
+            self.ledger.report_violation("what is acknowledged is durable", format!("{name} has not written {id}"));
             return true;
         };
         if let Some((newest, other)) = before.filter(|(newest, _)| version < *newest) {
             let text =
                 format!("{name} acknowledges {id} under version {version}, after {} did under {newest}", NAMES[other]);
-            self.ledger.broken("two clusters never acknowledge writes at the same time", text);
+            self.ledger.report_violation("two clusters never acknowledge writes at the same time", text);
         }
         if state.newest.is_none_or(|(newest, _)| newest < version) {
             if state.newest.is_some_and(|(_, other)| other != cluster) {
@@ -95,4 +96,4 @@ impl Writers {
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);

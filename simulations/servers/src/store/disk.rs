@@ -12,58 +12,58 @@ use std::{
 use bytes::Bytes;
 use replicator::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use simulations::random::{Random, Range};
 use store::{
-    Answer, ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
+    ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
+    NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
-use super::{tables::Tables, trees::Room};
+use super::{tables::Tables, trees::PageBudget};
 
 /// The latencies and fault rates of a disk.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct DiskProfile {
     /// How long a write and its sync take.
     pub write: Range,
     /// How long a response takes after a write.
-    pub answer: Range,
+    pub response: Range,
     /// How long a read takes.
     pub read: Range,
     /// Reads and writes per million that are refused.
     pub refused: u32,
     /// Commits per million whose outcome is unknown.
-    pub doubtful: u32,
+    pub unknown_outcome: u32,
 }
 
-impl Weather {
+impl DiskProfile {
     /// Nothing takes time, and nothing fails.
-    pub const CALM: Self = Self {
+    pub const IDEAL: Self = Self {
         write: Range::millis(0, 0),
-        answer: Range::millis(0, 0),
+        response: Range::millis(0, 0),
         read: Range::millis(0, 0),
         refused: 0,
-        doubtful: 0,
+        unknown_outcome: 0,
     };
 }
 
 /// Called with every durable transaction, and the stored state after it.
-pub type Witness = Box<dyn FnMut(&Transaction, &Tables) + Send>;
+pub type CommitObserver = Box<dyn FnMut(&Transaction, &Tables) + Send>;
 
 /// The storage that outlives a process.
-pub struct Hardware {
+pub struct Storage {
     tables: Mutex<Tables>,
     state: Mutex<State>,
-    witness: Mutex<Witness>,
+    observer: Mutex<CommitObserver>,
 }
 
 struct State {
-    weather: Weather,
+    profile: DiskProfile,
     random: Random,
     /// The start and end of the sync that writes may still join.
     begins: Instant,
@@ -71,26 +71,26 @@ struct State {
 }
 
 /// The timing and faults of one operation.
-struct Fate {
+struct Operation {
     /// When it takes place.
     at: Instant,
     is_refused: bool,
-    is_doubtful: bool,
-    answer: Duration,
+    is_unknown: bool,
+    response: Duration,
 }
 
-impl Hardware {
+impl Storage {
     /// Empty storage.
     #[must_use]
-    pub fn new(random: Random, witness: Witness) -> Self {
+    pub fn new(random: Random, observer: CommitObserver) -> Self {
         let now = Instant::now();
-        let state = State { weather: Weather::CALM, random, begins: now, ends: now };
-        Self { tables: Mutex::default(), state: Mutex::new(state), witness: Mutex::new(witness) }
+        let state = State { profile: DiskProfile::IDEAL, random, begins: now, ends: now };
+        Self { tables: Mutex::default(), state: Mutex::new(state), observer: Mutex::new(observer) }
     }
 
     /// Sets the latencies and fault rates.
-    pub fn set_weather(&self, weather: Weather) {
-        lock(&self.state).weather = weather;
+    pub fn set_profile(&self, profile: DiskProfile) {
+        lock(&self.state).profile = profile;
     }
 
     /// Stalls writes for this time.
@@ -116,98 +116,98 @@ impl Hardware {
 
 impl State {
     /// Writes that arrive while the disk is busy share its next sync.
-    fn write(&mut self) -> Fate {
+    fn write(&mut self) -> Operation {
         let now = Instant::now();
         if now >= self.begins {
             self.begins = now.max(self.ends);
-            self.ends = self.begins + self.random.duration(self.weather.write);
+            self.ends = self.begins + self.random.duration(self.profile.write);
         }
-        Fate { at: self.ends, is_doubtful: self.random.chance(self.weather.doubtful), ..self.any() }
+        Operation { at: self.ends, is_unknown: self.random.chance(self.profile.unknown_outcome), ..self.any() }
     }
 
-    fn read(&mut self) -> Fate {
-        Fate { at: Instant::now() + self.random.duration(self.weather.read), ..self.any() }
+    fn read(&mut self) -> Operation {
+        Operation { at: Instant::now() + self.random.duration(self.profile.read), ..self.any() }
     }
 
-    fn any(&mut self) -> Fate {
-        Fate {
+    fn any(&mut self) -> Operation {
+        Operation {
             at: Instant::now(),
-            is_refused: self.random.chance(self.weather.refused),
-            is_doubtful: false,
-            answer: self.random.duration(self.weather.answer),
+            is_refused: self.random.chance(self.profile.refused),
+            is_unknown: false,
+            response: self.random.duration(self.profile.response),
         }
     }
 }
 
 /// The store as one process has it open.
 pub struct Disk {
-    hardware: Arc<Hardware>,
+    storage: Arc<Storage>,
     is_closed: AtomicBool,
 }
 
 impl Disk {
     /// Opens the storage that an earlier process left.
     #[must_use]
-    pub fn open(hardware: Arc<Hardware>) -> Self {
-        Self { hardware, is_closed: AtomicBool::new(false) }
+    pub fn open(storage: Arc<Storage>) -> Self {
+        Self { storage, is_closed: AtomicBool::new(false) }
     }
 
     /// Generates the timing and faults of an operation, unless the store is closed.
-    fn fate(&self, of: fn(&mut State) -> Fate) -> Result<Fate, Unavailable> {
+    fn operation(&self, of: fn(&mut State) -> Operation) -> Result<Operation, Unavailable> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(Unavailable("the store is closed".into()));
         }
-        Ok(of(&mut lock(&self.hardware.state)))
+        Ok(of(&mut lock(&self.storage.state)))
     }
 
     async fn read<T>(&self, work: impl FnOnce(&mut Tables) -> T) -> Result<T, Unavailable> {
-        let fate = self.fate(State::read)?;
-        until(fate.at).await;
-        if fate.is_refused {
+        let operation = self.operation(State::read)?;
+        until(operation.at).await;
+        if operation.is_refused {
             return Err(refused());
         }
-        Ok(work(&mut self.hardware.tables()))
+        Ok(work(&mut self.storage.tables()))
     }
 
     /// A caller that dies before the sync has not written; one that dies after it has written, but gets no response.
     async fn write<T>(&self, work: impl FnOnce(&mut Tables) -> T) -> Result<T, Unavailable> {
-        let fate = self.fate(State::write)?;
-        until(fate.at).await;
-        if fate.is_refused {
+        let operation = self.operation(State::write)?;
+        until(operation.at).await;
+        if operation.is_refused {
             return Err(refused());
         }
-        let written = work(&mut self.hardware.tables());
-        pass(fate.answer).await;
+        let written = work(&mut self.storage.tables());
+        pass(operation.response).await;
         Ok(written)
     }
 }
 
 impl Store for Disk {
-    fn commit(&self, transaction: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         Box::pin(async move {
-            let fate = self.fate(State::write)?;
-            until(fate.at).await;
-            if fate.is_refused {
+            let operation = self.operation(State::write)?;
+            until(operation.at).await;
+            if operation.is_refused {
                 return Err(refused());
             }
             // Half of the commits with an unknown outcome are written.
-            if fate.is_doubtful && lock(&self.hardware.state).random.chance(500_000) {
+            if operation.is_unknown && lock(&self.storage.state).random.chance(500_000) {
                 return Ok(CommitOutcome::Unknown);
             }
             let outcome = {
-                let mut tables = self.hardware.tables();
+                let mut tables = self.storage.tables();
                 let outcome = tables.commit(&transaction);
                 if outcome == CommitOutcome::Committed {
-                    lock(&self.hardware.witness)(&transaction, &tables);
+                    lock(&self.storage.observer)(&transaction, &tables);
                 }
                 outcome
             };
-            pass(fate.answer).await;
-            Ok(if fate.is_doubtful { CommitOutcome::Unknown } else { outcome })
+            pass(operation.response).await;
+            Ok(if operation.is_unknown { CommitOutcome::Unknown } else { outcome })
         })
     }
 
-    fn load(&self, shard: ShardId, load: Load) -> Answer<'_, Loaded> {
+    fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
         Box::pin(async move {
             let loaded = match &load {
                 Load::AcquireShard { .. } => self.write(|tables| tables.load(shard, &load)).await,
@@ -225,9 +225,9 @@ impl Store for Disk {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let room = Room::of(max_events);
-        let read = self.read(move |tables| tables.trees.read(workflow, branch, first, end, room));
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        let budget = PageBudget::new(max_events);
+        let read = self.read(move |tables| tables.trees.read(workflow, branch, first, end, budget));
         Box::pin(async { read.await.map_err(HistoryError::Unavailable)? })
     }
 
@@ -239,9 +239,9 @@ impl Store for Disk {
         first: EventId,
         end: EventId,
         max_events: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
-        let room = Room::of(max_events);
-        let read = self.read(move |tables| tables.trees.read_reverse(workflow, branch, first, end, room));
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
+        let budget = PageBudget::new(max_events);
+        let read = self.read(move |tables| tables.trees.read_reverse(workflow, branch, first, end, budget));
         Box::pin(async { read.await.map_err(HistoryError::Unavailable)? })
     }
 
@@ -251,13 +251,17 @@ impl Store for Disk {
         query: &'a Query,
         page_size: usize,
         token: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
-        let read = self.read(move |tables| tables.lists.list(namespace, query, page_size, token));
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
+        let read = self.read(move |tables| tables.visibility.list(namespace, query, page_size, token));
         Box::pin(async { read.await.map_err(VisibilityError::Unavailable)? })
     }
 
-    fn count<'a>(&'a self, namespace: NamespaceId, query: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
-        let read = self.read(move |tables| tables.lists.count(namespace, query));
+    fn count<'a>(
+        &'a self,
+        namespace: NamespaceId,
+        query: &'a Query,
+    ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
+        let read = self.read(move |tables| tables.visibility.count(namespace, query));
         Box::pin(async { read.await.map_err(VisibilityError::Unavailable)? })
     }
 
@@ -266,15 +270,15 @@ impl Store for Disk {
         namespace: NamespaceId,
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         Box::pin(self.read(move |tables| tables.scan(namespace, after, limit)))
     }
 
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(self.read(|tables| tables.shared.namespaces()))
     }
 
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>> {
         Box::pin(self.read(move |tables| tables.shared.namespace(id)))
     }
 
@@ -283,35 +287,35 @@ impl Store for Disk {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.write_namespaces(expected, writes, publish)))
     }
 
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.publish(messages)))
     }
 
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
         Box::pin(self.read(move |tables| tables.shared.published(after, limit)))
     }
 
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>> {
         Box::pin(self.read(|tables| tables.shared.last_published()))
     }
 
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>> {
         Box::pin(self.read(|tables| tables.shared.published_acks()))
     }
 
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.ack_published(cluster, id)))
     }
 
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.forget_published(id)))
     }
 
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>> {
         Box::pin(self.read(|tables| tables.shared.clusters()))
     }
 
@@ -320,11 +324,11 @@ impl Store for Disk {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.put_cluster(name, expected, record)))
     }
 
-    fn document<'a>(&'a self, name: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         Box::pin(self.read(move |tables| tables.shared.document(name)))
     }
 
@@ -333,36 +337,36 @@ impl Store for Disk {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         let name = name.to_owned();
         Box::pin(self.write(move |tables| tables.shared.put_document(&name, expected, record.clone())))
     }
 
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.delete_cluster(name)))
     }
 
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         Box::pin(self.read(|tables| tables.shared.members()))
     }
 
-    fn put_member(&self, member: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+    fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.put_member(member.clone())))
     }
 
-    fn remove_members(&self, ids: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+    fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.remove_members(&ids)))
     }
 
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        Box::pin(std::future::ready(Ok(self.hardware.tables().rows.life())))
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
+        Box::pin(std::future::ready(Ok(self.storage.tables().rows.store_incarnation())))
     }
 
-    fn begin_incarnation(&self, fresh: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
+    fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.begin_incarnation(fresh)))
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(async {
             self.is_closed.store(true, Ordering::Relaxed);
         })

@@ -1,10 +1,10 @@
 //! A cluster's store: the store contract, implemented on in-memory tables that survive its crashes.
 
 mod disk;
-mod lists;
 mod shared;
 mod tables;
 mod trees;
+mod visibility;
 
-pub use disk::{Disk, Hardware, Weather, Witness};
+pub use disk::{CommitObserver, Disk, DiskProfile, Storage};
 pub use tables::Tables;

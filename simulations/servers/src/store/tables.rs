@@ -8,9 +8,9 @@ use simulations::store::Store as Rows;
 use store::{HistoryError, ScannedRun};
 
 use super::{
-    lists::Lists,
     shared::Shared,
-    trees::{Room, Trees},
+    trees::{PageBudget, Trees},
+    visibility::Visibility,
 };
 
 /// The durable state of a cluster.
@@ -19,7 +19,7 @@ pub struct Tables {
     /// Shards, current-run pointers, runs and queues, and the part of the histories that checkers read.
     pub rows: Rows,
     pub(super) trees: Trees,
-    pub(super) lists: Lists,
+    pub(super) visibility: Visibility,
     pub(super) shared: Shared,
 }
 
@@ -30,11 +30,11 @@ impl Tables {
         if outcome != CommitOutcome::Committed {
             return outcome;
         }
-        let listed = transaction.visibility.iter().map(|VisibilityWrite::Put(record)| record);
-        if listed.clone().any(|record| !self.remains(transaction, &record.run)) {
+        let records = transaction.visibility.iter().map(|VisibilityWrite::Put(record)| record);
+        if records.clone().any(|record| !self.remains(transaction, &record.run)) {
             return CommitOutcome::ConditionFailed;
         }
-        listed.for_each(|record| self.lists.put(record));
+        records.for_each(|record| self.visibility.put(record));
         for write in &transaction.runs {
             if matches!(write.change, RunChange::Put { .. }) && write.expected.is_none() {
                 self.trees.adopt(&write.run.workflow, write.run.run);
@@ -46,7 +46,7 @@ impl Tables {
         for write in &transaction.runs {
             if let RunChange::Delete { branches } = &write.change {
                 let RunKey { workflow, run } = &write.run;
-                self.lists.remove(workflow.namespace, *run);
+                self.visibility.remove(workflow.namespace, *run);
                 self.trees.delete(workflow, *run, branches);
             }
         }
@@ -65,7 +65,7 @@ impl Tables {
     pub(super) fn load(&mut self, shard: ShardId, load: &Load) -> Loaded {
         match load {
             Load::Branch { workflow, branch, first, end } => {
-                match self.trees.read(workflow, branch, *first, *end, Room::of(usize::MAX)) {
+                match self.trees.read(workflow, branch, *first, *end, PageBudget::new(usize::MAX)) {
                     Ok(page) => Loaded::Branch {
                         batches: page.batches.into_iter().map(|batch| batch.events).collect(),
                         next: page.next,
@@ -106,6 +106,6 @@ impl Tables {
 fn workflow(transaction: &Transaction) -> Option<&WorkflowKey> {
     let current = transaction.current.as_ref().map(|current| &current.workflow);
     let runs = transaction.runs.iter().map(|write| &write.run.workflow);
-    let listed = transaction.visibility.iter().map(|VisibilityWrite::Put(record)| &record.run.workflow);
-    current.into_iter().chain(runs).chain(listed).next()
+    let records = transaction.visibility.iter().map(|VisibilityWrite::Put(record)| &record.run.workflow);
+    current.into_iter().chain(runs).chain(records).next()
 }

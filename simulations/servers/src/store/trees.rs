@@ -32,14 +32,14 @@ struct Batch {
 
 /// The remaining capacity of a page.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Room {
+pub(super) struct PageBudget {
     pub(super) events: usize,
     pub(super) bytes: usize,
 }
 
-impl Room {
+impl PageBudget {
     /// A budget of `events` events, and of no more bytes than fit in a message.
-    pub(super) fn of(events: usize) -> Self {
+    pub(super) fn new(events: usize) -> Self {
         Self { events, bytes: PAGE_BYTES }
     }
 }
@@ -84,10 +84,10 @@ impl Trees {
         branch: &Branch,
         first: EventId,
         end: EventId,
-        room: Room,
+        budget: PageBudget,
     ) -> Result<HistoryPage, HistoryError> {
         let tree = self.0.get(&(workflow.clone(), branch.tree)).ok_or(HistoryError::NotFound)?;
-        let mut page = Page::new(room);
+        let mut page = Page::new(budget);
         let (mut expected, mut last) = (first, None);
         for range in branch.ranges(first, end) {
             let Some(batches) = tree.branches.get(&range.branch) else { continue };
@@ -119,10 +119,10 @@ impl Trees {
         branch: &Branch,
         first: EventId,
         end: EventId,
-        room: Room,
+        budget: PageBudget,
     ) -> Result<HistoryPage, HistoryError> {
         let tree = self.0.get(&(workflow.clone(), branch.tree)).ok_or(HistoryError::NotFound)?;
-        let mut page = Page::new(room);
+        let mut page = Page::new(budget);
         // The batch that was taken last: its first event, its transaction, and the previous transaction.
         let mut after: Option<(EventId, TaskId, TaskId)> = None;
         let ranges: Vec<_> = branch.ranges(first, end).collect();
@@ -133,8 +133,8 @@ impl Trees {
                     None if end != EventId(i64::MAX) && batch.next != end => continue,
                     None => {}
                     Some((begin, transaction, previous)) => {
-                        let is_told = if previous == TaskId(0) { batch.next == begin } else { *id == previous };
-                        if *node == begin || *id >= transaction || !is_told {
+                        let is_predecessor = if previous == TaskId(0) { batch.next == begin } else { *id == previous };
+                        if *node == begin || *id >= transaction || !is_predecessor {
                             continue;
                         }
                         if batch.next != begin {
@@ -193,23 +193,23 @@ impl Tree {
 /// A page being built.
 struct Page {
     batches: Vec<StoredBatch>,
-    room: Room,
+    budget: PageBudget,
 }
 
 impl Page {
-    fn new(room: Room) -> Self {
-        Self { batches: Vec::new(), room }
+    fn new(budget: PageBudget) -> Self {
+        Self { batches: Vec::new(), budget }
     }
 
     /// Adds a batch if it fits, and returns whether it did. The first batch always fits.
     fn add(&mut self, first: EventId, batch: &Batch) -> bool {
         let events = usize::try_from(batch.next.0 - first.0).unwrap_or(usize::MAX);
-        let fits = events <= self.room.events && batch.events.len() <= self.room.bytes;
+        let fits = events <= self.budget.events && batch.events.len() <= self.budget.bytes;
         if !fits && !self.batches.is_empty() {
             return false;
         }
-        self.room.events = self.room.events.saturating_sub(events);
-        self.room.bytes = self.room.bytes.saturating_sub(batch.events.len());
+        self.budget.events = self.budget.events.saturating_sub(events);
+        self.budget.bytes = self.budget.bytes.saturating_sub(batch.events.len());
         self.batches.push(StoredBatch {
             node: Node { first, next: batch.next },
             transaction: batch.transaction,

@@ -38,12 +38,12 @@ pub(super) fn write(to: &mut String, clusters: usize, rows: &Rows<'_>, begin: Ti
         }
     }
     for (number, row) in rows.rows.iter().enumerate() {
-        happening(to, number, row, width, begin)?;
+        write_row(to, number, row, width, begin)?;
     }
     writeln!(to, "</svg></div>")
 }
 
-fn happening(to: &mut String, number: usize, row: &Row<'_>, width: usize, begin: Timestamp) -> fmt::Result {
+fn write_row(to: &mut String, number: usize, row: &Row<'_>, width: usize, begin: Timestamp) -> fmt::Result {
     let Row { line, omitted } = row;
     let (top, seconds) = (y(number), line.at.since(begin).as_secs_f64());
     let base = top + 15;
@@ -52,38 +52,38 @@ fn happening(to: &mut String, number: usize, row: &Row<'_>, width: usize, begin:
         writeln!(to, "<text class=\"omitted\" x=\"{}\" y=\"{}\">{omitted} more</text>", TIME - 12, top + 1)?;
     }
     let full = line.print(begin);
-    let shown = shown(line);
+    let label = label_of(line);
     if is_banner(line) {
         let class = if line.kind == "VIOLATION" { "violation" } else { class(line) };
-        let most = (width - TIME) / LETTER - 4;
+        let max_chars = (width - TIME) / LETTER - 4;
         writeln!(
             to,
             "<rect class=\"banner {class}\" x=\"{TIME}\" y=\"{top}\" width=\"{}\" height=\"20\"/>",
             width - TIME - GAP
         )?;
-        let (x, text) = (TIME + 10, cut(&shown, most));
+        let (x, text) = (TIME + 10, truncate(&label, max_chars));
         writeln!(to, "<text class=\"banner {class}\" x=\"{x}\" y=\"{base}\">{}</text>", Escaped(&text))?;
     } else {
         let lane = lane(line.place);
-        let (left, class, most) = (x(lane), class(line), (LANE - GAP) / LETTER - 2);
+        let (left, class, max_chars) = (x(lane), class(line), (LANE - GAP) / LETTER - 2);
         writeln!(
             to,
             "<rect class=\"card {class}\" x=\"{left}\" y=\"{top}\" width=\"{}\" height=\"20\" rx=\"4\"/>",
             LANE - GAP
         )?;
-        writeln!(to, "<text x=\"{}\" y=\"{base}\">{}</text>", left + 8, Escaped(&cut(&shown, most)))?;
+        writeln!(to, "<text x=\"{}\" y=\"{base}\">{}</text>", left + 8, Escaped(&truncate(&label, max_chars)))?;
     }
     writeln!(to, "<title>{}</title></g>", Escaped(&full))
 }
 
 fn arrow(to: &mut String, message: &Message) -> fmt::Result {
-    let Message { from, to: target, sent, heard } = *message;
+    let Message { from, to: target, sent, received } = *message;
     let is_right = target > from;
     let edge = |cluster: usize, right: bool| x(cluster + 1) + if right { LANE - GAP } else { 0 };
     let (x1, y1) = (edge(from, is_right), y(sent) + 10);
-    match heard {
-        Some(heard) => {
-            let (x2, y2) = (edge(target, !is_right), y(heard) + 10);
+    match received {
+        Some(received) => {
+            let (x2, y2) = (edge(target, !is_right), y(received) + 10);
             let (tip, back) = if is_right { (x2, x2.saturating_sub(7)) } else { (x2, x2 + 7) };
             writeln!(to, "<line class=\"message c{from}\" x1=\"{x1}\" y1=\"{y1}\" x2=\"{tip}\" y2=\"{y2}\"/>")?;
             writeln!(to, "<path class=\"tip c{from}\" d=\"M{tip} {y2} L{back} {} L{back} {} Z\"/>", y2 - 4, y2 + 4)
@@ -119,13 +119,13 @@ fn class(line: &Line) -> &'static str {
 }
 
 /// A short label for a line.
-fn shown(line: &Line) -> String {
+fn label_of(line: &Line) -> String {
     let text = &line.text;
     match line.kind {
         "writes" => {
-            let told = text.split_once(", tells ").map_or(text.as_str(), |(told, _)| told);
-            let told = told.split_once(", ").map_or(told, |(_, told)| told);
-            let mut short = told.replace("workflow_execution_", "").replace("workflow_task_", "task ");
+            let written = text.split_once(", tells ").map_or(text.as_str(), |(written, _)| written);
+            let written = written.split_once(", ").map_or(written, |(_, written)| written);
+            let mut short = written.replace("workflow_execution_", "").replace("workflow_task_", "task ");
             for (long, brief) in [("activity_task_", "activity "), ("_", " ")] {
                 short = short.replace(long, brief);
             }
@@ -160,9 +160,9 @@ fn without_fields(text: &str) -> &str {
 
 /// `4..6@2 signaled` as `4–6@2 signaled`, and `4..4@2` as `4@2`.
 fn events(part: &str) -> String {
-    let Some((first, rest)) = part.split_once("..") else { return part.into() };
-    let last = rest.split('@').next().unwrap_or_default();
-    if first == last { rest.into() } else { format!("{first}–{rest}") }
+    let Some((first, tail)) = part.split_once("..") else { return part.into() };
+    let last = tail.split('@').next().unwrap_or_default();
+    if first == last { tail.into() } else { format!("{first}–{tail}") }
 }
 
 fn lane(place: Place) -> usize {
@@ -172,11 +172,11 @@ fn lane(place: Place) -> usize {
     }
 }
 
-fn cut(text: &str, most: usize) -> String {
-    if text.chars().count() <= most {
+fn truncate(text: &str, max_chars: usize) -> String {
+    if text.chars().count() <= max_chars {
         return text.into();
     }
-    text.chars().take(most.saturating_sub(1)).chain(['…']).collect()
+    text.chars().take(max_chars.saturating_sub(1)).chain(['…']).collect()
 }
 
 fn x(lane: usize) -> usize {

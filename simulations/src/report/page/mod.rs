@@ -53,7 +53,7 @@ fn head(
     let class = if outcome.violation.is_some() { "broken" } else { "kept" };
     writeln!(to, "<header class=\"{class}\"><h1>{} {verdict}</h1>", Escaped(title))?;
     if let Some(violation) = &outcome.violation {
-        writeln!(to, "<div id=\"violation\"><p class=\"promise\">{}</p>", Escaped(violation.promise))?;
+        writeln!(to, "<div id=\"violation\"><p class=\"promise\">{}</p>", Escaped(violation.invariant))?;
         let at = violation.at.as_secs_f64();
         writeln!(to, "<p class=\"found\">{} <span>after {at:.6} s</span></p></div>", Escaped(&violation.finding.text))?;
     }
@@ -63,7 +63,7 @@ fn head(
     writeln!(to, "<dl><div><dt>shown here</dt><dd>what happened to <b>{}</b></dd></div>", Escaped(&about))?;
     writeln!(to, "<div><dt>clusters and their shards</dt><dd>{}</dd></div>", shards.join(", "))?;
     writeln!(to, "<div><dt>simulated</dt><dd>{:.1} s</dd></div>", outcome.elapsed.as_secs_f64())?;
-    writeln!(to, "<div><dt>happenings</dt><dd>{}</dd></div>", outcome.happenings)?;
+    writeln!(to, "<div><dt>happenings</dt><dd>{}</dd></div>", outcome.event_count)?;
     writeln!(to, "<div><dt>trace</dt><dd><code>{:016x}</code></dd></div></dl>", outcome.hash)?;
     writeln!(
         to,
@@ -81,7 +81,7 @@ fn subject(outcome: &Outcome) -> Option<WorkflowId> {
     {
         return violation.finding.subject.clone();
     }
-    let branched = outcome.endings.iter().find(|ending| ending.branches.len() > 1);
+    let branched = outcome.final_runs.iter().find(|ending| ending.branches.len() > 1);
     branched.map(|ending| ending.run.workflow.workflow.clone()).or_else(|| {
         let mut counts = std::collections::BTreeMap::new();
         for subject in outcome.lines.iter().filter_map(|line| line.subject.as_ref()) {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_was_said_becomes_a_tag() {
+    fn text_is_escaped() {
         assert_eq!(Escaped("a <b> & \"c\"").to_string(), "a &lt;b&gt; &amp; &quot;c&quot;");
     }
 }

@@ -27,31 +27,31 @@ pub(super) struct Message {
     pub(super) from: usize,
     pub(super) to: usize,
     pub(super) sent: usize,
-    pub(super) heard: Option<usize>,
+    pub(super) received: Option<usize>,
 }
 
 /// Selects the lines that concern a workflow, and the global events in between.
 pub(super) fn select<'a>(outcome: &'a Outcome, subject: Option<&WorkflowId>) -> Rows<'a> {
-    let mut told = Told::default();
+    let mut tasks = ReplicationTasks::default();
     let mut chosen: Vec<&Line> = Vec::new();
     let mut messages = Vec::new();
-    let mut under_way: BTreeMap<(Place, Place, &str), VecDeque<usize>> = BTreeMap::new();
+    let mut in_flight: BTreeMap<(Place, Place, &str), VecDeque<usize>> = BTreeMap::new();
     for line in &outcome.lines {
         let concerns = subject.is_some() && line.subject.as_ref() == subject;
         if concerns && line.kind == "writes" {
-            told.note(line.place, &line.text);
+            tasks.note(line.place, &line.text);
         }
         match (line.kind, frame(line)) {
-            ("sends", Some((to, said))) if told.is_about(line.place, said) => {
-                under_way.entry((line.place, to, said)).or_default().push_back(messages.len());
+            ("sends", Some((to, contents))) if tasks.is_about(line.place, contents) => {
+                in_flight.entry((line.place, to, contents)).or_default().push_back(messages.len());
                 let (from, to) = (cluster(line.place), cluster(to));
-                messages.push(Message { from, to, sent: chosen.len(), heard: None });
+                messages.push(Message { from, to, sent: chosen.len(), received: None });
                 chosen.push(line);
             }
-            ("hears", Some((from, said))) => {
-                let sent = under_way.get_mut(&(from, line.place, said)).and_then(VecDeque::pop_front);
+            ("hears", Some((from, contents))) => {
+                let sent = in_flight.get_mut(&(from, line.place, contents)).and_then(VecDeque::pop_front);
                 if let Some(message) = sent {
-                    messages[message].heard = Some(chosen.len());
+                    messages[message].received = Some(chosen.len());
                     chosen.push(line);
                 }
             }
@@ -73,46 +73,46 @@ pub(super) fn select<'a>(outcome: &'a Outcome, subject: Option<&WorkflowId>) -> 
 
 /// If there are too many rows, keeps the first and the last ones.
 fn trim(chosen: Vec<&Line>, messages: Vec<Message>) -> Rows<'_> {
-    let gone = chosen.len().saturating_sub(FIRST + LAST);
+    let gone = chosen.len().saturating_sub(HEAD_ROWS + TAIL_ROWS);
     let place = |row: usize| match row {
-        row if row < FIRST || gone == 0 => Some(row),
-        row => row.checked_sub(gone).filter(|row| *row >= FIRST),
+        row if row < HEAD_ROWS || gone == 0 => Some(row),
+        row => row.checked_sub(gone).filter(|row| *row >= HEAD_ROWS),
     };
     let kept = |message: Message| {
-        let heard = match message.heard {
-            Some(heard) => Some(place(heard)?),
+        let received = match message.received {
+            Some(received) => Some(place(received)?),
             None => None,
         };
-        Some(Message { sent: place(message.sent)?, heard, ..message })
+        Some(Message { sent: place(message.sent)?, received, ..message })
     };
     let rows = chosen.iter().enumerate().filter(|(row, _)| place(*row).is_some());
-    let rows = rows.map(|(row, line)| Row { line, omitted: if row == FIRST + gone { gone } else { 0 } });
+    let rows = rows.map(|(row, line)| Row { line, omitted: if row == HEAD_ROWS + gone { gone } else { 0 } });
     Rows { rows: rows.collect(), messages: messages.into_iter().filter_map(kept).collect() }
 }
 
 /// The ids of each shard's replication tasks for the workflow.
 #[derive(Default)]
-struct Told(BTreeSet<(Place, String)>);
+struct ReplicationTasks(BTreeSet<(Place, String)>);
 
-impl Told {
+impl ReplicationTasks {
     /// The line of a write ends with the ids of its replication tasks.
     fn note(&mut self, place: Place, text: &str) {
         let ids = text.split_once(", tells ").map_or("", |(_, ids)| ids);
         self.0.extend(ids.split(' ').filter(|id| !id.is_empty()).map(|id| (place, id.to_owned())));
     }
 
-    fn is_about(&self, place: Place, said: &str) -> bool {
-        said.split(' ').take_while(|word| *word != "below").any(|id| self.0.contains(&(place, id.to_owned())))
+    fn is_about(&self, place: Place, contents: &str) -> bool {
+        contents.split(' ').take_while(|word| *word != "below").any(|id| self.0.contains(&(place, id.to_owned())))
     }
 }
 
 /// The peer and the contents of a task frame.
 fn frame(line: &Line) -> Option<(Place, &str)> {
     let direction = if line.kind == "sends" { "to " } else { "from " };
-    let (peer, said) = line.text.strip_prefix(direction)?.split_once(' ')?;
+    let (peer, contents) = line.text.strip_prefix(direction)?.split_once(' ')?;
     let (cluster, shard) = peer.split_once('/')?;
     let cluster = crate::trace::number(cluster)?;
-    Some((Place::Shard(cluster, shard.parse().ok()?), said))
+    Some((Place::Shard(cluster, shard.parse().ok()?), contents))
 }
 
 fn cluster(place: Place) -> usize {
@@ -123,5 +123,5 @@ fn cluster(place: Place) -> usize {
 }
 
 /// The number of rows shown from the beginning and from the end.
-const FIRST: usize = 60;
-const LAST: usize = 240;
+const HEAD_ROWS: usize = 60;
+const TAIL_ROWS: usize = 240;

@@ -7,7 +7,7 @@ use replicator::ids::WorkflowId;
 use super::Escaped;
 use crate::{
     trace::name,
-    world::{Ending, Outcome},
+    world::{FinalRun, Outcome},
 };
 
 /// Writes the branches.
@@ -19,8 +19,8 @@ pub(super) fn write(to: &mut String, clusters: usize, outcome: &Outcome, subject
     )?;
     for cluster in 0..clusters {
         writeln!(to, "<div class=\"cluster c{cluster}\"><h3>{}</h3>", name(cluster))?;
-        let held = |ending: &&Ending| ending.cluster == cluster && ending.run.workflow.workflow == *subject;
-        let mut runs = outcome.endings.iter().filter(held).peekable();
+        let held = |ending: &&FinalRun| ending.cluster == cluster && ending.run.workflow.workflow == *subject;
+        let mut runs = outcome.final_runs.iter().filter(held).peekable();
         if runs.peek().is_none() {
             writeln!(to, "<p>nothing</p>")?;
         }

@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 use super::pollers;
 use crate::{
     load::{input_of, result, start},
-    worker::{Client, Place, queue_named, result_for, workflow_poll},
+    worker::{Client, Target, queue_named, result_for, workflow_poll},
 };
 
 /// Run `parents` parent workflows, ten at a time.
 pub(super) async fn run(client: &Client, queue: &str, parents: usize) -> anyhow::Result<()> {
-    let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
+    let place = Target { namespace: "default".to_owned(), queue: queue.to_owned() };
     let mut workers = JoinSet::new();
     pollers(client).for_each(|client| drop(workers.spawn(work(client, place.clone()))));
     let mut drivers = JoinSet::new();
@@ -35,7 +35,7 @@ pub(super) async fn run(client: &Client, queue: &str, parents: usize) -> anyhow:
     Ok(())
 }
 
-async fn drive(mut client: Client, place: Place, numbers: Vec<usize>) -> anyhow::Result<()> {
+async fn drive(mut client: Client, place: Target, numbers: Vec<usize>) -> anyhow::Result<()> {
     for number in numbers {
         let id = format!("{}-parent-{number}", place.queue);
         let run = start(&mut client, &place, &id, input_of(&id)).await?;
@@ -46,7 +46,7 @@ async fn drive(mut client: Client, place: Place, numbers: Vec<usize>) -> anyhow:
 }
 
 /// Process the workflow tasks of both parents and children, until the future is dropped.
-async fn work(mut client: Client, place: Place) -> anyhow::Result<()> {
+async fn work(mut client: Client, place: Target) -> anyhow::Result<()> {
     loop {
         let task = client.poll_workflow_task_queue(workflow_poll(&place)).await?.into_inner();
         if !task.task_token.is_empty() {
@@ -55,7 +55,7 @@ async fn work(mut client: Client, place: Place) -> anyhow::Result<()> {
     }
 }
 
-fn decide(task: PollWorkflowTaskQueueResponse, place: &Place) -> RespondWorkflowTaskCompletedRequest {
+fn decide(task: PollWorkflowTaskQueueResponse, place: &Target) -> RespondWorkflowTaskCompletedRequest {
     let id = task.workflow_execution.map(|execution| execution.workflow_id).unwrap_or_default();
     let events = task.history.unwrap_or_default().events;
     let has_begun = events.iter().any(begins_child);
@@ -97,7 +97,7 @@ fn complete(id: &str) -> Command {
     }
 }
 
-fn child(id: &str, place: &Place) -> Command {
+fn child(id: &str, place: &Target) -> Command {
     let attributes = StartChildWorkflowExecutionCommandAttributes {
         workflow_id: id.to_owned(),
         workflow_type: Some(WorkflowType { name: "bench".to_owned() }),

@@ -19,15 +19,15 @@ use tokio::task::JoinSet;
 use super::pollers;
 use crate::{
     load::{input_of, start},
-    worker::{Client, Place, queue_named, result_for, with_deadline, workflow_poll},
+    worker::{Client, Target, queue_named, result_for, with_deadline, workflow_poll},
 };
 
 /// Updates per run.
-pub(super) const EACH: usize = 100;
+pub(super) const UPDATES_PER_RUN: usize = 100;
 
 /// Update `runs` runs concurrently.
 pub(super) async fn run(client: &Client, queue: &str, runs: usize) -> anyhow::Result<()> {
-    let place = Place { namespace: "default".to_owned(), queue: queue.to_owned() };
+    let place = Target { namespace: "default".to_owned(), queue: queue.to_owned() };
     let mut workers = JoinSet::new();
     for client in pollers(client) {
         workers.spawn(work(client.clone(), queue_named(queue), place.clone()));
@@ -49,10 +49,10 @@ fn sticky(normal: &str) -> TaskQueue {
     TaskQueue { name: format!("{normal}-sticky"), kind: TaskQueueKind::Sticky.into(), normal_name: normal.into() }
 }
 
-async fn drive(mut client: Client, place: Place, id: String) -> anyhow::Result<()> {
+async fn drive(mut client: Client, place: Target, id: String) -> anyhow::Result<()> {
     start(&mut client, &place, &id, input_of(&id)).await?;
     let execution = Some(WorkflowExecution { workflow_id: id.clone(), run_id: String::new() });
-    for number in 0..EACH {
+    for number in 0..UPDATES_PER_RUN {
         let meta = Meta { update_id: format!("{id}-{number}"), identity: "bench".to_owned() };
         let input = Input { name: "add".to_owned(), args: Some(input_of(&meta.update_id)), ..Default::default() };
         let stage = UpdateWorkflowExecutionLifecycleStage::Completed.into();
@@ -64,8 +64,8 @@ async fn drive(mut client: Client, place: Place, id: String) -> anyhow::Result<(
             request: Some(Request { meta: Some(meta), input: Some(input), ..Default::default() }),
             ..Default::default()
         };
-        let answer = client.update_workflow_execution(with_deadline(request)).await?.into_inner();
-        let value = answer.outcome.and_then(|outcome| outcome.value);
+        let response = client.update_workflow_execution(with_deadline(request)).await?.into_inner();
+        let value = response.outcome.and_then(|outcome| outcome.value);
         ensure!(value.as_ref() == Some(&expected), "wrong outcome of update {number} of {id}: {value:?}");
     }
     let end = TerminateWorkflowExecutionRequest {
@@ -78,7 +78,7 @@ async fn drive(mut client: Client, place: Place, id: String) -> anyhow::Result<(
 }
 
 /// Accept and complete each update in the task that delivers it, until the future is dropped.
-async fn work(mut client: Client, polls: TaskQueue, place: Place) -> anyhow::Result<()> {
+async fn work(mut client: Client, polls: TaskQueue, place: Target) -> anyhow::Result<()> {
     loop {
         let mut poll = workflow_poll(&place);
         poll.get_mut().task_queue = Some(polls.clone());
@@ -89,7 +89,7 @@ async fn work(mut client: Client, polls: TaskQueue, place: Place) -> anyhow::Res
     }
 }
 
-fn answer(task: PollWorkflowTaskQueueResponse, place: &Place) -> anyhow::Result<RespondWorkflowTaskCompletedRequest> {
+fn answer(task: PollWorkflowTaskQueueResponse, place: &Target) -> anyhow::Result<RespondWorkflowTaskCompletedRequest> {
     let mut messages = Vec::new();
     for message in task.messages {
         let id = message.protocol_instance_id;
@@ -117,7 +117,7 @@ fn answer(task: PollWorkflowTaskQueueResponse, place: &Place) -> anyhow::Result<
     };
     Ok(RespondWorkflowTaskCompletedRequest {
         task_token: task.task_token,
-        commands: messages.iter().map(in_place).collect(),
+        commands: messages.iter().map(message_command).collect(),
         messages,
         identity: "bench".to_owned(),
         sticky_attributes: Some(sticky),
@@ -127,7 +127,7 @@ fn answer(task: PollWorkflowTaskQueueResponse, place: &Place) -> anyhow::Result<
 }
 
 /// The command that marks where a protocol message takes effect.
-fn in_place(message: &Message) -> Command {
+fn message_command(message: &Message) -> Command {
     let attributes = ProtocolMessageCommandAttributes { message_id: message.id.clone() };
     Command {
         command_type: CommandType::ProtocolMessage.into(),

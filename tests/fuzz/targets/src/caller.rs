@@ -21,15 +21,15 @@ pub fn caller(data: &[u8]) {
     for (tag, chunk) in Chunks(data) {
         let text = String::from_utf8_lossy(&chunk);
         match tag {
-            0 => look(&guard, &text),
-            1 => look(&guard, &format!("Bearer {}", signed(&chunk))),
-            2 => drop(guard.on_answer(1, Ok(chunk.into()), NOW)),
-            _ => drop(Decision::read(&chunk)),
+            0 => authorize(&guard, &text),
+            1 => authorize(&guard, &format!("Bearer {}", signed(&chunk))),
+            2 => drop(guard.on_fetched(1, Ok(chunk.into()), NOW)),
+            _ => drop(Decision::parse(&chunk)),
         }
     }
 }
 
-fn look(guard: &Guard, header: &str) {
+fn authorize(guard: &Guard, header: &str) {
     if let Ok(caller) = guard.caller(Some(header), &[], NOW) {
         let _ = caller.may(Role::READER, Some("orders")) || caller.may(Role::ADMIN, None);
     }
@@ -44,12 +44,12 @@ fn guard() -> Guard {
         permissions_pattern: String::new(),
         audience: String::new(),
         certificates: Default::default(),
-        decider: None,
+        external_authorizer: None,
     };
     let guard = Guard::new(&config).expect("a proper configuration");
     let x = BASE64_URL_SAFE_NO_PAD.encode(SIGNER.public_key());
     let keys = format!(r#"{{"keys": [{{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": "{x}"}}]}}"#);
-    guard.on_answer(0, Ok(keys.into_bytes()), NOW).expect("a key");
+    guard.on_fetched(0, Ok(keys.into_bytes()), NOW).expect("a key");
     guard
 }
 

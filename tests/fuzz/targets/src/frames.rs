@@ -6,7 +6,7 @@ use prost::Message;
 use proto::temporal::server::api::{
     adminservice::v1::{
         self as admin, stream_workflow_replication_messages_request::Attributes as Ack,
-        stream_workflow_replication_messages_response::Attributes as Told,
+        stream_workflow_replication_messages_response::Attributes as ResponseAttributes,
     },
     replication::v1::{NamespaceTaskAttributes, ReplicationTask, replication_task::Attributes},
 };
@@ -15,7 +15,7 @@ use replicator::{
     io::{Call, Frame, StreamEvent},
     namespace::{
         Namespace,
-        merge::{Known, merge},
+        merge::{ExistingNamespaces, merge},
         stored,
     },
     stream::{Incoming, incoming::IncomingKind},
@@ -63,7 +63,7 @@ pub enum Step {
     /// Workers take the dispatched tasks.
     Work,
     /// Every run is viewed, described and queried.
-    Look,
+    Inspect,
 }
 
 impl Step {
@@ -80,7 +80,7 @@ impl Step {
         Self::Demote,
         Self::Restart,
         Self::Work,
-        Self::Look,
+        Self::Inspect,
     ];
 }
 
@@ -91,21 +91,21 @@ pub fn shard(data: &[u8]) {
         step(&mut world, Step::ALL[usize::from(tag) % Step::ALL.len()], &chunk);
     }
     world.restart();
-    look(&mut world);
+    inspect(&mut world);
 }
 
 fn step(world: &mut World, step: Step, chunk: &[u8]) {
     match step {
         Step::Tasks | Step::OtherTasks => {
             let Ok(message) = admin::StreamWorkflowReplicationMessagesResponse::decode(chunk) else { return };
-            let Some(Told::Messages(messages)) = message.attributes else { return };
+            let Some(ResponseAttributes::Messages(messages)) = message.attributes else { return };
             let peer = PEERS[usize::from(step == Step::OtherTasks)];
-            world.stream(world::hearing(peer), StreamEvent::Frame(Box::new(Frame::Tasks(messages))));
+            world.stream(world::inbound_stream(peer), StreamEvent::Frame(Box::new(Frame::Tasks(messages))));
         }
         Step::Ack => {
             let Ok(message) = admin::StreamWorkflowReplicationMessagesRequest::decode(chunk) else { return };
             let Some(Ack::SyncReplicationState(state)) = message.attributes else { return };
-            world.stream(world::telling(PEERS[0]), StreamEvent::Frame(Box::new(Frame::Ack(state))));
+            world.stream(world::outbound_stream(PEERS[0]), StreamEvent::Frame(Box::new(Frame::Ack(state))));
         }
         Step::Reconnect => world.reconnect(),
         Step::Later => {
@@ -116,47 +116,47 @@ fn step(world: &mut World, step: Step, chunk: &[u8]) {
         }
         Step::Namespace => {
             let Ok(task) = NamespaceTaskAttributes::decode(chunk) else { return };
-            let namespace = hear(world.namespaces(), &task);
+            let namespace = receive(world.namespaces(), &task);
             world.namespace(namespace);
         }
         Step::Promote => world.fail_over(world::HERE),
         Step::Demote => world.fail_over(world::THERE),
         Step::Restart => world.restart(),
         Step::Work => world.work(),
-        Step::Look => look(world),
+        Step::Inspect => inspect(world),
     }
 }
 
-fn look(world: &mut World) {
+fn inspect(world: &mut World) {
     for run in world.runs() {
         world.call(&run, Call::View);
         world.call(&run, Call::Describe);
-        world.call(&run, Call::Query { question: Box::default(), deadline: Timestamp::MAX });
+        world.call(&run, Call::Query { query: Box::default(), deadline: Timestamp::MAX });
     }
 }
 
 /// A peer's response to a poll for namespace replication messages.
 pub fn namespace_task(data: &[u8]) {
-    let Ok(answer) = admin::GetNamespaceReplicationMessagesResponse::decode(data) else { return };
+    let Ok(response) = admin::GetNamespaceReplicationMessagesResponse::decode(data) else { return };
     let mut known = BTreeMap::new();
-    for task in answer.messages.into_iter().flat_map(|messages| messages.replication_tasks) {
+    for task in response.messages.into_iter().flat_map(|messages| messages.replication_tasks) {
         let Some(Attributes::NamespaceTaskAttributes(task)) = task.attributes else { continue };
-        if let Some(namespace) = hear(&known, &task) {
+        if let Some(namespace) = receive(&known, &task) {
             assert_eq!(
                 stored::decode(&stored::encode(&namespace)).as_ref(),
                 Ok(&namespace),
                 "what was heard is stored"
             );
             known.insert(namespace.id, namespace);
-            assert_eq!(hear(&known, &task), None, "what is heard twice changes nothing");
+            assert_eq!(receive(&known, &task), None, "what is heard twice changes nothing");
         }
     }
 }
 
 /// Returns the namespace that results from a message, if the message changes it.
-fn hear(known: &BTreeMap<NamespaceId, Namespace>, task: &NamespaceTaskAttributes) -> Option<Namespace> {
+fn receive(known: &BTreeMap<NamespaceId, Namespace>, task: &NamespaceTaskAttributes) -> Option<Namespace> {
     let name = task.info.as_ref().map(|info| info.name.as_str());
-    let known = Known {
+    let known = ExistingNamespaces {
         by_id: NamespaceId::parse(&task.id).ok().and_then(|id| known.get(&id)),
         by_name: known.values().find(|namespace| Some(namespace.name.as_str()) == name),
     };

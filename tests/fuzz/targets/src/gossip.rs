@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use membership::{Gossip, GossipKeys, Member, Presence, Seals, Services, pack};
+use membership::{Gossip, GossipAuthenticator, GossipKeys, Member, Presence, Services, pack};
 use replicator::{entropy::Entropy, time::Timestamp};
 use uuid::Uuid;
 
@@ -12,18 +12,19 @@ use crate::chunks::Chunks;
 /// cluster id.
 pub fn gossip(data: &[u8]) {
     let keys = GossipKeys::parse("a key that is long enough to be one").expect("it is");
-    let (mut here, mut there) = (Seals::new(keys.clone(), at(1), 1), Seals::new(keys, at(2), 2));
+    let (mut here, mut there) =
+        (GossipAuthenticator::new(keys.clone(), at(1), 1), GossipAuthenticator::new(keys, at(2), 2));
     let second = Duration::from_secs(1);
     let mut gossip = Gossip::new(member(1), CLUSTER, second, Entropy::new(1));
     gossip.handle_seeds(Duration::ZERO, vec![member(2)]);
     for (step, (_, datagram)) in (1..).zip(Chunks(data)) {
         let now = second * step / 4;
-        assert_eq!(here.open(&datagram), None, "nobody guesses a signature");
+        assert_eq!(here.verify(&datagram), None, "nobody guesses a signature");
         let packed = pack(CLUSTER, &datagram);
         for said in [&datagram[..], &packed[..]] {
-            let sealed = there.seal(at(1), said);
-            assert_eq!(here.open(&sealed), Some(said), "what is sealed is opened");
-            assert_eq!(here.open(&sealed), None, "once");
+            let sealed = there.sign(at(1), said);
+            assert_eq!(here.verify(&sealed), Some(said), "what is sealed is opened");
+            assert_eq!(here.verify(&sealed), None, "once");
             gossip.handle_datagram(now, said);
         }
         gossip.handle_timeout(now);
@@ -49,6 +50,6 @@ pub fn member(number: u16) -> Member {
         gossip: at(number),
         services: Services::ALL,
         started: Timestamp(0),
-        presence: Presence::Whole,
+        presence: Presence::Active,
     }
 }

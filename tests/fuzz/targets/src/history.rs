@@ -15,14 +15,14 @@ use crate::{chunks::Chunks, world};
 
 /// The batches of a run, oldest first. Every resulting state must round-trip through its stored form.
 pub fn history(data: &[u8]) {
-    let mut batches = Chunks(data).map_while(|(_, bytes)| HistoryBatch::received(bytes).ok());
+    let mut batches = Chunks(data).map_while(|(_, bytes)| HistoryBatch::from_bytes(bytes).ok());
     let Some(first) = batches.next() else { return };
     let branch = Branch::root(world::run().run, &mut Entropy::new(1));
-    let Ok(mut run) = Run::received(world::run(), branch, "request".into(), first) else { return };
+    let Ok(mut run) = Run::from_replicated(world::run(), branch, "request".into(), first) else { return };
     let mut items = BTreeMap::from([run.state.start_item()]);
     check(&mut run.state, &mut items);
     for batch in batches {
-        if run.follow(batch).is_err() {
+        if run.apply_replicated(batch).is_err() {
             return;
         }
         check(&mut run.state, &mut items);

@@ -28,7 +28,7 @@ pub fn http(data: &[u8]) {
     let policy =
         Policy { version: "1.32.0", headers: Vec::new(), origins: Vec::new(), allows_host: Box::new(|_| true) };
     let api = HttpApi::new(services, policy);
-    let mut answer = pin!(api.answer(request));
+    let mut response = pin!(api.handle(request));
     // Nothing here blocks.
-    while answer.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {}
+    while response.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {}
 }

@@ -20,7 +20,7 @@ pub const KINDS: [ItemKind; 6] = [
     ItemKind::Timer,
     ItemKind::SignalRequest,
     ItemKind::Reapplied,
-    ItemKind::Fate,
+    ItemKind::InputOutcome,
 ];
 
 /// A run: its record, then its items. An item's tag is its kind; its bytes are the key length, the key and the value.

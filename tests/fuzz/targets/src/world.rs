@@ -11,12 +11,13 @@ use proto::temporal::{
 };
 use replicator::{
     ids::{
-        BranchId, ClusterId, EventId, Life, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, TaskId,
-        WorkflowKey,
+        BranchId, ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, StoreIncarnation,
+        TaskId, WorkflowKey,
     },
     io::{
-        Answer, BacklogTask, Call, CommitOutcome, Delivery, Dispatch, DispatchQueue, ItemKey, Load, LoadId, Loaded,
-        Output, Request, RequestId, RunChange, StoredRun, StreamEvent, StreamKey, StreamRole, Transaction, Why,
+        BacklogTask, Call, CallOutcome, CommitOutcome, Delivery, Dispatch, DispatchQueue, ItemKey, Load, LoadId,
+        Loaded, Output, RefusalReason, Request, RequestId, RunChange, StoredRun, StreamEvent, StreamKey, StreamRole,
+        Transaction,
     },
     namespace::Namespace,
     shard::Shard,
@@ -38,7 +39,7 @@ pub const PEERS: [ClusterId; 2] = [ClusterId(1), ClusterId(3)];
 pub const NOW: Timestamp = Timestamp::from_millis(1_763_862_000_000);
 
 /// The maximum number of outputs after one input. A shard that exceeds it never becomes idle.
-const MOST_OUTPUTS: usize = 100_000;
+const MAX_OUTPUTS: usize = 100_000;
 
 /// The clusters as they are named in the captured messages.
 const CLUSTERS: [(&str, i32); 3] = [(THERE, 1), (HERE, 2), ("z", 3)];
@@ -72,13 +73,13 @@ fn topology() -> Topology {
 
 /// The stream on which the shard receives from a peer.
 #[must_use]
-pub fn hearing(cluster: ClusterId) -> StreamKey {
+pub fn inbound_stream(cluster: ClusterId) -> StreamKey {
     StreamKey { cluster, shard: ShardId(1), role: StreamRole::Target }
 }
 
 /// The stream on which the shard sends to a peer.
 #[must_use]
-pub fn telling(cluster: ClusterId) -> StreamKey {
+pub fn outbound_stream(cluster: ClusterId) -> StreamKey {
     StreamKey { cluster, shard: ShardId(1), role: StreamRole::Source }
 }
 
@@ -140,7 +141,7 @@ impl World {
             self.shard.handle_namespace(self.now, namespace.clone());
         }
         self.shard.acquire();
-        for key in PEERS.into_iter().flat_map(|peer| [hearing(peer), telling(peer)]) {
+        for key in PEERS.into_iter().flat_map(|peer| [inbound_stream(peer), outbound_stream(peer)]) {
             self.shard.handle_stream(self.now, key, StreamEvent::Opened);
         }
         self.settle();
@@ -155,7 +156,7 @@ impl World {
     /// Every stream closes and opens.
     pub fn reconnect(&mut self) {
         for event in [StreamEvent::Closed, StreamEvent::Opened] {
-            for key in PEERS.into_iter().flat_map(|peer| [hearing(peer), telling(peer)]) {
+            for key in PEERS.into_iter().flat_map(|peer| [inbound_stream(peer), outbound_stream(peer)]) {
                 self.stream(key, event.clone());
             }
         }
@@ -259,7 +260,7 @@ impl World {
 
     /// Processes the shard's outputs until there are none left.
     fn settle(&mut self) {
-        for _ in 0..MOST_OUTPUTS {
+        for _ in 0..MAX_OUTPUTS {
             let Some(output) = self.shard.poll_output() else { return };
             match output {
                 Output::Load(id, load) => self.load(id, load),
@@ -275,14 +276,14 @@ impl World {
                 Output::Call(id, request) => {
                     self.requests += 1;
                     self.shard.handle_request(self.now, RequestId(self.requests), *request);
-                    self.shard.handle_called(self.now, id, Some(Answer::Refused(Why::NotFound)));
+                    self.shard.handle_call_outcome(self.now, id, Some(CallOutcome::Refused(RefusalReason::NotFound)));
                 }
                 Output::Outbound(id, _) => self.shard.handle_delivery(self.now, id, Delivery::Accepted),
                 Output::Archive(key, run) => self.shard.handle_archived(self.now, run.workflow.namespace, key, true),
                 Output::RefreshNamespace { namespace, .. } => {
                     if let Entry::Vacant(unknown) = self.namespaces.entry(namespace) {
-                        let told = unknown.insert(global(namespace)).clone();
-                        self.shard.handle_namespace(self.now, told);
+                        let created = unknown.insert(global(namespace)).clone();
+                        self.shard.handle_namespace(self.now, created);
                     }
                 }
                 Output::Reply(..)
@@ -298,10 +299,10 @@ impl World {
 
     fn load(&mut self, id: LoadId, load: Load) {
         let loaded = match load {
-            Load::AcquireShard { leaps } => {
-                self.stored.range = RangeId(self.stored.range).next(leaps).0;
-                let life = Life::FIRST;
-                Loaded::Shard { range: RangeId(self.stored.range), state: self.stored.shard.clone(), life }
+            Load::AcquireShard { skip_ahead } => {
+                self.stored.range = RangeId(self.stored.range).next(skip_ahead).0;
+                let store_incarnation = StoreIncarnation::FIRST;
+                Loaded::Shard { range: RangeId(self.stored.range), state: self.stored.shard.clone(), store_incarnation }
             }
             Load::Current(workflow) => {
                 let current = self.stored.current.get(&workflow).copied();
@@ -313,8 +314,9 @@ impl World {
                 Loaded::Tasks(tasks.take(limit).map(|(_, task)| task.clone()).collect())
             }
             Load::Backlog { after, limit } => {
-                let told = |category: Category, key: &TaskKey| category == Category::Replication && key.id > after;
-                let tasks = self.stored.tasks.iter().filter(|((category, key), _)| told(*category, key));
+                let is_in_backlog =
+                    |category: Category, key: &TaskKey| category == Category::Replication && key.id > after;
+                let tasks = self.stored.tasks.iter().filter(|((category, key), _)| is_in_backlog(*category, key));
                 // The tasks' events are missing, as for a deleted run.
                 let row =
                     |task: &HistoryTask| BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None };
@@ -340,8 +342,8 @@ impl World {
                 Loaded::Branch { batches, next: None }
             }
             Load::PeerHistory { .. } => {
-                let answer = self.peer_history.pop_front();
-                answer.map_or(Loaded::PeerNotFound, |answer| Loaded::PeerHistory(Box::new(answer)))
+                let response = self.peer_history.pop_front();
+                response.map_or(Loaded::PeerNotFound, |response| Loaded::PeerHistory(Box::new(response)))
             }
         };
         self.shard.handle_loaded(self.now, id, loaded);

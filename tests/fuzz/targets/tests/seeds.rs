@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use frontend::tokens::{Direction, HistoryToken, QueryToken, TaskOf, TaskToken};
+use frontend::tokens::{Direction, HistoryToken, QueryToken, TaskRef, TaskToken};
 use fuzz_targets::{
     KINDS, Step, chunks,
     world::{self, World},
@@ -32,7 +32,7 @@ use proto::temporal::{
         adminservice::v1::{
             GetNamespaceReplicationMessagesResponse, StreamWorkflowReplicationMessagesRequest,
             StreamWorkflowReplicationMessagesResponse, stream_workflow_replication_messages_request::Attributes as Ack,
-            stream_workflow_replication_messages_response::Attributes as Told,
+            stream_workflow_replication_messages_response::Attributes as ResponseAttributes,
         },
         history::v1::VersionHistoryItem as WireItem,
         replication::v1::{
@@ -60,10 +60,10 @@ fn write() {
     written_by_people(&mut seeds);
     tokens(&mut seeds);
     callers(&mut seeds);
-    told(&mut seeds);
-    lived(&mut seeds);
+    captured(&mut seeds);
+    local_run(&mut seeds);
     extremes(&mut seeds);
-    told_anew(&mut seeds);
+    resync(&mut seeds);
     gossip(&mut seeds);
     let corpus = repository().join("tests/fuzz/corpus");
     for ((target, name), data) in seeds {
@@ -81,11 +81,11 @@ fn gossip(seeds: &mut Seeds) {
         gossip.handle_seeds(std::time::Duration::ZERO, vec![fuzz_targets::member(3 - number)]);
         gossip
     });
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for step in 0..20 {
         let now = second * step / 4;
         while let Some((_, datagram)) = there.poll_datagram() {
-            chunks::add(&mut heard, 0, &datagram);
+            chunks::add(&mut received, 0, &datagram);
             here.handle_datagram(now, &datagram);
         }
         while let Some((_, datagram)) = here.poll_datagram() {
@@ -94,7 +94,7 @@ fn gossip(seeds: &mut Seeds) {
         here.handle_timeout(now);
         there.handle_timeout(now);
     }
-    seeds.insert(("gossip", "two".into()), heard);
+    seeds.insert(("gossip", "two".into()), received);
 }
 
 fn repository() -> PathBuf {
@@ -171,7 +171,7 @@ fn tokens(seeds: &mut Seeds) {
         attempt: 1,
         version: FailoverVersion(12),
     };
-    let activity = TaskOf::Activity {
+    let activity = TaskRef::Activity {
         scheduled: EventId(5),
         attempt: 3,
         version: FailoverVersion(1),
@@ -192,7 +192,7 @@ fn tokens(seeds: &mut Seeds) {
     };
     let query = QueryToken { namespace: workflow.namespace, task_queue: "queue".into(), query: "query".into() };
     let tokens = [
-        ("workflow", TaskToken { workflow: workflow.clone(), run, task: TaskOf::Workflow(claim) }.encode()),
+        ("workflow", TaskToken { workflow: workflow.clone(), run, task: TaskRef::Workflow(claim) }.encode()),
         ("activity", TaskToken { workflow, run, task: activity }.encode()),
         ("query", query.encode()),
         ("history", history.encode(Direction::Forward)),
@@ -208,7 +208,7 @@ fn tokens(seeds: &mut Seeds) {
 }
 
 /// Messages captured from a real cluster.
-fn told(seeds: &mut Seeds) {
+fn captured(seeds: &mut Seeds) {
     let golden = repository().join("tests/golden");
     let names = fs::read_dir(golden).expect("the captured messages").map(|file| file.expect("a file").path());
     for path in names.filter(|path| path.extension().is_some_and(|extension| extension == "bin")) {
@@ -238,7 +238,7 @@ fn task_of_namespace(data: &[u8]) -> Option<NamespaceTaskAttributes> {
 
 fn stream(seeds: &mut Seeds, name: &str, data: &[u8]) {
     let Ok(message) = StreamWorkflowReplicationMessagesResponse::decode(data) else { return };
-    let Some(Told::Messages(messages)) = message.attributes else { return };
+    let Some(ResponseAttributes::Messages(messages)) = message.attributes else { return };
     for task in &messages.replication_tasks {
         seeds.insert(("frame", name.into()), task.encode_to_vec());
         if let Some(Attributes::HistoryTaskAttributes(attributes)) = &task.attributes {
@@ -252,7 +252,7 @@ fn stream(seeds: &mut Seeds, name: &str, data: &[u8]) {
     if name.starts_with("ev-") || name.starts_with("stream-") {
         let mut steps = Vec::new();
         chunks::add(&mut steps, tag(Step::Tasks), data);
-        for step in [Step::Reconnect, Step::Promote, Step::Work, Step::Later, Step::Look] {
+        for step in [Step::Reconnect, Step::Promote, Step::Work, Step::Later, Step::Inspect] {
             chunks::add(&mut steps, tag(step), b"");
         }
         seeds.insert(("shard", name.into()), steps);
@@ -262,7 +262,7 @@ fn stream(seeds: &mut Seeds, name: &str, data: &[u8]) {
 /// Numbers at the limits of arithmetic, which mutations seldom find.
 fn extremes(seeds: &mut Seeds) {
     for (name, number) in [("max", i64::MAX), ("min", i64::MIN)] {
-        let told = WorkflowReplicationMessages {
+        let with_task = WorkflowReplicationMessages {
             exclusive_high_watermark: number,
             replication_tasks: vec![ReplicationTask { source_task_id: number, ..ReplicationTask::default() }],
             meridian: Some(StreamExtension {
@@ -271,12 +271,13 @@ fn extremes(seeds: &mut Seeds) {
             }),
             ..WorkflowReplicationMessages::default()
         };
-        let bare = WorkflowReplicationMessages { replication_tasks: Vec::new(), ..told.clone() };
+        let bare = WorkflowReplicationMessages { replication_tasks: Vec::new(), ..with_task.clone() };
         let ack = SyncReplicationState { inclusive_low_watermark: number, ..SyncReplicationState::default() };
         let ack = StreamWorkflowReplicationMessagesRequest { attributes: Some(Ack::SyncReplicationState(ack)) };
         let mut steps = Vec::new();
-        for messages in [told, bare] {
-            let message = StreamWorkflowReplicationMessagesResponse { attributes: Some(Told::Messages(messages)) };
+        for messages in [with_task, bare] {
+            let message =
+                StreamWorkflowReplicationMessagesResponse { attributes: Some(ResponseAttributes::Messages(messages)) };
             chunks::add(&mut steps, tag(Step::Tasks), &message.encode_to_vec());
         }
         chunks::add(&mut steps, tag(Step::Ack), &ack.encode_to_vec());
@@ -304,17 +305,18 @@ fn extremes(seeds: &mut Seeds) {
 }
 
 /// A peer that reports a gap in its stream, and a peer that requests a resync from us.
-fn told_anew(seeds: &mut Seeds) {
+fn resync(seeds: &mut Seeds) {
     let namespace_id = world::namespace().id.to_string();
-    let tell = |watermark, extension| {
+    let encode_frame = |watermark, extension| {
         let messages = WorkflowReplicationMessages {
             exclusive_high_watermark: watermark,
             meridian: Some(extension),
             ..WorkflowReplicationMessages::default()
         };
-        StreamWorkflowReplicationMessagesResponse { attributes: Some(Told::Messages(messages)) }.encode_to_vec()
+        StreamWorkflowReplicationMessagesResponse { attributes: Some(ResponseAttributes::Messages(messages)) }
+            .encode_to_vec()
     };
-    let seeded = |is_complete| Seeded {
+    let resynced = |is_complete| Seeded {
         namespace_id: namespace_id.clone(),
         workflow_id: "workflow".into(),
         run_id: world::run().run.to_string(),
@@ -322,7 +324,7 @@ fn told_anew(seeds: &mut Seeds) {
         question: 1,
     };
     let gap = StreamExtension { gap: true, ..StreamExtension::default() };
-    let page = StreamExtension { seeded: vec![seeded(false), seeded(true)], ..StreamExtension::default() };
+    let page = StreamExtension { seeded: vec![resynced(false), resynced(true)], ..StreamExtension::default() };
     let ack = |wanted, done_tasks| {
         let meridian = Some(AckExtension {
             wanted,
@@ -342,9 +344,9 @@ fn told_anew(seeds: &mut Seeds) {
         is_restored: false,
     };
     let mut steps = Vec::new();
-    chunks::add(&mut steps, tag(Step::Tasks), &tell(100, gap));
+    chunks::add(&mut steps, tag(Step::Tasks), &encode_frame(100, gap));
     chunks::add(&mut steps, tag(Step::Later), b"1");
-    chunks::add(&mut steps, tag(Step::Tasks), &tell(200, page));
+    chunks::add(&mut steps, tag(Step::Tasks), &encode_frame(200, page));
     chunks::add(&mut steps, tag(Step::Ack), &ack(vec![wanted(""), wanted("workflow")], 0));
     chunks::add(&mut steps, tag(Step::Ack), &ack(Vec::new(), u64::MAX));
     chunks::add(&mut steps, tag(Step::Restart), b"");
@@ -357,7 +359,7 @@ fn tag(step: Step) -> u8 {
 }
 
 /// Executes a local run and records the rows written along the way.
-fn lived(seeds: &mut Seeds) {
+fn local_run(seeds: &mut Seeds) {
     let namespace = world::namespace();
     seeds.insert(("namespace_row", "global".into()), stored::encode(&namespace));
     let local = Namespace::local(namespace.id, "local", "y".into(), namespace.retention);

@@ -2,17 +2,17 @@
 
 use std::{io, net::TcpStream, os::unix::net::UnixStream};
 
-use super::{Doubt, Protocol, read_more};
+use super::{AmbiguousError, Protocol, read_more};
 
 /// Errors that servers and proxies report when a session breaks, whether or not its commit succeeded.
-pub const DOUBTS: [Doubt; 7] = [
-    Doubt { severity: "FATAL", code: "1053 08S01", text: "Server shutdown in progress" },
-    Doubt { severity: "FATAL", code: "1927 70100", text: "Connection was killed" },
-    Doubt { severity: "FATAL", code: "2013 HY000", text: "Lost connection to server during query" },
-    Doubt { severity: "ERROR", code: "2006 HY000", text: "Server has gone away" },
-    Doubt { severity: "ERROR", code: "1180 HY000", text: "Got error 5 during COMMIT" },
-    Doubt { severity: "ERROR", code: "1317 70100", text: "Query execution was interrupted" },
-    Doubt {
+pub const AMBIGUOUS_ERRORS: [AmbiguousError; 7] = [
+    AmbiguousError { severity: "FATAL", code: "1053 08S01", text: "Server shutdown in progress" },
+    AmbiguousError { severity: "FATAL", code: "1927 70100", text: "Connection was killed" },
+    AmbiguousError { severity: "FATAL", code: "2013 HY000", text: "Lost connection to server during query" },
+    AmbiguousError { severity: "ERROR", code: "2006 HY000", text: "Server has gone away" },
+    AmbiguousError { severity: "ERROR", code: "1180 HY000", text: "Got error 5 during COMMIT" },
+    AmbiguousError { severity: "ERROR", code: "1317 70100", text: "Query execution was interrupted" },
+    AmbiguousError {
         severity: "ERROR",
         code: "1969 70100",
         text: "Query execution was interrupted (max_statement_time exceeded)",
@@ -40,10 +40,10 @@ impl Protocol for Client {
         true
     }
 
-    fn doubt(doubt: Doubt, _: &[u8]) -> Vec<u8> {
-        let (number, state) = doubt.code.split_once(' ').expect("a number and a state");
+    fn encode_error(injected: AmbiguousError, _: &[u8]) -> Vec<u8> {
+        let (number, state) = injected.code.split_once(' ').expect("a number and a state");
         let number: u16 = number.parse().expect("a number");
-        let said = [b"\xff", &number.to_le_bytes()[..], b"#", state.as_bytes(), doubt.text.as_bytes()].concat();
+        let said = [b"\xff", &number.to_le_bytes()[..], b"#", state.as_bytes(), injected.text.as_bytes()].concat();
         let length = u32::try_from(said.len()).expect("a text is short").to_le_bytes();
         [&length[..3], &[1], &said].concat()
     }

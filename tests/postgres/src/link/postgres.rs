@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, net::TcpStream, os::unix::net::UnixStream};
 
-use super::{Doubt, Protocol, read_more};
+use super::{AmbiguousError, Protocol, read_more};
 
 /// The state of a client connection.
 #[derive(Default)]
@@ -13,19 +13,19 @@ pub(super) struct Client {
 }
 
 /// Errors that servers and poolers report when a session breaks, whether or not its commit succeeded.
-pub const DOUBTS: [Doubt; 8] = [
-    Doubt { severity: "PANIC", code: "58030", text: "could not fsync file: Input/output error" },
-    Doubt { severity: "FATAL", code: "57P01", text: "terminating connection due to administrator command" },
-    Doubt { severity: "FATAL", code: "53200", text: "out of memory" },
-    Doubt { severity: "FATAL", code: "08P01", text: "server conn crashed?" },
-    Doubt { severity: "ERROR", code: "08006", text: "connection failure" },
-    Doubt { severity: "ERROR", code: "40003", text: "statement completion unknown" },
-    Doubt {
+pub const AMBIGUOUS_ERRORS: [AmbiguousError; 8] = [
+    AmbiguousError { severity: "PANIC", code: "58030", text: "could not fsync file: Input/output error" },
+    AmbiguousError { severity: "FATAL", code: "57P01", text: "terminating connection due to administrator command" },
+    AmbiguousError { severity: "FATAL", code: "53200", text: "out of memory" },
+    AmbiguousError { severity: "FATAL", code: "08P01", text: "server conn crashed?" },
+    AmbiguousError { severity: "ERROR", code: "08006", text: "connection failure" },
+    AmbiguousError { severity: "ERROR", code: "40003", text: "statement completion unknown" },
+    AmbiguousError {
         severity: "ERROR",
         code: "57P02",
         text: "terminating connection because of crash of another server process",
     },
-    Doubt { severity: "ERROR", code: "XX000", text: "unable to read data from the backend" },
+    AmbiguousError { severity: "ERROR", code: "XX000", text: "unable to read data from the backend" },
 ];
 
 /// The accepted startup parameters.
@@ -77,8 +77,8 @@ impl Protocol for Client {
         message[0] == b'Z'
     }
 
-    fn doubt(doubt: Doubt, end: &[u8]) -> Vec<u8> {
-        [&error(doubt.severity, doubt.code, doubt.text), end].concat()
+    fn encode_error(injected: AmbiguousError, end: &[u8]) -> Vec<u8> {
+        [&error(injected.severity, injected.code, injected.text), end].concat()
     }
 }
 

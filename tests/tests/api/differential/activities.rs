@@ -70,7 +70,7 @@ fn completed_while_a_workflow_task_is_with_a_worker() {
 }
 
 #[test]
-fn failed_for_good() {
+fn failed_permanently() {
     compare("activity failed", async |side| {
         for (name, fields, policy) in [
             ("non-retryable", json!({"nonRetryable": true}), json!({})),
@@ -239,7 +239,7 @@ fn cancelled_before_it_started() {
 }
 
 #[test]
-fn answered_by_id() {
+fn responded_by_id() {
     compare("answered by id", async |side| {
         for (name, rpc, fields) in [
             ("completed", "RespondActivityTaskCompletedById", result()),
@@ -256,7 +256,7 @@ fn answered_by_id() {
 }
 
 #[test]
-fn answered_by_id_before_it_started() {
+fn responded_by_id_before_it_started() {
     compare("by id before the start", async |side| {
         side.started_with("early", json!([activity("a", "nobody polls here", json!({}))])).await;
         side.call("RespondActivityTaskCompletedById", by_id(side, "early", result())).await;

@@ -189,7 +189,7 @@ fn polls() {
 }
 
 #[test]
-fn workflow_task_answers() {
+fn workflow_task_responses() {
     compare("bad answers to workflow tasks", async |side| {
         let (task, activity) = fixture(side).await;
         let good = json!({"namespace": "default", "identity": "worker", "taskToken": task["taskToken"]});
@@ -204,7 +204,7 @@ fn workflow_task_answers() {
 }
 
 #[test]
-fn activity_task_answers() {
+fn activity_task_responses() {
     compare("bad answers to activity tasks", async |side| {
         let (task, activity) = fixture(side).await;
         for rpc in [
@@ -225,7 +225,7 @@ fn activity_task_answers() {
 }
 
 #[test]
-fn activity_task_answers_by_id() {
+fn activity_task_responses_by_id() {
     compare("bad answers by id", async |side| {
         fixture(side).await;
         for rpc in [

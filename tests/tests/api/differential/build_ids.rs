@@ -167,7 +167,7 @@ fn a_run_goes_to_the_newest_build_of_its_set() {
             .await;
         side.wakes_on("s1.1", "old", json!([])).await;
         let ask = json!({"namespace": "default", "buildIds": ["s1", "s2", "s9"]});
-        side.until("GetWorkerTaskReachability", ask, |answer| answer.to_string().contains("EXISTING")).await;
+        side.until("GetWorkerTaskReachability", ask, |response| response.to_string().contains("EXISTING")).await;
         for builds in [json!([]), json!([""])] {
             side.call("GetWorkerTaskReachability", json!({"namespace": "default", "buildIds": builds})).await;
         }

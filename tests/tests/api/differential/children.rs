@@ -27,7 +27,7 @@ fn how_children_end() {
             ("failed", fail(), "CHILD_WORKFLOW_EXECUTION_FAILED"),
             ("canceled", cancel(), "CHILD_WORKFLOW_EXECUTION_CANCELED"),
         ];
-        for (name, end, news) in ends {
+        for (name, end, event_type) in ends {
             let (id, queue) = (side.id(&format!("{name} child")), kids(side));
             side.started_with(name, json!([child(&id, &queue, json!({"workflowTaskTimeout": "5s"}))])).await;
             side.until_last_event(name, "WORKFLOW_TASK_SCHEDULED").await;
@@ -39,7 +39,7 @@ fn how_children_end() {
             side.complete(&task, json!([])).await;
             side.until_last_event(name, "WORKFLOW_TASK_SCHEDULED").await;
             let history = side.history(name).await;
-            assert!(history.to_string().contains(news), "{history}");
+            assert!(history.to_string().contains(event_type), "{history}");
             let task = side.workflow_task().await;
             side.complete(&task, json!([complete()])).await;
         }

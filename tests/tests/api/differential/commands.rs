@@ -60,15 +60,15 @@ fn continue_as_new_with_everything() {
 }
 
 #[test]
-fn a_run_that_continues_at_once_leaves_the_rest_of_its_second_to_the_next_one() {
+fn a_run_that_continues_immediately_delays_the_next_one_for_the_remainder_of_a_second() {
     compare("rest after continue as new", async |side| {
         let begin = Instant::now();
         side.started_with("quick", json!([continue_as_new(json!({}))])).await;
         let poll = json!({"namespace": "default", "taskQueue": {"name": side.script}, "identity": "worker"});
         let task = side.quietly("PollWorkflowTaskQueue", poll).await;
         // A slow machine only adds to the time.
-        let has_rested = Duration::from_millis(900) < begin.elapsed();
-        side.note("next task", json!({"started": task["startedEventId"], "has rested": has_rested}));
+        let has_backed_off = Duration::from_millis(900) < begin.elapsed();
+        side.note("next task", json!({"started": task["startedEventId"], "has rested": has_backed_off}));
     });
 }
 

@@ -71,14 +71,14 @@ pub(crate) fn compare(script: &str, run: impl AsyncFn(&mut Side)) {
 pub(crate) fn compare_on(servers: &Servers, script: &str, run: impl AsyncFn(&mut Side)) {
     assert!(SCRIPTS.lock().expect("no panic here").insert(script.to_owned()), "two scripts are called {script}");
     let [meridian, temporal] = &servers.both;
-    let ours = play(meridian, script, &run);
-    let theirs = panic::catch_unwind(AssertUnwindSafe(|| play(temporal, script, &run))).ok();
+    let ours = run_script(meridian, script, &run);
+    let theirs = panic::catch_unwind(AssertUnwindSafe(|| run_script(temporal, script, &run))).ok();
     let theirs = theirs.filter(|theirs| differences(script, &ours, theirs).is_empty());
-    let theirs = theirs.unwrap_or_else(|| play(&servers.another_temporal(script), script, &run));
-    insist_on_same(script, &ours, &theirs);
+    let theirs = theirs.unwrap_or_else(|| run_script(&servers.another_temporal(script), script, &run));
+    assert_same(script, &ours, &theirs);
 }
 
-fn play(server: &Server, script: &str, run: &impl AsyncFn(&mut Side)) -> Vec<Step> {
+fn run_script(server: &Server, script: &str, run: &impl AsyncFn(&mut Side)) -> Vec<Step> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let mut side = Side::connect(server.address(0), script).await;
@@ -88,15 +88,15 @@ fn play(server: &Server, script: &str, run: &impl AsyncFn(&mut Side)) -> Vec<Ste
 }
 
 #[track_caller]
-fn insist_on_same(script: &str, ours: &[Step], theirs: &[Step]) {
-    write_down(&format!("{script}.ours"), ours);
-    write_down(&format!("{script}.theirs"), theirs);
+fn assert_same(script: &str, ours: &[Step], theirs: &[Step]) {
+    write_transcript(&format!("{script}.ours"), ours);
+    write_transcript(&format!("{script}.theirs"), theirs);
     let differences = differences(script, ours, theirs);
     assert!(differences.is_empty(), "{script}: Meridian (-) and Temporal (+) differ\n{differences}");
 }
 
 /// Saves a transcript, as a reference for the real server's behavior.
-fn write_down(name: &str, steps: &[Step]) {
+fn write_transcript(name: &str, steps: &[Step]) {
     static TRANSCRIPTS: LazyLock<PathBuf> = LazyLock::new(|| provision::scratch("transcripts"));
     let step = |step: &Step| format!("## {}\n{}\n\n", step.name, lines(&step.outcome).join("\n"));
     let text: String = steps.iter().map(step).collect();

@@ -117,7 +117,7 @@ fn cancel_names_the_first_run_of_the_chain() {
 }
 
 #[test]
-fn terminate_closes_at_once() {
+fn terminate_closes_immediately() {
     compare("terminate", async |side| {
         side.start("ended").await;
         let task = side.workflow_task().await;

@@ -101,11 +101,11 @@ impl Side {
     }
 
     /// Repeats a call until the response contains `text`. The real server rate-limits such calls to a few per second.
-    pub(crate) async fn until_said(&self, rpc: &str, request: Value, text: &str) -> Value {
+    pub(crate) async fn until_response_contains(&self, rpc: &str, request: Value, text: &str) -> Value {
         wait::until_async(text, async || {
             sleep(Duration::from_millis(100)).await;
             match self.quietly_or_not(rpc, merged(json!({"namespace": "default"}), request.clone())).await {
-                Ok(answer) if answer.to_string().contains(text) => Ok(answer),
+                Ok(response) if response.to_string().contains(text) => Ok(response),
                 other => Err(other),
             }
         })
@@ -113,8 +113,12 @@ impl Side {
     }
 
     async fn until_version(&self, build: &str, text: &str) -> Value {
-        self.until_said("DescribeWorkerDeploymentVersion", json!({"deploymentVersion": self.version(build)}), text)
-            .await
+        self.until_response_contains(
+            "DescribeWorkerDeploymentVersion",
+            json!({"deploymentVersion": self.version(build)}),
+            text,
+        )
+        .await
     }
 
     /// A worker polls until its version is registered, and then shuts down, which ends its poll.
@@ -136,8 +140,9 @@ impl Side {
     async fn make_current(&mut self, build: &str) {
         self.on_deployment("Set*CurrentVersion", json!({"buildId": build})).await;
         let current = format!(r#""currentVersion":"{}.{build}""#, self.script);
-        let mut queue =
-            self.until_said("DescribeTaskQueue", json!({"taskQueue": {"name": self.script}}), &current).await;
+        let mut queue = self
+            .until_response_contains("DescribeTaskQueue", json!({"taskQueue": {"name": self.script}}), &current)
+            .await;
         self.note("versions of the queue", queue["versioningInfo"].take());
     }
 
@@ -260,7 +265,7 @@ fn overrides_move_tasks_that_wait_and_children_inherit_them() {
         }
         side.wake("one").await;
         side.work("1", "PINNED", json!([child(&side.id("child"), &side.script, json!({}))])).await;
-        side.until_said(
+        side.until_response_contains(
             "GetWorkflowExecutionHistory",
             json!({"execution": {"workflowId": side.id("child")}}),
             "TASK_SCHEDULED",

@@ -13,11 +13,11 @@ fn eager(side: &Side, id: &str) -> Value {
 fn a_worker_gets_those_that_it_asks_for_and_the_queue_the_others() {
     compare("eager activities", async |side| {
         let commands = json!([eager(side, "own"), activity("queued", &side.script, json!({}))]);
-        let answer = side.started_with("run", commands).await;
-        assert_eq!(answer["activityTasks"][0]["activityId"], "own");
+        let response = side.started_with("run", commands).await;
+        assert_eq!(response["activityTasks"][0]["activityId"], "own");
         assert_eq!(side.activity_task().await["activityId"], "queued");
         side.describe("run").await;
-        let done = json!({"namespace": "default", "taskToken": answer["activityTasks"][0]["taskToken"]});
+        let done = json!({"namespace": "default", "taskToken": response["activityTasks"][0]["taskToken"]});
         side.call("RespondActivityTaskCompleted", done).await;
         side.history("run").await;
     });

@@ -14,15 +14,15 @@ impl Side {
 
     fn http_with(&mut self, headers: &[(&str, &str)], verb: &str, path: &str, body: &str) -> Value {
         let (status, text) = ask(&self.http, verb, path, headers, body);
-        let answer: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{path}: {error}: {text}"));
+        let response: Value = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{path}: {error}: {text}"));
         let outcome = match status {
-            200 => Ok(whole(answer.clone())),
+            200 => Ok(whole(response.clone())),
             _ => {
-                let mut details = answer["details"].as_array().cloned().unwrap_or_default();
+                let mut details = response["details"].as_array().cloned().unwrap_or_default();
                 details.push(json!({"httpStatus": status}));
-                let message = answer["message"].as_str().unwrap_or_default().to_owned();
+                let message = response["message"].as_str().unwrap_or_default().to_owned();
                 Err(Refusal {
-                    code: Code::from(answer["code"].as_i64().map_or(2, |code| code as i32)),
+                    code: Code::from(response["code"].as_i64().map_or(2, |code| code as i32)),
                     message,
                     details,
                 })
@@ -30,7 +30,7 @@ impl Side {
         };
         let name = format!("{verb} {path}{}{body}", if body.is_empty() { "" } else { " " });
         self.outcome(&name, outcome);
-        answer
+        response
     }
 }
 

@@ -19,11 +19,11 @@ use super::{
 };
 
 /// The maximum number of events in a run.
-const MOST_EVENTS: u64 = 12;
+const MAX_EVENTS: u64 = 12;
 
 static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
     let settings = [
-        ("limit.historyCount.error", MOST_EVENTS),
+        ("limit.historyCount.error", MAX_EVENTS),
         ("limit.historyCount.suggestContinueAsNew", 5),
         ("limit.historySize.error", 20_000),
         ("limit.numPendingActivities.error", 2),
@@ -54,13 +54,13 @@ async fn signal(side: &mut Side, name: &str, number: u64) -> Value {
 fn signals_beyond_the_count() {
     check("too many signals", async |side| {
         side.start("waiting").await;
-        for number in 0..MOST_EVENTS {
+        for number in 0..MAX_EVENTS {
             signal(side, "waiting", number).await;
         }
         side.history("waiting").await;
 
         side.started_with("idle", json!([])).await;
-        for number in 0..MOST_EVENTS {
+        for number in 0..MAX_EVENTS {
             signal(side, "idle", number).await;
         }
         side.history("idle").await;
@@ -101,7 +101,7 @@ fn cancel_requests_and_activities_beyond_the_count() {
 #[test]
 fn a_completion_beyond_the_count() {
     check("too many commands", async |side| {
-        let markers: Vec<_> = (0..MOST_EVENTS).map(|number| marker(&number.to_string())).collect();
+        let markers: Vec<_> = (0..MAX_EVENTS).map(|number| marker(&number.to_string())).collect();
         side.started_with("markers", json!(markers)).await;
         side.history("markers").await;
 

@@ -19,12 +19,12 @@ async fn describe(side: &mut Side, name: &str) {
     let request = json!({"namespace": side.id(name)});
     let description = side.quietly("DescribeNamespace", request).await;
     let info = &description["namespaceInfo"];
-    let told = json!({
+    let settings = json!({
         "name": info["name"], "state": info["state"], "description": info["description"], "owner": info["ownerEmail"],
         "data": info["data"], "retention": description["config"]["workflowExecutionRetentionTtl"],
         "global": description["isGlobalNamespace"],
     });
-    side.note(&format!("describe {name}"), told);
+    side.note(&format!("describe {name}"), settings);
 }
 
 #[test]

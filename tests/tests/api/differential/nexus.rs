@@ -34,20 +34,20 @@ pub(crate) async fn nexus_task(side: &mut Side) -> Value {
     task
 }
 
-pub(crate) async fn respond(side: &mut Side, task: &Value, answer: &Value) {
-    let rpc = if answer["response"].is_null() { "RespondNexusTaskFailed" } else { "RespondNexusTaskCompleted" };
-    side.call(rpc, merged(json!({"namespace": "default", "taskToken": task["taskToken"]}), answer.clone())).await;
+pub(crate) async fn respond(side: &mut Side, task: &Value, response: &Value) {
+    let rpc = if response["response"].is_null() { "RespondNexusTaskFailed" } else { "RespondNexusTaskCompleted" };
+    side.call(rpc, merged(json!({"namespace": "default", "taskToken": task["taskToken"]}), response.clone())).await;
 }
 
 /// Takes the next Nexus task and responds to it.
-pub(crate) async fn handle(side: &mut Side, answer: &Value) -> Value {
+pub(crate) async fn handle(side: &mut Side, response: &Value) -> Value {
     let task = nexus_task(side).await;
-    respond(side, &task, answer).await;
+    respond(side, &task, response).await;
     task
 }
 
-fn of_start(answer: &Value) -> Value {
-    json!({"response": {"startOperation": answer}})
+fn of_start(response: &Value) -> Value {
+    json!({"response": {"startOperation": response}})
 }
 
 fn links() -> Value {
@@ -109,12 +109,12 @@ async fn described(side: &mut Side, name: &str, part: &str, awaited: &str) {
 }
 
 #[test]
-fn operations_that_end_at_once() {
+fn operations_that_end_immediately() {
     compare("nexus-at-once", async |side| {
         endpoint(side).await;
-        for (name, answer) in endings() {
+        for (name, response) in endings() {
             call(side, name, json!({"nexusHeader": {"Tenant": "One"}})).await;
-            handle(side, &answer).await;
+            handle(side, &response).await;
             decide(side, json!([complete()])).await;
         }
     });
@@ -132,8 +132,8 @@ fn an_operation_is_repeated_and_asked_to_stop() {
         for token in [String::new(), "t".repeat(4097)] {
             respond(side, &task, &of_start(&json!({"asyncSuccess": {"operationToken": token}}))).await;
         }
-        for answer in [json!({}), json!({"failure": {"message": "plain"}}), begun(), begun()] {
-            respond(side, &task, &answer).await;
+        for response in [json!({}), json!({"failure": {"message": "plain"}}), begun(), begun()] {
+            respond(side, &task, &response).await;
         }
         decide(side, json!([cancel_operation(5)])).await;
         described(side, "caller", "pendingNexusOperations", "CANCELLATION_STATE_SCHEDULED").await;
@@ -246,14 +246,14 @@ fn handlers_are_called_over_http() {
     compare("nexus-http", async |side| {
         let path = endpoint(side).await;
         let all = endings().into_iter().chain([("begun", begun()), ("busy", handler_error("RESOURCE_EXHAUSTED"))]);
-        for (name, answer) in all {
+        for (name, response) in all {
             for knows_causes in [false, !name.starts_with("old")] {
                 let headers = vec![
                     ("temporal-nexus-failure-support", knows_causes.to_string()),
                     ("nexus-callback-a", "b".into()),
                 ];
                 let asked = post(side, format!("{path}/bank/charge?callback=temporal://system"), headers, "7");
-                handle(side, &answer).await;
+                handle(side, &response).await;
                 side.note(name, asked.await.expect("an answer"));
             }
         }
@@ -262,14 +262,14 @@ fn handlers_are_called_over_http() {
         handle(side, &stops()).await;
         side.note("cancel", asked.await.expect("an answer"));
         for path in [path, "/namespaces/none/task-queues/q/nexus-services/bank/charge".into()] {
-            let answer = post(side, path.clone(), Vec::new(), "").await.expect("an answer");
-            side.note(&path, answer[0].clone());
+            let response = post(side, path.clone(), Vec::new(), "").await.expect("an answer");
+            side.note(&path, response[0].clone());
         }
     });
 }
 
 #[test]
-fn a_handler_calls_back_over_http_before_it_answers() {
+fn a_handler_calls_back_over_http_before_it_responds() {
     compare("nexus-early", async |side| {
         endpoint(side).await;
         call(side, "caller", json!({})).await;
@@ -282,9 +282,9 @@ fn a_handler_calls_back_over_http_before_it_answers() {
                 ("nexus-operation-token", "early"),
             ];
             let headers = headers.map(|(name, value)| (name, value.to_owned())).into();
-            let answer =
+            let response =
                 post(side, "/nexus/callback".into(), headers, r#"{"message": "no"}"#).await.expect("an answer");
-            side.note(state, answer[0].clone());
+            side.note(state, response[0].clone());
         }
         side.history("caller").await;
     });

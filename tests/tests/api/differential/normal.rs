@@ -51,7 +51,7 @@ pub(crate) fn steps(steps: Vec<Step>) -> Vec<Step> {
     let replace = |step: Step| Step {
         name: step.name,
         outcome: match step.outcome {
-            Ok(answer) => Ok(value(answer, &mut ids)),
+            Ok(response) => Ok(value(response, &mut ids)),
             Err(refusal) => Err(Refusal {
                 details: refusal.details.into_iter().map(|detail| value(detail, &mut ids)).collect(),
                 message: text(&refusal.message, &mut ids),

@@ -26,7 +26,7 @@ fn attaching(request: &str, options: Value) -> Value {
 }
 
 #[test]
-fn a_run_stands_for_other_requests() {
+fn start_requests_attach_to_an_existing_run() {
     compare("attached requests", async |side| {
         side.start_with("one", json!({"requestId": "first"})).await;
         let both = json!({"attachRequestId": true, "attachLinks": true});

@@ -118,7 +118,7 @@ fn refused() {
 }
 
 #[test]
-fn answer_to_nothing() {
+fn result_for_no_query() {
     compare("answer to nothing", async |side| {
         side.started_with("idle", json!([])).await;
         ask(side, "idle", answered()).await;

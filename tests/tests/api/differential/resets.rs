@@ -238,7 +238,7 @@ fn a_reset_run_outlives_its_base() {
 
 /// Worker builds are carried over to the runs that follow.
 #[test]
-fn builds_are_places_to_go_back_to() {
+fn builds_are_reset_points() {
     compare("builds", async |side| {
         side.start("run").await;
         let builds = [

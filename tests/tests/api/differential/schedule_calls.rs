@@ -211,7 +211,7 @@ fn lists_of_schedules() {
 }
 
 #[test]
-fn an_immediate_action_is_counted_at_once() {
+fn an_immediate_action_is_counted_without_delay() {
     let servers = super::compare::Servers::start("immediate", &[("frontend.rps", 100_000)], |server| {
         // Only the real server has this namespace from the start.
         let _ = tests::cli::temporal(server.address(0), &["operator", "namespace", "create", "--namespace", "default"]);
@@ -232,9 +232,9 @@ fn an_immediate_action_is_counted_at_once() {
         side.step("unknown attribute", "CreateSchedule", create("Weight")).await;
         // The real server takes a moment to learn of a new attribute.
         side.until("CreateSchedule", create("Size"), |_| true).await;
-        let told = side.quietly("DescribeSchedule", json!({"namespace": "default", "scheduleId": "Size"})).await;
-        side.note("count", told["info"]["actionCount"].clone());
-        side.note("attributes", told["schedule"]["action"]["startWorkflow"]["searchAttributes"].clone());
+        let description = side.quietly("DescribeSchedule", json!({"namespace": "default", "scheduleId": "Size"})).await;
+        side.note("count", description["info"]["actionCount"].clone());
+        side.note("attributes", description["schedule"]["action"]["startWorkflow"]["searchAttributes"].clone());
         for query in [
             "TemporalNamespaceDivision = 'TemporalScheduler'",
             "TemporalNamespaceDivision IS NOT NULL",

@@ -32,8 +32,8 @@ fn a_schedule_that_continues_as_new() {
             side.history("continued").await;
         }
         // Each run waits for the remainder of a second, so its backoff depends on how fast the previous run was.
-        for answer in side.seen.iter_mut().flat_map(|step| &mut step.outcome) {
-            if let Some(start) = answer.pointer_mut("/history/events/0/workflowExecutionStartedEventAttributes") {
+        for response in side.seen.iter_mut().flat_map(|step| &mut step.outcome) {
+            if let Some(start) = response.pointer_mut("/history/events/0/workflowExecutionStartedEventAttributes") {
                 start["firstWorkflowTaskBackoff"].take();
             }
         }

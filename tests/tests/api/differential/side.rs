@@ -52,9 +52,9 @@ impl Side {
     /// [`Side::call`] with a custom step name.
     pub(crate) async fn step(&mut self, name: &str, rpc: &str, request: Value) -> Value {
         let outcome = self.client.call(rpc, request).await;
-        let answer = outcome.clone().unwrap_or(Value::Null);
+        let response = outcome.clone().unwrap_or(Value::Null);
         self.seen.push(Step { name: name.to_owned(), outcome });
-        answer
+        response
     }
 
     /// Send bytes that need not be a request.
@@ -69,19 +69,19 @@ impl Side {
     }
 
     /// Records a value derived from a response, as a step.
-    pub(crate) fn note(&mut self, name: &str, answer: Value) {
-        self.seen.push(Step { name: name.to_owned(), outcome: Ok(answer) });
+    pub(crate) fn note(&mut self, name: &str, response: Value) {
+        self.seen.push(Step { name: name.to_owned(), outcome: Ok(response) });
     }
 
     /// Calls an RPC until the response satisfies `enough`, and compares only that response.
     pub(crate) async fn until(&mut self, rpc: &str, request: Value, enough: impl Fn(&Value) -> bool) -> Value {
-        let answer = wait::until_async(rpc, async || {
-            let answer = self.client.call(rpc, request.clone()).await.map_err(|refusal| refusal.to_string())?;
-            if enough(&answer) { Ok(answer) } else { Err(answer.to_string()) }
+        let response = wait::until_async(rpc, async || {
+            let response = self.client.call(rpc, request.clone()).await.map_err(|refusal| refusal.to_string())?;
+            if enough(&response) { Ok(response) } else { Err(response.to_string()) }
         });
-        let answer = answer.await;
-        self.note(rpc, answer.clone());
-        answer
+        let response = response.await;
+        self.note(rpc, response.clone());
+        response
     }
 
     /// A workflow id of this script.
@@ -160,9 +160,9 @@ impl Side {
             }
             description
         });
-        let answer = outcome.clone().unwrap_or(Value::Null);
+        let response = outcome.clone().unwrap_or(Value::Null);
         self.seen.push(Step { name: format!("describe {name}"), outcome });
-        answer
+        response
     }
 }
 

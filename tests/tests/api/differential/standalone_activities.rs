@@ -29,7 +29,7 @@ fn everything(side: &Side, name: &str) -> Value {
 }
 
 /// An operator's request, with an identity and a request id.
-fn order(side: &Side, name: &str, request: &str) -> Value {
+fn operator_request(side: &Side, name: &str, request: &str) -> Value {
     merged(about(side, name), json!({"identity": "operator", "requestId": request, "reason": "why"}))
 }
 
@@ -152,27 +152,27 @@ fn ones_that_take_too_long() {
 fn ones_that_are_stopped() {
     compare("standalone activities that are stopped", async |side| {
         side.call("StartActivityExecution", start(side, "early", json!({}))).await;
-        side.call("RequestCancelActivityExecution", order(side, "early", "1")).await;
+        side.call("RequestCancelActivityExecution", operator_request(side, "early", "1")).await;
         described(side, "early").await;
 
         side.call("StartActivityExecution", start(side, "asked", json!({}))).await;
         let task = side.activity_task().await;
         side.step("not asked", "RespondActivityTaskCanceled", respond(&task, json!({}))).await;
-        side.call("RequestCancelActivityExecution", order(side, "asked", "1")).await;
-        side.step("cancel: repeated", "RequestCancelActivityExecution", order(side, "asked", "1")).await;
-        side.step("cancel: another", "RequestCancelActivityExecution", order(side, "asked", "2")).await;
+        side.call("RequestCancelActivityExecution", operator_request(side, "asked", "1")).await;
+        side.step("cancel: repeated", "RequestCancelActivityExecution", operator_request(side, "asked", "1")).await;
+        side.step("cancel: another", "RequestCancelActivityExecution", operator_request(side, "asked", "2")).await;
         side.call("RecordActivityTaskHeartbeat", respond(&task, json!({}))).await;
         described(side, "asked").await;
         let details = json!({"details": payloads(&[json!("details")])});
         side.call("RespondActivityTaskCanceled", respond(&task, details)).await;
         described(side, "asked").await;
-        side.step("cancel: closed", "RequestCancelActivityExecution", order(side, "asked", "3")).await;
+        side.step("cancel: closed", "RequestCancelActivityExecution", operator_request(side, "asked", "3")).await;
 
         side.call("StartActivityExecution", start(side, "ended", json!({}))).await;
         let task = side.activity_task().await;
-        side.call("TerminateActivityExecution", order(side, "ended", "1")).await;
-        side.step("terminate: repeated", "TerminateActivityExecution", order(side, "ended", "1")).await;
-        side.step("terminate: another", "TerminateActivityExecution", order(side, "ended", "2")).await;
+        side.call("TerminateActivityExecution", operator_request(side, "ended", "1")).await;
+        side.step("terminate: repeated", "TerminateActivityExecution", operator_request(side, "ended", "1")).await;
+        side.step("terminate: another", "TerminateActivityExecution", operator_request(side, "ended", "2")).await;
         described(side, "ended").await;
         side.call("RecordActivityTaskHeartbeat", respond(&task, json!({}))).await;
         side.call("RespondActivityTaskCompleted", respond(&task, result())).await;
@@ -195,7 +195,7 @@ fn by_their_ids() {
             if name != "done" {
                 side.activity_task().await;
             }
-            side.call("RequestCancelActivityExecution", order(side, name, "1")).await;
+            side.call("RequestCancelActivityExecution", operator_request(side, name, "1")).await;
             side.call("RecordActivityTaskHeartbeatById", by_id(side, name, json!({}))).await;
             let request = by_id(side, name, fields);
             side.call(rpc, request).await;
@@ -236,7 +236,7 @@ fn in_lists() {
 }
 
 #[test]
-fn whoever_waits_for_news() {
+fn long_polls_for_changes() {
     compare("news of standalone activities", async |side| {
         let run = side.call("StartActivityExecution", start(side, "a", json!({}))).await["runId"].clone();
         let seen = side.call("DescribeActivityExecution", about(side, "a")).await;
@@ -297,7 +297,7 @@ fn what_operators_do() {
         side.call("StartActivityExecution", start(side, "a", json!({}))).await;
         for rpc in ["PauseActivityExecution", "UnpauseActivityExecution", "ResetActivityExecution"] {
             let why = if rpc.starts_with("Reset") { json!({"reason": null}) } else { json!({}) };
-            side.call(rpc, merged(order(side, "a", rpc), why)).await;
+            side.call(rpc, merged(operator_request(side, "a", rpc), why)).await;
             described(side, "a").await;
         }
         let options = json!({
@@ -305,7 +305,7 @@ fn what_operators_do() {
         });
         side.call(
             "UpdateActivityExecutionOptions",
-            merged(merged(order(side, "a", "options"), json!({"reason": null})), options),
+            merged(merged(operator_request(side, "a", "options"), json!({"reason": null})), options),
         )
         .await;
         described(side, "a").await;

@@ -27,9 +27,9 @@ async fn start(side: &mut Side, name: &str, fields: Value) {
 fn they_end_in_every_way_and_are_listed() {
     compare("operations-alone", async |side| {
         endpoint(side).await;
-        for (name, answer) in &endings()[..4] {
+        for (name, response) in &endings()[..4] {
             start(side, name, json!({"nexusHeader": {"Tenant": "One"}})).await;
-            handle(side, answer).await;
+            handle(side, response).await;
             ask(side, "Poll", name, json!({})).await;
             ask(side, "Describe", name, json!({"includeInput": true, "includeOutcome": true})).await;
         }

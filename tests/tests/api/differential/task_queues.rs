@@ -14,8 +14,8 @@ fn pollers() {
         let activity = merged(describe, json!({"taskQueueType": "TASK_QUEUE_TYPE_ACTIVITY"}));
         side.call("DescribeTaskQueue", workflow.clone()).await;
         side.started_with("one", json!([])).await;
-        let who = |answer: &Value| answer["pollers"][0]["identity"].clone();
-        side.until("DescribeTaskQueue", workflow, |answer| who(answer) == "worker").await;
+        let who = |response: &Value| response["pollers"][0]["identity"].clone();
+        side.until("DescribeTaskQueue", workflow, |response| who(response) == "worker").await;
         side.call("DescribeTaskQueue", activity).await;
     });
 }

@@ -33,7 +33,7 @@ pub(crate) fn ask(side: &Side, rpc: &'static str, request: Value) -> Asked {
 }
 
 /// Waits for such a call and records its outcome.
-pub(crate) async fn answered(side: &mut Side, name: &str, asked: Asked) {
+pub(crate) async fn record_outcome(side: &mut Side, name: &str, asked: Asked) {
     side.outcome(name, asked.await.expect("asking does not panic"));
 }
 
@@ -96,7 +96,7 @@ fn place(message: &Value) -> Value {
 }
 
 /// Completes a task with messages, each referenced by a protocol message command.
-pub(crate) async fn say(side: &mut Side, task: &Value, messages: &[Value]) -> Value {
+pub(crate) async fn complete_with_messages(side: &mut Side, task: &Value, messages: &[Value]) -> Value {
     let commands: Vec<Value> = messages.iter().map(place).collect();
     side.complete_with(task, json!(commands), json!({"messages": messages})).await
 }
@@ -107,8 +107,8 @@ fn accepted_and_completed() {
         side.started_with("run", json!([])).await;
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED));
         let task = side.workflow_task().await;
-        say(side, &task, &[accept(&task, "u"), respond("u")]).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
         side.step("again", "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED)).await;
         side.call("PollWorkflowExecutionUpdate", poll(side, "run", "u", COMPLETED)).await;
@@ -131,14 +131,14 @@ fn accepted_first_and_completed_later() {
         let accepted = accept(&task, "u");
         let commands = json!([command::timer("t", "0.2s"), place(&accepted), command::marker("m")]);
         side.complete_with(&task, commands, json!({"messages": [accepted]})).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.step("now", "PollWorkflowExecutionUpdate", poll(side, "run", "u", NOW)).await;
         side.step("accepted", "PollWorkflowExecutionUpdate", poll(side, "run", "u", ACCEPTED)).await;
         let asked = ask(side, "PollWorkflowExecutionUpdate", poll(side, "run", "u", COMPLETED));
         let task = side.workflow_task().await;
         // No command references the message.
         side.complete_with(&task, json!([]), json!({"messages": [respond("u")]})).await;
-        answered(side, "PollWorkflowExecutionUpdate", asked).await;
+        record_outcome(side, "PollWorkflowExecutionUpdate", asked).await;
         side.history("run").await;
     });
 }
@@ -150,14 +150,14 @@ fn rejected() {
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
         let task = side.workflow_task().await;
         side.complete_with(&task, json!([]), json!({"messages": [reject(&task, "u")]})).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
         side.call("PollWorkflowExecutionUpdate", poll(side, "run", "u", COMPLETED)).await;
         // The completion also has a command, so the task stays in the history.
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
         let task = side.workflow_task().await;
         side.complete_with(&task, json!([command::marker("m")]), json!({"messages": [reject(&task, "u")]})).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
     });
 }
@@ -175,7 +175,7 @@ fn rejected_after_commands() {
             let task = side.workflow_task().await;
             let fields = merged(json!({"messages": [reject(&task, "u")]}), fields.clone());
             side.complete_with(&task, json!([]), fields).await;
-            answered(side, "UpdateWorkflowExecution", asked).await;
+            record_outcome(side, "UpdateWorkflowExecution", asked).await;
             side.history("run").await;
         });
     }
@@ -188,7 +188,7 @@ fn ignored() {
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
         let task = side.workflow_task().await;
         side.complete(&task, json!([])).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
     });
 }
@@ -199,8 +199,8 @@ fn outcome_that_comes_with_the_acceptance() {
         side.started_with("run", json!([])).await;
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
         let task = side.workflow_task().await;
-        say(side, &task, &[accept(&task, "u"), respond("u")]).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
     });
 }
 
@@ -211,8 +211,8 @@ fn with_the_first_task() {
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED));
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;
         let task = side.workflow_task().await;
-        say(side, &task, &[accept(&task, "u"), respond("u")]).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
     });
 }
@@ -226,8 +226,8 @@ fn task_fails() {
         let failed = json!({"namespace": "default", "taskToken": task["taskToken"], "identity": "worker"});
         side.call("RespondWorkflowTaskFailed", failed).await;
         let task = side.workflow_task().await;
-        say(side, &task, &[accept(&task, "u"), respond("u")]).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
     });
 }
@@ -240,7 +240,7 @@ fn signalled_meanwhile() {
         let task = side.workflow_task().await;
         side.call("SignalWorkflowExecution", request::signal(&side.id("run"))).await;
         side.complete_with(&task, json!([]), json!({"messages": [reject(&task, "u")]})).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
     });
 }
@@ -251,17 +251,17 @@ fn run_closes() {
         side.started_with("run", json!([])).await;
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "accepted", ACCEPTED));
         let task = side.workflow_task().await;
-        say(side, &task, &[accept(&task, "accepted")]).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        complete_with_messages(side, &task, &[accept(&task, "accepted")]).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         let waits = ask(side, "PollWorkflowExecutionUpdate", poll(side, "run", "accepted", COMPLETED));
         let ignored = ask(side, "UpdateWorkflowExecution", update(side, "run", "ignored", ACCEPTED));
         let task = side.workflow_task().await;
         let late = ask(side, "UpdateWorkflowExecution", update(side, "run", "late", ACCEPTED));
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;
         side.complete(&task, json!([command::complete()])).await;
-        answered(side, "accepted", waits).await;
-        answered(side, "ignored", ignored).await;
-        answered(side, "late", late).await;
+        record_outcome(side, "accepted", waits).await;
+        record_outcome(side, "ignored", ignored).await;
+        record_outcome(side, "late", late).await;
         side.history("run").await;
         side.step("afterwards", "PollWorkflowExecutionUpdate", poll(side, "run", "accepted", COMPLETED)).await;
     });
@@ -275,7 +275,7 @@ fn run_is_terminated() {
         side.workflow_task().await;
         let terminate = json!({"namespace": "default", "workflowExecution": {"workflowId": side.id("run")}});
         side.call("TerminateWorkflowExecution", terminate).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.history("run").await;
     });
 }
@@ -292,7 +292,7 @@ fn close_fails() {
         let messages = [accept(&task, "u"), respond("u")];
         let commands = json!([place(&messages[0]), place(&messages[1]), command::complete()]);
         side.complete_with(&task, commands, json!({"messages": messages})).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         let task = side.workflow_task().await;
         side.call("UpdateWorkflowExecution", update(side, "run", "late", COMPLETED)).await;
         side.complete(&task, json!([command::complete()])).await;
@@ -308,7 +308,7 @@ fn other_command_is_refused() {
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED));
         let task = side.workflow_task().await;
         side.complete(&task, json!([command::timer("", "1s")])).await;
-        answered(side, "UpdateWorkflowExecution", asked).await;
+        record_outcome(side, "UpdateWorkflowExecution", asked).await;
         side.workflow_task().await;
     });
 }
@@ -321,7 +321,7 @@ fn bad_messages() {
             let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", ACCEPTED));
             let task = side.workflow_task().await;
             side.complete_with(&task, json!([]), json!({"messages": messages(&task)})).await;
-            answered(side, "UpdateWorkflowExecution", asked).await;
+            record_outcome(side, "UpdateWorkflowExecution", asked).await;
             side.history("run").await;
             side.workflow_task().await;
         });
@@ -407,8 +407,8 @@ fn reset() {
         for id in ["one", "two"] {
             let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", id, COMPLETED));
             let task = side.workflow_task().await;
-            say(side, &task, &[accept(&task, id), respond(id)]).await;
-            answered(side, "UpdateWorkflowExecution", asked).await;
+            complete_with_messages(side, &task, &[accept(&task, id), respond(id)]).await;
+            record_outcome(side, "UpdateWorkflowExecution", asked).await;
         }
         let reset = json!({
             "namespace": "default", "workflowExecution": {"workflowId": side.id("run")}, "reason": "reason",
@@ -421,7 +421,7 @@ fn reset() {
         let task = side.workflow_task().await;
         // The worker takes the update from its admitted event.
         let body = json!({"acceptedRequestMessageId": "two/request", "acceptedRequestSequencingEventId": "13"});
-        say(side, &task, &[message("two", "Acceptance", body), respond("two")]).await;
+        complete_with_messages(side, &task, &[message("two", "Acceptance", body), respond("two")]).await;
         side.history("run").await;
     });
 }

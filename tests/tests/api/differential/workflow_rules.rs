@@ -31,7 +31,7 @@ fn rules_are_kept_and_pause_retries() {
             side.create_rule(step, "hold", "ActivityId = 'a' AND Attempts > 1").await;
         }
         // The real server reads namespaces from a cache.
-        side.until("ListWorkflowRules", json!({"namespace": "default"}), |answer| answer["rules"].is_array()).await;
+        side.until("ListWorkflowRules", json!({"namespace": "default"}), |response| response["rules"].is_array()).await;
         for id in ["hold", "unknown", ""] {
             side.on_rules(&format!("describe {id}"), "DescribeWorkflowRule", json!({"ruleId": id})).await;
         }
@@ -49,7 +49,7 @@ fn rules_are_kept_and_pause_retries() {
         };
         let described = tokio::select! {
             never = fails => never,
-            described = side.until_said("DescribeWorkflowExecution", run, "STATE_PAUSED") => described,
+            described = side.until_response_contains("DescribeWorkflowExecution", run, "STATE_PAUSED") => described,
         };
         side.note("paused", described["pendingActivities"][0]["pauseInfo"].clone());
         for step in ["delete", "delete again"] {

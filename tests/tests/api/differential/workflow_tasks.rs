@@ -16,7 +16,7 @@ async fn fail(side: &mut Side, task: &Value, cause: &str) {
 }
 
 #[test]
-fn answered_with_nothing() {
+fn completed_without_commands() {
     compare("no commands", async |side| {
         side.started_with("idle", json!([])).await;
         side.history("idle").await;
@@ -72,14 +72,14 @@ fn task_times_out() {
 }
 
 #[test]
-fn the_next_task_comes_with_the_answer() {
+fn the_next_task_comes_with_the_response() {
     compare("inline task", async |side| {
         side.start("busy").await;
         let task = side.workflow_task().await;
         let fields = json!({"returnNewWorkflowTask": true, "forceCreateNewWorkflowTask": true});
-        let answer = side.complete_with(&task, json!([command::marker("m")]), fields).await;
+        let response = side.complete_with(&task, json!([command::marker("m")]), fields).await;
         side.history("busy").await;
-        side.complete(&answer["workflowTask"], json!([command::complete()])).await;
+        side.complete(&response["workflowTask"], json!([command::complete()])).await;
         side.history("busy").await;
     });
 }
@@ -168,7 +168,7 @@ fn end_with_unseen_signals_is_refused() {
 }
 
 #[test]
-fn failed_because_the_answer_was_too_large() {
+fn failed_because_the_message_was_too_large() {
     compare("message too large", async |side| {
         side.start("huge").await;
         let task = side.workflow_task().await;

@@ -50,7 +50,7 @@ fn leave(customer: &Run<'_>, address: &str) {
     wait::until_eq(&(rounds + 1), || transfers(address));
 }
 
-fn operations_end_once_while_both_namespaces_move(language: Language) {
+fn operations_end_once_while_both_namespaces_fail_over(language: Language) {
     let (server, sdk) = (Server::meridian(&format!("moving-{language:?}"), 2, &[]), Sdk::start(language));
     let (a, b) = (server.address(0), server.address(1));
     pair::register(&server, "bank");
@@ -88,17 +88,17 @@ fn operations_end_once_while_both_namespaces_move(language: Language) {
 
 #[test]
 fn operations_of_python_end_once() {
-    operations_end_once_while_both_namespaces_move(Language::Python);
+    operations_end_once_while_both_namespaces_fail_over(Language::Python);
 }
 
 #[test]
 fn operations_of_typescript_end_once() {
-    operations_end_once_while_both_namespaces_move(Language::TypeScript);
+    operations_end_once_while_both_namespaces_fail_over(Language::TypeScript);
 }
 
 #[test]
 fn operations_of_go_end_once() {
-    operations_end_once_while_both_namespaces_move(Language::Go);
+    operations_end_once_while_both_namespaces_fail_over(Language::Go);
 }
 
 #[test]
@@ -176,16 +176,15 @@ async fn a_workflow_signals_another_one_with_start() {
     let call =
         async |rpc: &str, request: Value| client.call(rpc, merged(json!({"namespace": "default"}), request)).await;
     // Returns the event that ends the operation.
-    let through = async |caller: &str, wanted: SignalWithStartWorkflowExecutionRequest| {
-        let wanted = SignalWithStartWorkflowExecutionRequest {
+    let through = async |caller: &str, signal_request: SignalWithStartWorkflowExecutionRequest| {
+        let signal_request = SignalWithStartWorkflowExecutionRequest {
             workflow_id: "target".into(),
             workflow_type: Some(WorkflowType { name: "order".into() }),
             task_queue: Some(TaskQueue { name: "nobody".into(), ..TaskQueue::default() }),
             signal_name: caller.into(),
-            ..wanted
+            ..signal_request
         };
-        let input =
-            json!({"metadata": {"encoding": base64(b"binary/protobuf")}, "data": base64(&wanted.encode_to_vec())});
+        let input = json!({"metadata": {"encoding": base64(b"binary/protobuf")}, "data": base64(&signal_request.encode_to_vec())});
         let operation = json!({
             "service": "temporal.api.workflowservice.v1.WorkflowService",
             "operation": "SignalWithStartWorkflowExecution", "input": input,

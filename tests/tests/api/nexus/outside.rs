@@ -38,7 +38,7 @@ impl Web {
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let requests = requests.clone();
-                thread::spawn(move || answer(&stream, &requests));
+                thread::spawn(move || respond(&stream, &requests));
             }
         });
         web
@@ -49,7 +49,7 @@ impl Web {
     }
 }
 
-fn answer(mut stream: &TcpStream, requests: &Mutex<Vec<String>>) -> io::Result<()> {
+fn respond(mut stream: &TcpStream, requests: &Mutex<Vec<String>>) -> io::Result<()> {
     let (mut reader, mut request) = (BufReader::new(stream), String::new());
     while 2 < reader.read_line(&mut request)? {}
     let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
@@ -134,7 +134,7 @@ impl Cluster {
 
     /// Waits until an operation's description contains a text.
     async fn until(&self, id: &str, awaited: &str) {
-        self.until_said(
+        self.until_response_contains(
             "DescribeNexusOperationExecution",
             merged(operation(id), json!({"includeOutcome": true})),
             awaited,
@@ -142,12 +142,12 @@ impl Cluster {
         .await;
     }
 
-    async fn until_said(&self, rpc: &str, request: Value, awaited: &str) {
-        let look = async || {
+    async fn until_response_contains(&self, rpc: &str, request: Value, awaited: &str) {
+        let check = async || {
             let said = self.call(rpc, request.clone()).await.to_string();
             if said.contains(awaited) { Ok(()) } else { Err(said) }
         };
-        wait::until_async(awaited, look).await;
+        wait::until_async(awaited, check).await;
     }
 }
 
@@ -206,7 +206,7 @@ async fn a_callback_needs_a_permission_and_is_repeated_until_it_is_taken() {
     cluster.call("StartWorkflowExecution", start.clone()).await;
     let _ = temporal(cluster.server.address(0), "workflow terminate -w told").ok();
     let described = json!({"namespace": "default", "execution": {"workflowId": "told"}});
-    cluster.until_said("DescribeWorkflowExecution", described, "CALLBACK_STATE_SUCCEEDED").await;
+    cluster.until_response_contains("DescribeWorkflowExecution", described, "CALLBACK_STATE_SUCCEEDED").await;
     let [first, second] = web.requests().try_into().expect("two attempts");
     assert_eq!(first, second);
     for part in ["order: 17", "nexus-operation-state: failed", "/workflows/told/", "operation terminated"] {
@@ -219,7 +219,7 @@ async fn a_callback_needs_a_permission_and_is_repeated_until_it_is_taken() {
         "completionCallbacks": start["completionCallbacks"],
     });
     cluster.call("StartActivityExecution", merged(activity.clone(), what)).await;
-    cluster.until_said("DescribeActivityExecution", activity, "CALLBACK_STATE_SUCCEEDED").await;
+    cluster.until_response_contains("DescribeActivityExecution", activity, "CALLBACK_STATE_SUCCEEDED").await;
     assert!(web.requests()[2].contains("timeoutFailureInfo"), "{:?}", web.requests());
 }
 

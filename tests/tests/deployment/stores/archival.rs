@@ -38,14 +38,15 @@ async fn share(a: &Server, b: &Server) {
 
 /// Starts a run. Returns a request that identifies it.
 async fn start(client: &Client) -> Value {
-    let started = client.call_patiently("StartWorkflowExecution", request::start(ID, "queue")).await.expect("started");
+    let started =
+        client.call_with_retries("StartWorkflowExecution", request::start(ID, "queue")).await.expect("started");
     json!({"namespace": "default", "execution": {"workflowId": ID, "runId": started["runId"]}})
 }
 
 /// Terminates a run. Returns its history.
 async fn end(client: &Client, run: &Value, reason: &str) -> Value {
     let end = json!({"namespace": "default", "workflowExecution": run["execution"], "reason": reason});
-    client.call_patiently("TerminateWorkflowExecution", end).await.expect("terminated");
+    client.call_with_retries("TerminateWorkflowExecution", end).await.expect("terminated");
     client.call("GetWorkflowExecutionHistory", run.clone()).await.expect("a history")["history"].clone()
 }
 

@@ -20,7 +20,7 @@ async fn eight_processes_and_their_servers_are_killed_in_turn_under_load() {
     }
     OPENSEARCH.kill();
     load.more(100).await;
-    cluster.until_settled();
+    cluster.until_shards_acquired();
     CASSANDRA.kill();
     OPENSEARCH.restart(&[]);
     // Cassandra's clock also jumps back.

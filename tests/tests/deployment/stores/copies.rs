@@ -37,30 +37,30 @@ async fn reset_and_delete_the_base(server: &Server) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_under_load_is_copied_through_every_database_and_its_peer_notices_nothing() {
     let _shared = SERVERS.read().await;
-    let way = [
+    let route = [
         Datastore::sqlite(),
         Datastore::postgres(scratch_postgres::shared()),
         Datastore::cassandra(&CASSANDRA.address(), ""),
         Datastore::mariadb(scratch_mariadb::shared()),
         Datastore::sqlite(),
     ];
-    let mut a = pair::on_stores("copied", "a", &[&way[0]], "");
+    let mut a = pair::on_stores("copied", "a", &[&route[0]], "");
     let b = pair::on_stores("copied", "b", &[&Datastore::sqlite()], "");
     pair::join(&a, &b);
     pair::register(&a, "default");
     reset_and_delete_the_base(&a).await;
     let history = temporal(&a, "workflow show -w reset -o json");
     let load = Load::on(a.addresses());
-    assert!(store("copy", &way[0], &way[1]).err.contains("in use"));
-    for (from, to) in way.iter().zip(&way[1..]) {
+    assert!(store("copy", &route[0], &route[1]).err.contains("in use"));
+    for (from, to) in route.iter().zip(&route[1..]) {
         load.more(40).await;
         assert!(a.stop().success());
         drop(store("copy", from, to).ok());
-        let lists = if to.url.starts_with("cassandra") { &Datastore::sqlite() } else { to };
-        a.configure(|config| stores::with(config, &[to, lists]));
+        let visibility = if to.url.starts_with("cassandra") { &Datastore::sqlite() } else { to };
+        a.configure(|config| stores::with(config, &[to, visibility]));
         a.restart();
     }
-    assert!(store("copy", &way[0], &way[1]).err.contains("the target is not empty"));
+    assert!(store("copy", &route[0], &route[1]).err.contains("the target is not empty"));
     let ledger = load.end().await;
     ledger.check(&client(&a).await).await;
     assert_eq!(temporal(&a, "workflow show -w reset -o json"), history);

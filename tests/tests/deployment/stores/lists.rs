@@ -11,7 +11,11 @@ use tests::{
 use super::{OPENSEARCH, SERVERS, client, meridian, metric, register};
 
 async fn start(server: &Server, id: &str) {
-    client(server).await.call_patiently("StartWorkflowExecution", request::start(id, "queue")).await.expect("started");
+    client(server)
+        .await
+        .call_with_retries("StartWorkflowExecution", request::start(id, "queue"))
+        .await
+        .expect("started");
 }
 
 async fn until_listed(server: &Server, expected: &str) {
@@ -37,7 +41,7 @@ fn restart_on(server: &mut Server, stores: &[&Datastore]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_move_to_an_index_and_back_without_a_gap() {
+async fn visibility_moves_to_an_index_and_back_without_a_gap() {
     let _shared = SERVERS.read().await;
     let (file, index) = (&Datastore::sqlite(), &Datastore::search(&OPENSEARCH));
     let mut server = pair::on_stores("moved-lists", "a", &[file], "");
@@ -57,7 +61,7 @@ async fn lists_move_to_an_index_and_back_without_a_gap() {
     drop(meridian(&server, "visibility rebuild --index second").ok());
     restart_on(&mut server, &[file]);
     let deletion = json!({"namespace": "default", "workflowExecution": {"workflowId": "a"}});
-    client(&server).await.call_patiently("DeleteWorkflowExecution", deletion).await.expect("deleted");
+    client(&server).await.call_with_retries("DeleteWorkflowExecution", deletion).await.expect("deleted");
     until_listed(&server, "bc").await;
 
     // The index has missed the deletion.
@@ -67,15 +71,13 @@ async fn lists_move_to_an_index_and_back_without_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workflows_go_on_while_their_index_is_read_only_or_gone() {
+async fn workflows_continue_while_their_index_is_read_only_or_gone() {
     let _shared = SERVERS.read().await;
     let index = Datastore::search(&OPENSEARCH);
     let mut server = pair::on_stores("troubled-lists", "a", &[&Datastore::sqlite(), &index], "");
     register(server.address(0)).await;
     let until_logged = |server: &Server, words| {
-        wait::until(words, || {
-            Some(server.process().last_words()).filter(|log| !log.contains(words)).map_or(Ok(()), Err)
-        });
+        wait::until(words, || Some(server.process().log_tail()).filter(|log| !log.contains(words)).map_or(Ok(()), Err));
     };
     let block = |is_on| {
         OPENSEARCH.ask("PUT", &format!("/{}/_settings", index.name), &json!({"blocks.write": is_on}).to_string())

@@ -16,7 +16,7 @@ static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("cassand
 
 /// Requires a password, and supports optional TLS.
 static CASSANDRA: LazyLock<scratch_servers::Server> = LazyLock::new(|| {
-    AUTHORITY.vouch("node", "127.0.0.1");
+    AUTHORITY.issue("node", "127.0.0.1");
     let file = |name: &str| AUTHORITY.folder().join(name);
     let both = ["node.key", "node.pem"].map(|name| fs::read_to_string(file(name)).expect("it was written")).concat();
     fs::write(file("both.pem"), both).expect("write the key store");
@@ -39,7 +39,10 @@ async fn client(server: &Server) -> Client {
 
 async fn register(address: &str) {
     let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
-    tests::load::Stubborn::new(vec![address.to_owned()]).call("RegisterNamespace", request).await.expect("registered");
+    tests::load::RetryingClient::new(vec![address.to_owned()])
+        .call("RegisterNamespace", request)
+        .await
+        .expect("registered");
 }
 
 /// Runs a `meridian` command against a server.

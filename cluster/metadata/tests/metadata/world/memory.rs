@@ -10,12 +10,12 @@ use std::{
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, Life, NamespaceId, RunId, ShardId, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use store::{
-    Answer, ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Store, Unavailable,
+    ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
+    NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use uuid::Uuid;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 /// An in-memory store that fails on demand.
 #[derive(Default)]
 pub struct MemoryStore {
-    kept: Mutex<Kept>,
+    state: Mutex<State>,
 }
 
 /// The fault injected into a write of namespaces.
@@ -40,7 +40,7 @@ pub enum Fault {
 }
 
 #[derive(Default)]
-struct Kept {
+struct State {
     notification: i64,
     namespaces: BTreeMap<NamespaceId, (Bytes, i64)>,
     queue: BTreeMap<i64, Bytes>,
@@ -48,7 +48,7 @@ struct Kept {
     acks: BTreeMap<String, i64>,
     clusters: BTreeMap<String, (i64, Bytes)>,
     faults: VecDeque<Fault>,
-    is_away: bool,
+    is_unavailable: bool,
     /// How often it was restored from a backup.
     restored: i64,
 }
@@ -56,48 +56,51 @@ struct Kept {
 impl MemoryStore {
     /// Injects these faults into the next writes of namespaces.
     pub fn fail(&self, faults: impl IntoIterator<Item = Fault>) {
-        self.kept().faults.extend(faults);
+        self.state().faults.extend(faults);
     }
 
     /// Makes the store unavailable, or available again.
-    pub fn set_away(&self, is_away: bool) {
-        self.kept().is_away = is_away;
+    pub fn set_unavailable(&self, is_unavailable: bool) {
+        self.state().is_unavailable = is_unavailable;
     }
 
     /// Simulates a restore from a backup.
     pub fn restore(&self) {
-        self.kept().restored += 1;
+        self.state().restored += 1;
     }
 
     /// Writes a record as another process would.
     pub fn write_behind(&self, id: NamespaceId, record: Bytes) {
-        let mut kept = self.kept();
-        kept.notification += 1;
-        let notification = kept.notification;
-        kept.namespaces.insert(id, (record, notification));
+        let mut state = self.state();
+        state.notification += 1;
+        let notification = state.notification;
+        state.namespaces.insert(id, (record, notification));
     }
 
     /// Ids in the queue.
     pub fn queue(&self) -> Vec<i64> {
-        self.kept().queue.keys().copied().collect()
+        self.state().queue.keys().copied().collect()
     }
 
     pub fn acks(&self) -> BTreeMap<String, i64> {
-        self.kept().acks.clone()
+        self.state().acks.clone()
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap()
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
     }
 
-    fn answer<T: Send + 'static>(&self, work: impl FnOnce(&mut Kept) -> T) -> Answer<'static, Result<T, Unavailable>> {
-        let mut kept = self.kept();
-        let answer = if kept.is_away { Err(Unavailable("away".into())) } else { Ok(work(&mut kept)) };
+    fn respond<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut State) -> T,
+    ) -> StoreFuture<'static, Result<T, Unavailable>> {
+        let mut state = self.state();
+        let answer = if state.is_unavailable { Err(Unavailable("away".into())) } else { Ok(work(&mut state)) };
         Box::pin(std::future::ready(answer))
     }
 }
 
-impl Kept {
+impl State {
     fn publish(&mut self, messages: Vec<Bytes>) -> i64 {
         for message in messages {
             let id = self.last.map_or(0, |last| last + 1);
@@ -109,10 +112,10 @@ impl Kept {
 }
 
 impl Store for MemoryStore {
-    fn namespaces(&self) -> Answer<'_, Result<NamespaceTable, Unavailable>> {
-        self.answer(|kept| NamespaceTable {
-            notification: kept.notification,
-            namespaces: kept
+    fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
+        self.respond(|state| NamespaceTable {
+            notification: state.notification,
+            namespaces: state
                 .namespaces
                 .iter()
                 .map(|(id, (record, n))| NamespaceRecord { id: *id, record: record.clone(), notification: *n })
@@ -120,9 +123,9 @@ impl Store for MemoryStore {
         })
     }
 
-    fn namespace(&self, id: NamespaceId) -> Answer<'_, Result<Option<NamespaceRecord>, Unavailable>> {
-        self.answer(move |kept| {
-            let row = kept.namespaces.get(&id).cloned();
+    fn namespace(&self, id: NamespaceId) -> StoreFuture<'_, Result<Option<NamespaceRecord>, Unavailable>> {
+        self.respond(move |state| {
+            let row = state.namespaces.get(&id).cloned();
             row.map(|(record, notification)| NamespaceRecord { id, record, notification })
         })
     }
@@ -132,26 +135,26 @@ impl Store for MemoryStore {
         expected: i64,
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
-    ) -> Answer<'_, Result<NamespacesWritten, Unavailable>> {
-        let fault = self.kept().faults.pop_front();
+    ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
+        let fault = self.state().faults.pop_front();
         match fault {
             Some(Fault::Unavailable) => return Box::pin(async { Err(Unavailable("a fault".into())) }),
             Some(Fault::Lost) => return Box::pin(async { Ok(NamespacesWritten::Unknown) }),
             Some(Fault::Unanswered | Fault::Late) | None => {}
         }
-        let answer = self.answer(move |kept| {
-            if kept.notification != expected {
+        let answer = self.respond(move |state| {
+            if state.notification != expected {
                 return NamespacesWritten::Conflict;
             }
-            kept.notification += 1;
-            let notification = kept.notification;
+            state.notification += 1;
+            let notification = state.notification;
             for write in writes {
                 match write {
-                    NamespaceWrite::Put(id, record) => drop(kept.namespaces.insert(id, (record, notification))),
-                    NamespaceWrite::Delete(id) => drop(kept.namespaces.remove(&id)),
+                    NamespaceWrite::Put(id, record) => drop(state.namespaces.insert(id, (record, notification))),
+                    NamespaceWrite::Delete(id) => drop(state.namespaces.remove(&id)),
                 }
             }
-            kept.publish(publish);
+            state.publish(publish);
             match fault {
                 Some(Fault::Unanswered) => NamespacesWritten::Unknown,
                 _ => NamespacesWritten::Committed { notification },
@@ -165,13 +168,14 @@ impl Store for MemoryStore {
         })
     }
 
-    fn publish(&self, messages: Vec<Bytes>) -> Answer<'_, Result<i64, Unavailable>> {
-        self.answer(|kept| kept.publish(messages))
+    fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
+        self.respond(|state| state.publish(messages))
     }
 
-    fn published(&self, after: i64, limit: usize) -> Answer<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
-        self.answer(|kept| {
-            kept.queue
+    fn published(&self, after: i64, limit: usize) -> StoreFuture<'_, Result<Vec<(i64, Bytes)>, Unavailable>> {
+        self.respond(|state| {
+            state
+                .queue
                 .range((Bound::Excluded(after), Bound::Unbounded))
                 .take(limit)
                 .map(|(id, m)| (*id, m.clone()))
@@ -179,36 +183,36 @@ impl Store for MemoryStore {
         })
     }
 
-    fn last_published(&self) -> Answer<'_, Result<i64, Unavailable>> {
-        self.answer(|kept| kept.last.unwrap_or(-1))
+    fn last_published(&self) -> StoreFuture<'_, Result<i64, Unavailable>> {
+        self.respond(|state| state.last.unwrap_or(-1))
     }
 
-    fn published_acks(&self) -> Answer<'_, Result<BTreeMap<String, i64>, Unavailable>> {
-        self.answer(|kept| kept.acks.clone())
+    fn published_acks(&self) -> StoreFuture<'_, Result<BTreeMap<String, i64>, Unavailable>> {
+        self.respond(|state| state.acks.clone())
     }
 
-    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> Answer<'a, Result<(), Unavailable>> {
-        self.answer(|kept| match id {
+    fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
+        self.respond(|state| match id {
             Some(id) => {
-                let ack = kept.acks.entry(cluster.to_owned()).or_insert(id);
+                let ack = state.acks.entry(cluster.to_owned()).or_insert(id);
                 *ack = id.max(*ack);
             }
-            None => drop(kept.acks.remove(cluster)),
+            None => drop(state.acks.remove(cluster)),
         })
     }
 
-    fn forget_published(&self, id: i64) -> Answer<'_, Result<(), Unavailable>> {
-        self.answer(|kept| kept.queue.retain(|known, _| *known > id))
+    fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
+        self.respond(|state| state.queue.retain(|known, _| *known > id))
     }
 
-    fn clusters(&self) -> Answer<'_, Result<Vec<ClusterRecord>, Unavailable>> {
-        self.answer(|kept| {
+    fn clusters(&self) -> StoreFuture<'_, Result<Vec<ClusterRecord>, Unavailable>> {
+        self.respond(|state| {
             let row = |(name, (version, record)): (&String, &(i64, Bytes))| ClusterRecord {
                 name: name.clone(),
                 version: *version,
                 record: record.clone(),
             };
-            kept.clusters.iter().map(row).collect()
+            state.clusters.iter().map(row).collect()
         })
     }
 
@@ -217,18 +221,18 @@ impl Store for MemoryStore {
         name: &'a str,
         expected: Option<i64>,
         record: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
-        self.answer(|kept| {
-            if kept.clusters.get(name).map(|(version, _)| *version) != expected {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
+        self.respond(|state| {
+            if state.clusters.get(name).map(|(version, _)| *version) != expected {
                 return None;
             }
             let version = expected.unwrap_or(0) + 1;
-            kept.clusters.insert(name.to_owned(), (version, record));
+            state.clusters.insert(name.to_owned(), (version, record));
             Some(version)
         })
     }
 
-    fn document<'a>(&'a self, _: &'a str) -> Answer<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+    fn document<'a>(&'a self, _: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         Box::pin(async { Ok(None) })
     }
 
@@ -237,19 +241,19 @@ impl Store for MemoryStore {
         _: &'a str,
         _: Option<i64>,
         _: Bytes,
-    ) -> Answer<'a, Result<Option<i64>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         panic!("{PROCESSES}")
     }
 
-    fn delete_cluster<'a>(&'a self, name: &'a str) -> Answer<'a, Result<bool, Unavailable>> {
-        self.answer(|kept| kept.clusters.remove(name).is_some())
+    fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
+        self.respond(|state| state.clusters.remove(name).is_some())
     }
 
-    fn commit(&self, _: Transaction) -> Answer<'_, Result<CommitOutcome, Unavailable>> {
+    fn commit(&self, _: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         panic!("{RUNS}")
     }
 
-    fn load(&self, _: ShardId, _: Load) -> Answer<'_, Loaded> {
+    fn load(&self, _: ShardId, _: Load) -> StoreFuture<'_, Loaded> {
         panic!("{RUNS}")
     }
 
@@ -261,7 +265,7 @@ impl Store for MemoryStore {
         _: EventId,
         _: EventId,
         _: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         panic!("{RUNS}")
     }
 
@@ -273,7 +277,7 @@ impl Store for MemoryStore {
         _: EventId,
         _: EventId,
         _: usize,
-    ) -> Answer<'a, Result<HistoryPage, HistoryError>> {
+    ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         panic!("{RUNS}")
     }
 
@@ -283,11 +287,11 @@ impl Store for MemoryStore {
         _: &'a Query,
         _: usize,
         _: &'a [u8],
-    ) -> Answer<'a, Result<Page, VisibilityError>> {
+    ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
         panic!("{RUNS}")
     }
 
-    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> Answer<'a, Result<Count, VisibilityError>> {
+    fn count<'a>(&'a self, _: NamespaceId, _: &'a Query) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         panic!("{RUNS}")
     }
 
@@ -296,31 +300,31 @@ impl Store for MemoryStore {
         _: NamespaceId,
         _: Option<(&'a WorkflowId, RunId)>,
         _: usize,
-    ) -> Answer<'a, Result<Vec<ScannedRun>, Unavailable>> {
+    ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         panic!("{RUNS}")
     }
 
-    fn members(&self) -> Answer<'_, Result<Vec<MemberRecord>, Unavailable>> {
+    fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         panic!("{PROCESSES}")
     }
 
-    fn put_member(&self, _: MemberRecord) -> Answer<'_, Result<(), Unavailable>> {
+    fn put_member(&self, _: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
         panic!("{PROCESSES}")
     }
 
-    fn remove_members(&self, _: Vec<Uuid>) -> Answer<'_, Result<(), Unavailable>> {
+    fn remove_members(&self, _: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
         panic!("{PROCESSES}")
     }
 
-    fn life(&self) -> Answer<'_, Result<Life, Unavailable>> {
-        Box::pin(std::future::ready(Ok(Life::counted(1 + self.kept().restored))))
+    fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
+        Box::pin(std::future::ready(Ok(StoreIncarnation::from_number(1 + self.state().restored))))
     }
 
-    fn begin_incarnation(&self, _: Uuid) -> Answer<'_, Result<Identity, Unavailable>> {
+    fn begin_incarnation(&self, _: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         panic!("{RUNS}")
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
 }

@@ -7,8 +7,8 @@ pub mod memory;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use metadata::{
-    Guard, MessageStream, Metadata, Own, Ports, ReplicationEndpoint,
-    service::{About, Admin, NamespaceCalls, Offer, Operator},
+    Guard, LocalCluster, MessageStream, Metadata, Ports, ReplicationEndpoint,
+    service::{Admin, NamespaceCalls, NamespaceFeatures, Operator, ServerInfo},
 };
 use proto::temporal::{
     api::{
@@ -64,7 +64,7 @@ impl Node {
             .add_service(OperatorServiceServer::new(Operator::new(metadata.clone())))
             .serve_with_incoming_shutdown(TcpListenerStream::new(listener), stop.clone().cancelled_owned());
         tokio::spawn(server);
-        let calls = NamespaceCalls::new(metadata.namespaces().clone(), Offer::default());
+        let calls = NamespaceCalls::new(metadata.namespaces().clone(), NamespaceFeatures::default());
         Self { metadata, calls, store, address, name, id, stop }
     }
 
@@ -128,21 +128,21 @@ impl Node {
     }
 
     /// Sets the cluster list of a namespace.
-    pub async fn move_to(&self, name: &str, clusters: &[&str]) -> Result<UpdateNamespaceResponse, Status> {
+    pub async fn set_clusters(&self, name: &str, clusters: &[&str]) -> Result<UpdateNamespaceResponse, Status> {
         let mut request = UpdateNamespaceRequest { namespace: name.into(), ..Default::default() };
         request.replication_config.get_or_insert_default().clusters = registration(name, clusters).clusters;
         self.calls.update(request).await
     }
 
-    /// The namespace, as soon as `wanted` holds for it.
+    /// The namespace, as soon as `predicate` holds for it.
     #[track_caller]
-    pub fn wait(&self, name: &str, wanted: impl Fn(&Namespace) -> bool) -> impl Future<Output = Arc<Namespace>> {
+    pub fn wait(&self, name: &str, predicate: impl Fn(&Namespace) -> bool) -> impl Future<Output = Arc<Namespace>> {
         let namespaces = self.metadata.namespaces().clone();
         let (here, name) = (self.name, name.to_owned());
         async move {
             let reached = async {
                 let mut namespace = namespaces.appeared(&name).await.unwrap();
-                while !wanted(&namespace) {
+                while !predicate(&namespace) {
                     namespace = namespaces.changed(&namespace).await.unwrap();
                 }
                 namespace
@@ -155,7 +155,7 @@ impl Node {
 
 /// The service that peers call.
 fn admin_of(metadata: &Metadata) -> InterceptedService<AdminServiceServer<Admin>, Guard> {
-    let admin = Admin::new(metadata.clone(), About::default(), Arc::new(NoRuns));
+    let admin = Admin::new(metadata.clone(), ServerInfo::default(), Arc::new(NoRuns));
     AdminServiceServer::with_interceptor(admin, Guard::new(metadata.clusters().clone()))
 }
 
@@ -178,8 +178,8 @@ pub async fn pair() -> (Node, Node) {
     (a, b)
 }
 
-pub fn own(name: &str, id: i64, address: impl ToString) -> Own {
-    Own {
+pub fn own(name: &str, id: i64, address: impl ToString) -> LocalCluster {
+    LocalCluster {
         configured_peers: Default::default(),
         history_archival: Default::default(),
         visibility_archival: Default::default(),
@@ -203,7 +203,7 @@ pub fn ports(store: Arc<MemoryStore>, seed: u64) -> Ports {
         spawn: Arc::new(|work| drop(tokio::spawn(work))),
         dial: Arc::new(dial),
         seed,
-        tell: None,
+        notify_hosts: None,
     }
 }
 

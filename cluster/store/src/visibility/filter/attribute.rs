@@ -103,7 +103,7 @@ impl Attribute {
 
     /// Whether a run may have several values or words. For a run with none, equality is false rather than null.
     #[must_use]
-    pub fn is_plural(&self) -> bool {
+    pub fn is_multi_valued(&self) -> bool {
         matches!(self.public_type(), Type::Text | Type::KeywordList)
     }
 

@@ -21,7 +21,7 @@ pub(super) enum TokenKind {
     /// A number literal, as written.
     Number(String),
     /// `=`, `!=`, `<`, `<=`, `>`, `>=`, or another operator that may appear in their place.
-    Sign(&'static str),
+    Operator(&'static str),
     Open,
     Close,
     Comma,
@@ -33,7 +33,7 @@ impl fmt::Display for TokenKind {
         match self {
             Self::Word(text) | Self::Quoted(text) | Self::Number(text) => write!(f, "'{}'", Shortened(text)),
             Self::Text(text) => write!(f, "\"{}\"", Shortened(text)),
-            Self::Sign(text) => write!(f, "'{text}'"),
+            Self::Operator(text) => write!(f, "'{text}'"),
             Self::Open => f.write_str("'('"),
             Self::Close => f.write_str("')'"),
             Self::Comma => f.write_str("','"),
@@ -55,7 +55,8 @@ impl fmt::Display for Shortened<'_> {
 }
 
 /// Longer operators first.
-const SIGNS: [&str; 17] = ["<=>", "!=", "<>", "<=", ">=", "->", "=", "<", ">", "+", "-", "*", "/", "%", "!", "&", "|"];
+const OPERATORS: [&str; 17] =
+    ["<=>", "!=", "<>", "<=", ">=", "->", "=", "<", ">", "+", "-", "*", "/", "%", "!", "&", "|"];
 
 /// Tokenize a query. The last token is the end marker.
 pub(super) fn tokens(query: &str) -> Result<Vec<Token>, String> {
@@ -85,8 +86,8 @@ pub(super) fn tokens(query: &str) -> Result<Vec<Token>, String> {
                 let length = rest.find(|c| !inside(c)).unwrap_or(rest.len());
                 (TokenKind::Word(rest[..length].to_owned()), length)
             }
-            _ => match SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-                Some(sign) => (TokenKind::Sign(sign), sign.len()),
+            _ => match OPERATORS.iter().find(|operator| rest.starts_with(**operator)) {
+                Some(operator) => (TokenKind::Operator(operator), operator.len()),
                 None => return Err(format!("syntax error at position {} near '{}'", at + 1, first.escape_debug())),
             },
         };

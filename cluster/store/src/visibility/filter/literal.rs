@@ -1,6 +1,6 @@
 //! Parses the literals of a query into attribute values.
 
-use replicator_types::search::{Type, datetime, value::real};
+use replicator_types::search::{Type, datetime, value::sortable_double};
 
 use super::{
     Value,
@@ -33,14 +33,14 @@ pub(super) fn value(attribute: &Attribute, literal: &TokenKind) -> Result<Value,
 
 /// The same for an attribute whose literals follow directly from its type.
 fn plain(name: &str, kind: Type, literal: &TokenKind) -> Result<Value, String> {
-    let (value, wanted) = match (kind, literal) {
+    let (value, expected) = match (kind, literal) {
         (Type::Keyword | Type::KeywordList | Type::Text, TokenKind::Text(text)) => {
             return Ok(Value::Text(text.clone()));
         }
         (Type::Keyword | Type::KeywordList | Type::Text, _) => (None, "text in quotes"),
         (Type::Int, TokenKind::Number(text)) => (integer(text), "an integer"),
         (Type::Int, _) => (None, "an integer"),
-        (Type::Double, TokenKind::Number(text)) => (text.parse().ok().map(real), "a number"),
+        (Type::Double, TokenKind::Number(text)) => (text.parse().ok().map(sortable_double), "a number"),
         (Type::Double, _) => (None, "a number"),
         (Type::Bool, TokenKind::Word(word)) => (Some(word.eq_ignore_ascii_case("TRUE").into()), "true or false"),
         (Type::Bool, _) => (None, "true or false"),
@@ -52,11 +52,11 @@ fn plain(name: &str, kind: Type, literal: &TokenKind) -> Result<Value, String> {
         }
         (Type::Datetime, _) => (None, "a time"),
     };
-    value.map(Value::Number).ok_or_else(|| mismatch(name, wanted, literal))
+    value.map(Value::Number).ok_or_else(|| mismatch(name, expected, literal))
 }
 
-fn mismatch(name: &str, wanted: &str, literal: &TokenKind) -> String {
-    format!("invalid expression: invalid value for search attribute {name}: it takes {wanted}, not {literal}")
+fn mismatch(name: &str, expected: &str, literal: &TokenKind) -> String {
+    format!("invalid expression: invalid value for search attribute {name}: it takes {expected}, not {literal}")
 }
 
 /// Parse an integer, also in a form such as `1.0` or `1e3`, provided that a double represents it exactly.

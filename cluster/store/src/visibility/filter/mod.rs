@@ -148,17 +148,17 @@ impl Condition {
     /// Whether the condition holds for the attribute values that `values_of` returns.
     #[must_use]
     pub fn holds_for(&self, values_of: &Values<'_>) -> bool {
-        self.truth(values_of) == Some(true)
+        self.evaluate(values_of) == Some(true)
     }
 
     /// Evaluate in three-valued logic; `None` is null.
-    fn truth(&self, values_of: &Values<'_>) -> Option<bool> {
+    fn evaluate(&self, values_of: &Values<'_>) -> Option<bool> {
         match self {
-            Self::All(parts) => all(parts.iter().map(|part| part.truth(values_of))),
+            Self::All(parts) => all(parts.iter().map(|part| part.evaluate(values_of))),
             Self::Any(parts) => {
-                all(parts.iter().map(|part| part.truth(values_of).map(|truth| !truth))).map(|truth| !truth)
+                all(parts.iter().map(|part| part.evaluate(values_of).map(|truth| !truth))).map(|truth| !truth)
             }
-            Self::Not(part) => part.truth(values_of).map(|truth| !truth),
+            Self::Not(part) => part.evaluate(values_of).map(|truth| !truth),
             Self::Compare(attribute, comparison, value) => {
                 any(attribute, values_of, |found| comparison.holds(found, value))
             }
@@ -185,17 +185,17 @@ impl Condition {
 }
 
 /// Whether any value of the attribute satisfies the predicate; `None` is null.
-fn any(attribute: &Attribute, values_of: &Values<'_>, is_so: impl Fn(&Value) -> bool) -> Option<bool> {
+fn any(attribute: &Attribute, values_of: &Values<'_>, predicate: impl Fn(&Value) -> bool) -> Option<bool> {
     let values = values_of(attribute);
-    (attribute.is_plural() || !values.is_empty()).then(|| values.iter().any(is_so))
+    (attribute.is_multi_valued() || !values.is_empty()).then(|| values.iter().any(predicate))
 }
 
 /// Three-valued AND: false takes precedence, then null.
 fn all(mut parts: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     parts
-        .try_fold(Some(true), |truth, part| match part {
+        .try_fold(Some(true), |result, part| match part {
             Some(false) => Err(()),
-            Some(true) => Ok(truth),
+            Some(true) => Ok(result),
             None => Ok(None),
         })
         .unwrap_or(Some(false))

@@ -28,11 +28,11 @@ const MAX_ORDERS: usize = 4;
 ///
 /// A message that names the offending token or attribute.
 pub fn parse(query: &str, names: Names<'_>) -> Result<Query, String> {
-    understand(read(query)?, names)
+    parse_tokens(tokenize(query)?, names)
 }
 
 /// Check the length of a query and tokenize it.
-pub(super) fn read(query: &str) -> Result<Vec<Token>, String> {
+pub(super) fn tokenize(query: &str) -> Result<Vec<Token>, String> {
     if query.len() > MAX_LENGTH {
         return Err(format!("invalid query: it has {} bytes, and {MAX_LENGTH} are allowed", query.len()));
     }
@@ -40,7 +40,7 @@ pub(super) fn read(query: &str) -> Result<Vec<Token>, String> {
 }
 
 /// Parse the tokens of a query.
-pub(super) fn understand(tokens: Vec<Token>, names: Names<'_>) -> Result<Query, String> {
+pub(super) fn parse_tokens(tokens: Vec<Token>, names: Names<'_>) -> Result<Query, String> {
     let mut parser = Parser { names, tokens, next: 0, depth: 0, conditions: 0 };
     parser.query().map_err(|text| format!("invalid query: {text}"))
 }
@@ -56,20 +56,20 @@ struct Parser<'n> {
 
 /// How tightly an operator binds.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-enum Power {
+enum Precedence {
     Or,
     And,
     Not,
 }
 
 /// Reserved keywords, which cannot be names.
-const WORDS: [&str; 11] = ["AND", "OR", "NOT", "IN", "IS", "NULL", "BETWEEN", "STARTS_WITH", "GROUP", "ORDER", "BY"];
+const KEYWORDS: [&str; 11] = ["AND", "OR", "NOT", "IN", "IS", "NULL", "BETWEEN", "STARTS_WITH", "GROUP", "ORDER", "BY"];
 
 impl Parser<'_> {
     fn query(&mut self) -> Result<Query, String> {
         let mut query = Query::default();
         if !matches!(self.peek(), TokenKind::End) && !self.is("GROUP") && !self.is("ORDER") {
-            query.condition = Some(self.condition(Power::Or)?);
+            query.condition = Some(self.condition(Precedence::Or)?);
         }
         if self.accept("GROUP") {
             self.expect("BY")?;
@@ -89,7 +89,7 @@ impl Parser<'_> {
             self.expect("BY")?;
             loop {
                 let attribute = self.attribute()?;
-                if attribute.is_plural() {
+                if attribute.is_multi_valued() {
                     return Err(unsupported("ORDER BY", &attribute));
                 }
                 let descending = self.accept("DESC");
@@ -117,7 +117,7 @@ impl Parser<'_> {
         }
     }
 
-    fn condition(&mut self, power: Power) -> Result<Condition, String> {
+    fn condition(&mut self, precedence: Precedence) -> Result<Condition, String> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(format!("operation is not supported: conditions nested deeper than {MAX_DEPTH}"));
@@ -125,16 +125,16 @@ impl Parser<'_> {
         let mut left = self.operand()?;
         loop {
             let (operator, is_and) = match () {
-                () if self.is("AND") => (Power::And, true),
-                () if self.is("OR") => (Power::Or, false),
+                () if self.is("AND") => (Precedence::And, true),
+                () if self.is("OR") => (Precedence::Or, false),
                 () => break,
             };
-            if operator < power {
+            if operator < precedence {
                 break;
             }
             self.next += 1;
             // Anything that binds more tightly than this operator belongs to its right operand.
-            let right = self.condition(if is_and { Power::Not } else { Power::And })?;
+            let right = self.condition(if is_and { Precedence::Not } else { Precedence::And })?;
             left = match (left, is_and) {
                 (Condition::All(mut parts), true) => {
                     parts.push(right);
@@ -154,11 +154,11 @@ impl Parser<'_> {
 
     fn operand(&mut self) -> Result<Condition, String> {
         if self.accept("NOT") {
-            return Ok(Condition::Not(Box::new(self.condition(Power::Not)?)));
+            return Ok(Condition::Not(Box::new(self.condition(Precedence::Not)?)));
         }
         if matches!(self.peek(), TokenKind::Open) {
             self.next += 1;
-            let inside = self.condition(Power::Or)?;
+            let inside = self.condition(Precedence::Or)?;
             if !matches!(self.peek(), TokenKind::Close) {
                 return Err(self.unexpected());
             }
@@ -186,7 +186,7 @@ impl Parser<'_> {
         }
         let negated = self.accept("NOT");
         if self.accept("BETWEEN") {
-            if attribute.is_plural() || attribute.public_type() == Type::Bool {
+            if attribute.is_multi_valued() || attribute.public_type() == Type::Bool {
                 return Err(unsupported("BETWEEN", &attribute));
             }
             let low = self.value(&attribute)?;
@@ -212,13 +212,13 @@ impl Parser<'_> {
             return Err(self.unexpected());
         }
         let (comparison, sign) = match self.peek() {
-            TokenKind::Sign("=") => (Comparison::Equal, "="),
-            TokenKind::Sign("!=" | "<>") => (Comparison::NotEqual, "!="),
-            TokenKind::Sign("<") => (Comparison::Less, "<"),
-            TokenKind::Sign("<=") => (Comparison::LessOrEqual, "<="),
-            TokenKind::Sign(">") => (Comparison::Greater, ">"),
-            TokenKind::Sign(">=") => (Comparison::GreaterOrEqual, ">="),
-            TokenKind::Sign(sign) => return Err(format!("operation is not supported: operator '{sign}'")),
+            TokenKind::Operator("=") => (Comparison::Equal, "="),
+            TokenKind::Operator("!=" | "<>") => (Comparison::NotEqual, "!="),
+            TokenKind::Operator("<") => (Comparison::Less, "<"),
+            TokenKind::Operator("<=") => (Comparison::LessOrEqual, "<="),
+            TokenKind::Operator(">") => (Comparison::Greater, ">"),
+            TokenKind::Operator(">=") => (Comparison::GreaterOrEqual, ">="),
+            TokenKind::Operator(sign) => return Err(format!("operation is not supported: operator '{sign}'")),
             TokenKind::Word(word)
                 if ["LIKE", "REGEXP", "RLIKE"].iter().any(|other| word.eq_ignore_ascii_case(other)) =>
             {
@@ -230,7 +230,7 @@ impl Parser<'_> {
             _ => return Err(self.unexpected()),
         };
         let is_equality = matches!(comparison, Comparison::Equal | Comparison::NotEqual);
-        if !is_equality && attribute.is_plural() {
+        if !is_equality && attribute.is_multi_valued() {
             return Err(unsupported(sign, &attribute));
         }
         self.next += 1;
@@ -251,7 +251,7 @@ impl Parser<'_> {
     fn attribute(&mut self) -> Result<Attribute, String> {
         let name = match self.peek() {
             TokenKind::Quoted(name) => name.clone(),
-            TokenKind::Word(word) if !WORDS.iter().any(|other| word.eq_ignore_ascii_case(other)) => word.clone(),
+            TokenKind::Word(word) if !KEYWORDS.iter().any(|other| word.eq_ignore_ascii_case(other)) => word.clone(),
             _ => return Err(self.unexpected()),
         };
         if matches!(self.tokens.get(self.next + 1), Some(Token { kind: TokenKind::Open, .. })) {

@@ -7,7 +7,7 @@ use replicator_types::{activity, batch, nexus, schedule, search::Names};
 use super::{
     Attribute, Column, Comparison, Condition, Query, Value,
     lexer::TokenKind,
-    parser::{read, understand},
+    parser::{parse_tokens, tokenize},
 };
 
 /// Parse a query on the schedules of a namespace that has these search attributes. It may filter on schedule ids and on
@@ -17,7 +17,7 @@ use super::{
 ///
 /// A message that names the offending token or attribute.
 pub fn parse_schedules(query: &str, names: Names<'_>) -> Result<Query, String> {
-    let mut tokens = read(query)?;
+    let mut tokens = tokenize(query)?;
     for token in &mut tokens {
         let (TokenKind::Word(name) | TokenKind::Quoted(name)) = &mut token.kind else { continue };
         if name == "ScheduleId" {
@@ -26,12 +26,12 @@ pub fn parse_schedules(query: &str, names: Names<'_>) -> Result<Query, String> {
             return Err(format!("invalid query filter for schedules: cannot filter on \"{name}\""));
         }
     }
-    let mut query = understand(tokens, names)?;
+    let mut query = parse_tokens(tokens, names)?;
     if let Some(condition) = &mut query.condition {
-        name_runs(condition, schedule::workflow_id);
-        name_divisions(condition);
+        rewrite_ids(condition, schedule::workflow_id);
+        rewrite_divisions(condition);
     }
-    let open = [named(schedule::PREFIX), is_running()];
+    let open = [has_id_prefix(schedule::PREFIX), is_running()];
     query.condition = Some(Condition::All(query.condition.into_iter().chain(open).collect()));
     Ok(query)
 }
@@ -73,18 +73,18 @@ fn parse_standalone(
     columns: &[(&str, Column)],
     run: fn(&str) -> String,
 ) -> Result<Query, String> {
-    let mut tokens = read(query)?;
+    let mut tokens = tokenize(query)?;
     for token in &mut tokens {
         let (TokenKind::Word(name) | TokenKind::Quoted(name)) = &mut token.kind else { continue };
         if let Some((_, column)) = columns.iter().find(|(known, _)| known == name) {
             *name = column.name().into();
         }
     }
-    let mut query = understand(tokens, names)?;
+    let mut query = parse_tokens(tokens, names)?;
     if let Some(condition) = &mut query.condition {
-        name_runs(condition, run);
+        rewrite_ids(condition, run);
     }
-    query.condition = Some(Condition::All(query.condition.into_iter().chain([named(&run(""))]).collect()));
+    query.condition = Some(Condition::All(query.condition.into_iter().chain([has_id_prefix(&run(""))]).collect()));
     Ok(query)
 }
 
@@ -93,7 +93,7 @@ fn parse_standalone(
 pub fn batches(only_open: bool) -> Query {
     let open = only_open.then(is_running);
     Query {
-        condition: Some(Condition::All([named(batch::PREFIX)].into_iter().chain(open).collect())),
+        condition: Some(Condition::All([has_id_prefix(batch::PREFIX)].into_iter().chain(open).collect())),
         ..Query::default()
     }
 }
@@ -102,16 +102,16 @@ pub fn batches(only_open: bool) -> Query {
 /// division also finds schedules and batch jobs.
 #[must_use]
 pub fn only_workflows(mut query: Query) -> Query {
-    let asks_for_division = query.condition.as_mut().is_some_and(name_divisions);
+    let asks_for_division = query.condition.as_mut().is_some_and(rewrite_divisions);
     if query.condition.as_ref().is_some_and(|condition| condition.workflow_id().is_some()) {
         return query;
     }
     let divided = DIVISIONS.iter().map(|(prefix, _)| *prefix).filter(|_| !asks_for_division);
-    let runs = divided.chain([activity::PREFIX, nexus::PREFIX]).map(not_named);
+    let runs = divided.chain([activity::PREFIX, nexus::PREFIX]).map(lacks_id_prefix);
     Query { condition: Some(Condition::All(query.condition.into_iter().chain(runs).collect())), ..query }
 }
 
-fn named(prefix: &str) -> Condition {
+fn has_id_prefix(prefix: &str) -> Condition {
     Condition::StartsWith(Attribute::Column(Column::WorkflowId), prefix.into())
 }
 
@@ -120,18 +120,18 @@ fn is_running() -> Condition {
     Condition::Compare(Attribute::Column(Column::ExecutionStatus), Comparison::Equal, running)
 }
 
-fn not_named(prefix: &str) -> Condition {
-    Condition::Not(Box::new(named(prefix)))
+fn lacks_id_prefix(prefix: &str) -> Condition {
+    Condition::Not(Box::new(has_id_prefix(prefix)))
 }
 
 /// Rewrite conditions on `TemporalNamespaceDivision` as conditions on the workflow id, from which it is derived: no
 /// record stores it. Returns whether there were any.
-fn name_divisions(condition: &mut Condition) -> bool {
+fn rewrite_divisions(condition: &mut Condition) -> bool {
     let attribute = match condition {
         Condition::All(parts) | Condition::Any(parts) => {
-            return parts.iter_mut().map(name_divisions).filter(|found| *found).count() > 0;
+            return parts.iter_mut().map(rewrite_divisions).filter(|found| *found).count() > 0;
         }
-        Condition::Not(part) => return name_divisions(part),
+        Condition::Not(part) => return rewrite_divisions(part),
         Condition::Compare(attribute, ..)
         | Condition::Between(attribute, ..)
         | Condition::In(attribute, _)
@@ -142,10 +142,10 @@ fn name_divisions(condition: &mut Condition) -> bool {
         return false;
     }
     let matching = DIVISIONS.iter().filter(|(_, name)| condition.holds_for(&|_| vec![Value::Text((*name).into())]));
-    let mut any: Vec<_> = matching.map(|(prefix, _)| named(prefix)).collect();
+    let mut any: Vec<_> = matching.map(|(prefix, _)| has_id_prefix(prefix)).collect();
     // For all other runs, the attribute is null.
     any.push(Condition::All(
-        DIVISIONS.iter().map(|(prefix, _)| not_named(prefix)).chain([condition.clone()]).collect(),
+        DIVISIONS.iter().map(|(prefix, _)| lacks_id_prefix(prefix)).chain([condition.clone()]).collect(),
     ));
     *condition = Condition::Any(any);
     true
@@ -155,7 +155,7 @@ fn name_divisions(condition: &mut Condition) -> bool {
 const DIVISIONS: [(&str, &str); 2] = [(schedule::PREFIX, "TemporalScheduler"), (batch::PREFIX, "TemporalBatcher")];
 
 /// Rewrite schedule or activity ids in a condition as the workflow ids of their runs.
-fn name_runs(condition: &mut Condition, run: fn(&str) -> String) {
+fn rewrite_ids(condition: &mut Condition, run: fn(&str) -> String) {
     let is_id = |attribute: &Attribute| *attribute == Attribute::Column(Column::WorkflowId);
     let name = |value: &mut Value| {
         if let Value::Text(id) = value {
@@ -163,8 +163,8 @@ fn name_runs(condition: &mut Condition, run: fn(&str) -> String) {
         }
     };
     match condition {
-        Condition::All(parts) | Condition::Any(parts) => parts.iter_mut().for_each(|part| name_runs(part, run)),
-        Condition::Not(part) => name_runs(part, run),
+        Condition::All(parts) | Condition::Any(parts) => parts.iter_mut().for_each(|part| rewrite_ids(part, run)),
+        Condition::Not(part) => rewrite_ids(part, run),
         Condition::Compare(attribute, _, value) if is_id(attribute) => name(value),
         Condition::Between(attribute, low, high) if is_id(attribute) => {
             name(low);

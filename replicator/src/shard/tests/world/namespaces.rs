@@ -16,33 +16,33 @@ impl World {
     pub(in crate::shard::tests) fn pause(&mut self, to: usize, seconds: u64) {
         let pause = Pause { to: Some(name(to).into()), until: self.now + Duration::from_secs(seconds) };
         self.namespace.replication_state = ReplicationState::Handover(pause);
-        self.tell_a();
+        self.deliver_namespace_to_a();
     }
 
     /// Resumes writes. `a` learns of it.
-    pub(in crate::shard::tests) fn serve_again(&mut self) {
+    pub(in crate::shard::tests) fn resume_writes(&mut self) {
         self.namespace.replication_state = ReplicationState::Normal;
-        self.tell_a();
+        self.deliver_namespace_to_a();
     }
 
     /// Sets or clears the synchronous replica of `a`.
-    pub(in crate::shard::tests) fn pair(&mut self, with: Option<usize>) {
-        self.namespace.partner = with.map(|cluster| name(cluster).into());
-        self.tell_a();
+    pub(in crate::shard::tests) fn set_sync_replica(&mut self, with: Option<usize>) {
+        self.namespace.sync_replica = with.map(|cluster| name(cluster).into());
+        self.deliver_namespace_to_a();
     }
 
     /// Delivers the namespace record to `a`, without advancing the clock.
-    fn tell_a(&mut self) {
+    fn deliver_namespace_to_a(&mut self) {
         let namespace = self.namespace.clone();
         self.clusters[0].shard.handle_namespace(self.now, namespace);
-        self.carry_out(0);
+        self.run_outputs(0);
     }
 
     /// Makes `a` report when a cluster has nearly caught up.
     pub(in crate::shard::tests) fn watch(&mut self, to: usize) {
         let id = self.namespace.id;
         self.clusters[0].shard.watch_handover(id, name(to).into());
-        self.carry_out(0);
+        self.run_outputs(0);
     }
 
     /// The handover progress that `a` has reported since the last call.
@@ -56,7 +56,7 @@ impl World {
         for index in 0..self.count() {
             let namespace = Namespace { id, name: "other".into(), ..self.namespace.clone() };
             self.clusters[index].shard.handle_namespace(self.now, namespace);
-            self.carry_out(index);
+            self.run_outputs(index);
         }
         WorkflowKey { namespace: id, workflow: WORKFLOW.into() }
     }
@@ -66,7 +66,7 @@ impl World {
         let id = NamespaceId(Entropy::new(3).uuid());
         let namespace = Namespace::local(id, "grown", "a".into(), self.namespace.retention);
         self.clusters[0].shard.handle_namespace(self.now, namespace);
-        self.carry_out(0);
+        self.run_outputs(0);
         WorkflowKey { namespace: id, workflow: WORKFLOW.into() }
     }
 
@@ -76,39 +76,39 @@ impl World {
             let (id, name) = (workflow.namespace, "grown".into());
             let namespace = Namespace { id, name, ..self.namespace.clone() };
             self.clusters[index].shard.handle_namespace(self.now, namespace);
-            self.carry_out(index);
+            self.run_outputs(index);
         }
     }
 
     /// The namespace fails over to a cluster, and these clusters learn of it.
-    pub(in crate::shard::tests) fn failover(&mut self, to: usize, heard_by: &[usize]) {
+    pub(in crate::shard::tests) fn failover(&mut self, to: usize, known_to: &[usize]) {
         let name = name(to);
         let version = self.topology.next_version(&name.into(), self.namespace.failover_version).unwrap();
         self.namespace.active = name.into();
         self.namespace.failover_version = version;
         self.namespace.replication_state = ReplicationState::Normal;
-        self.hear(heard_by);
+        self.deliver_namespace(known_to);
     }
 
     /// Sets an entry of the namespace's data in every cluster.
     pub(in crate::shard::tests) fn set_data(&mut self, key: &str, value: &str) {
         self.namespace.data.insert(key.to_string(), value.to_string());
         let all: Vec<usize> = (0..self.count()).collect();
-        self.hear(&all);
+        self.deliver_namespace(&all);
     }
 
     /// Enables history archival for the namespace.
     pub(in crate::shard::tests) fn enable_archival(&mut self) {
-        self.namespace.carried.history_archival.state = proto::temporal::api::enums::v1::ArchivalState::Enabled;
-        self.hear(&(0..self.count()).collect::<Vec<_>>());
+        self.namespace.extra_config.history_archival.state = proto::temporal::api::enums::v1::ArchivalState::Enabled;
+        self.deliver_namespace(&(0..self.count()).collect::<Vec<_>>());
     }
 
     /// Delivers the namespace record to these clusters.
-    pub(in crate::shard::tests) fn hear(&mut self, clusters: &[usize]) {
+    pub(in crate::shard::tests) fn deliver_namespace(&mut self, clusters: &[usize]) {
         for index in clusters {
             let namespace = self.namespace.clone();
             self.clusters[*index].shard.handle_namespace(self.now, namespace);
-            self.carry_out(*index);
+            self.run_outputs(*index);
         }
         // Let any gate time out.
         self.tick(300);

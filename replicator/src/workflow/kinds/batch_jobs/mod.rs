@@ -29,21 +29,21 @@ use crate::{
 
 pub(in crate::workflow) fn begin(
     draft: &mut Draft<'_>,
-    wanted: &StartBatchOperationRequest,
+    params: &StartBatchOperationRequest,
     progress: &Progress,
 ) -> Result<Response, Failure> {
     if let Some(run) = draft.resolve(None) {
         let start = &draft.runs[&run].state.execution.start;
         return Err(Failure::AlreadyStarted {
-            message: format!("batch operation \"{}\" already exists", wanted.job_id),
-            start_request_id: start.own_request_id(),
+            message: format!("batch operation \"{}\" already exists", params.job_id),
+            start_request_id: start.public_request_id(),
             run,
             first_run: start.first_run,
         });
     }
-    let job = BatchJobState { request: wanted.clone(), progress: progress.clone() };
+    let job = BatchJobState { request: params.clone(), progress: progress.clone() };
     let request = StartWorkflowExecutionRequest {
-        workflow_id: batch::workflow_id(&wanted.job_id),
+        workflow_id: batch::workflow_id(&params.job_id),
         workflow_type: Some(WorkflowType { name: batch::TYPE.into() }),
         task_queue: Some(normal_queue(batch::QUEUE)),
         memo: Some(Memo { fields: job.encode() }),
@@ -55,11 +55,11 @@ pub(in crate::workflow) fn begin(
 }
 
 /// Record a job's progress, and complete the job if it is done.
-pub(in crate::workflow) fn go_on(
+pub(in crate::workflow) fn record_progress(
     draft: &mut Draft<'_>,
     request: &Request,
     progress: &Progress,
-    is_over: bool,
+    is_done: bool,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
     // Another host may have continued the job and made more progress.
@@ -76,7 +76,7 @@ pub(in crate::workflow) fn go_on(
     };
     let mut transition = draft.transition(run).expect("the run is loaded");
     transition.upsert_memo(BatchJobState::encode_progress(progress));
-    if is_over {
+    if is_done {
         let completed = WorkflowExecutionCompletedEventAttributes::default();
         transition.record(Attributes::WorkflowExecutionCompletedEventAttributes(completed));
     }

@@ -1,7 +1,7 @@
 //! Schedules are runs without a worker. The core makes their decisions, in the transaction that records the input.
 //!
 //! A schedule's state is in its memo, so events replicate it to every cluster. The workflows that it starts are not
-//! children: each has a request id that names the schedule ([`schedule::of_request`]) and signals the schedule when it
+//! children: each has a request id that names the schedule ([`schedule::workflow_id_from_request`]) and signals the schedule when it
 //! closes. A schedule can therefore continue as new at any time.
 
 pub(crate) mod requests;
@@ -40,7 +40,7 @@ use crate::{
     ids::{EventId, RunId},
     schedule::{
         self,
-        decide::{Decision, MOST_STARTING, News, Plan, text_of},
+        decide::{Decision, MAX_STARTING, Plan, ScheduleInput, format_time},
     },
     search::{
         Type,
@@ -70,7 +70,7 @@ impl MutableState {
     pub fn scheduled_by(&self) -> Option<Cow<'_, str>> {
         let start = &self.execution.start;
         if !start.request_id.is_empty() {
-            return schedule::of_request(&start.request_id).map(Cow::Borrowed);
+            return schedule::workflow_id_from_request(&start.request_id).map(Cow::Borrowed);
         }
         // The run came from a peer that does not replicate the start request id.
         let attributes = start.attributes.search_attributes.as_ref()?;
@@ -93,19 +93,19 @@ impl Draft<'_> {
         if !schedule::is_schedule(self.key.workflow.as_str()) {
             return;
         }
-        while let Some(run) = (*self.current).filter(|run| self.is_to_decide(*run)) {
+        while let Some(run) = (*self.current).filter(|run| self.needs_decision(*run)) {
             let mut transition = self.transition(run).expect("the run is loaded");
-            transition.run.changes.wants_workflow_task = false;
+            transition.run.changes.needs_workflow_task = false;
             if let Some(successor) = decide(&mut transition) {
-                succession::begin(self, run, successor);
+                succession::start_successor(self, run, successor);
             }
         }
     }
 
-    fn is_to_decide(&self, run: RunId) -> bool {
+    fn needs_decision(&self, run: RunId) -> bool {
         self.runs.get(&run).is_some_and(|run| {
             let changes = &run.changes;
-            changes.wants_workflow_task
+            changes.needs_workflow_task
                 && !changes.passive
                 && run.state.execution.is_running()
                 && run.state.is_schedule()
@@ -119,17 +119,17 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     let mut after = before.clone();
     let is_long = is_long(&transition.run.state);
     // Each start holds a copy of the input.
-    let fitting = (STARTING_BYTES / before.schedule.encoded_len().max(1)).clamp(1, MOST_STARTING);
-    let news = transition.run.changes.events.iter().filter_map(news).collect();
+    let capacity = (MAX_STARTING_BYTES / before.schedule.encoded_len().max(1)).clamp(1, MAX_STARTING);
+    let inputs = transition.run.changes.events.iter().filter_map(schedule_input).collect();
     let decision = Decision {
         schedule: &mut after.schedule,
         state: &mut after.state,
         now: transition.now,
         seed: seed(transition.run.state.execution.start.first_run),
-        most_starting: if is_long { 0 } else { fitting },
+        max_starting: if is_long { 0 } else { capacity },
     };
-    let plan = decision.decide(news);
-    let is_moved = after.state.version != transition.version.0;
+    let plan = decision.decide(inputs);
+    let has_failed_over = after.state.version != transition.version.0;
     after.state.version = transition.version.0;
 
     let fields = after.encode_changes(&before);
@@ -144,18 +144,18 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
         transition.record(Attributes::UpsertWorkflowSearchAttributesEventAttributes(attributes));
     }
     let SchedulerState { schedule, state } = after;
-    if is_moved {
+    if has_failed_over {
         // The previously active cluster may not have reported a workflow's close before the failover.
         let running = state.info.iter().flat_map(|info| &info.running_workflows);
-        running.for_each(|workflow| ask(transition, workflow));
+        running.for_each(|workflow| request_close_report(transition, workflow));
     }
-    carry_out(transition, &schedule, &plan, state.info.as_ref().map_or(0, |info| info.action_count));
-    if plan.is_over {
+    execute_plan(transition, &schedule, &plan, state.info.as_ref().map_or(0, |info| info.action_count));
+    if plan.is_expired {
         let completed = WorkflowExecutionCompletedEventAttributes::default();
         transition.record(Attributes::WorkflowExecutionCompletedEventAttributes(completed));
         return None;
     }
-    let may_end = is_long && transition.run.state.ties.table.is_empty();
+    let may_end = is_long && transition.run.state.pending_externals.table.is_empty();
     may_end.then(|| continue_as_new(transition))
 }
 
@@ -163,41 +163,41 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
 fn is_long(state: &MutableState) -> bool {
     let memo: usize = state.execution.memo.values().map(|payload| payload.data.len()).sum();
     let size = usize::try_from(state.local.history_size).unwrap_or(0);
-    state.next_event_id() > LONGEST || size > LARGEST + 4 * memo
+    state.next_event_id() > MAX_EVENTS || size > MAX_HISTORY_SIZE + 4 * memo
 }
 
 /// The search attribute by which callers find paused schedules.
 #[must_use]
 pub fn paused(is_paused: bool) -> (String, Payload) {
-    ("TemporalSchedulePaused".into(), value::of_server(Type::Bool, is_paused.to_string()))
+    ("TemporalSchedulePaused".into(), value::typed_payload(Type::Bool, is_paused.to_string()))
 }
 
 /// The schedule input that an event carries, if any.
-fn news(event: &HistoryEvent) -> Option<News> {
+fn schedule_input(event: &HistoryEvent) -> Option<ScheduleInput> {
     match event.attributes.as_ref()? {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
             let input = signal.input.as_ref()?.payloads.first()?.data.clone();
             match signal.signal_name.as_str() {
-                schedule::PATCHED => SchedulePatch::decode(input).ok().map(News::Patched),
-                schedule::CHANGED => Schedule::decode(input).ok().map(Box::new).map(News::Changed),
-                schedule::CLOSED => Closed::decode(input).ok().map(Box::new).map(News::Closed),
+                schedule::PATCHED => SchedulePatch::decode(input).ok().map(ScheduleInput::Patched),
+                schedule::UPDATED => Schedule::decode(input).ok().map(Box::new).map(ScheduleInput::Updated),
+                schedule::CLOSED => Closed::decode(input).ok().map(Box::new).map(ScheduleInput::Closed),
                 _ => None,
             }
         }
         Attributes::ChildWorkflowExecutionStartedEventAttributes(started) => {
-            started.workflow_execution.clone().map(News::Started)
+            started.workflow_execution.clone().map(ScheduleInput::Started)
         }
         Attributes::StartChildWorkflowExecutionFailedEventAttributes(failed) => {
-            Some(News::Refused(failed.workflow_id.clone()))
+            Some(ScheduleInput::Refused(failed.workflow_id.clone()))
         }
         Attributes::SignalExternalWorkflowExecutionFailedEventAttributes(failed) => {
-            failed.workflow_execution.clone().map(News::Gone)
+            failed.workflow_execution.clone().map(ScheduleInput::Gone)
         }
         _ => None,
     }
 }
 
-fn carry_out(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, earlier: i64) {
+fn execute_plan(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, earlier: i64) {
     if let Some(schedule_action::Action::StartWorkflow(workflow)) =
         schedule.action.as_ref().and_then(|action| action.action.as_ref())
     {
@@ -218,11 +218,11 @@ fn carry_out(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, 
         };
         transition.record(Attributes::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(attributes));
     }
-    wake(transition, plan.wake);
+    set_timer(transition, plan.wake);
 }
 
 /// Set the schedule's single timer to `time`, or cancel it for `None`.
-fn wake(transition: &mut Transition<'_>, time: Option<Timestamp>) {
+fn set_timer(transition: &mut Transition<'_>, time: Option<Timestamp>) {
     let pending = transition.run.state.timers.by_id(TIMER).map(|timer| (timer.started, timer.expiry));
     if pending.map(|(_, expiry)| expiry) == time {
         return;
@@ -262,7 +262,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
     search_attributes.indexed_fields.extend([
         (
             "TemporalScheduledStartTime".to_string(),
-            value::of_server(Type::Datetime, format!("\"{}\"", text_of(nominal))),
+            value::typed_payload(Type::Datetime, format!("\"{}\"", format_time(nominal))),
         ),
         (SCHEDULED_BY.to_string(), value::keyword(&id[schedule::PREFIX.len()..])),
     ]);
@@ -293,11 +293,11 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
 }
 
 /// Ask a workflow to report its close again, if it has closed.
-fn ask(transition: &mut Transition<'_>, workflow: &WorkflowExecution) {
+fn request_close_report(transition: &mut Transition<'_>, workflow: &WorkflowExecution) {
     #[allow(deprecated, reason = "no worker command sets it, so the core can use it to mark its own requests")]
     let attributes = SignalExternalWorkflowExecutionInitiatedEventAttributes {
         workflow_execution: Some(workflow.clone()),
-        control: ASK.into(),
+        control: REQUEST_CLOSE_REPORT.into(),
         ..SignalExternalWorkflowExecutionInitiatedEventAttributes::default()
     };
     transition.record(Attributes::SignalExternalWorkflowExecutionInitiatedEventAttributes(attributes));
@@ -316,7 +316,7 @@ fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
         attempt: 1,
         memo: Some(Memo { fields: state.execution.memo.clone() }),
         search_attributes: Some(SearchAttributes { indexed_fields: state.execution.search_attributes.clone() }),
-        ..succession::carried_over(state, run, transition.now)
+        ..succession::inherited_attributes(state, run, transition.now)
     };
     let attributes = WorkflowExecutionContinuedAsNewEventAttributes {
         new_execution_run_id: run.to_string(),
@@ -330,7 +330,11 @@ fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
 }
 
 /// Fill in the fields of an action's start request that come from the schedule's current state, not from its event.
-pub(in crate::workflow) fn complete(state: &MutableState, namespace: &str, start: &mut StartWorkflowExecutionRequest) {
+pub(in crate::workflow) fn fill_in_start_request(
+    state: &MutableState,
+    namespace: &str,
+    start: &mut StartWorkflowExecutionRequest,
+) {
     let schedule = &state.run.workflow.workflow.as_str()[schedule::PREFIX.len()..];
     start.identity = format!("temporal-scheduler-{namespace}-{schedule}");
     if let Some(SchedulerState { state, .. }) = SchedulerState::decode(&state.execution.memo) {
@@ -339,36 +343,36 @@ pub(in crate::workflow) fn complete(state: &MutableState, namespace: &str, start
 }
 
 /// The signal payload that reports a closed workflow to its schedule.
-pub(in crate::workflow) fn report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
+pub(in crate::workflow) fn close_report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
     let (result, failure) = match &closed.attributes {
         Some(Attributes::WorkflowExecutionCompletedEventAttributes(a)) => (a.result.clone(), None),
         Some(Attributes::WorkflowExecutionFailedEventAttributes(a)) => (None, a.failure.clone()),
         _ => (None, None),
     };
     let first_run = state.execution.start.first_run.to_string();
-    let told = Closed {
+    let summary = Closed {
         execution: Some(execution(state.run.workflow.workflow.as_str(), &first_run)),
         status: state.execution.status().into(),
         result,
         failure,
     };
-    Payloads { payloads: [payload(&told)].into() }
+    Payloads { payloads: [payload(&summary)].into() }
 }
 
 /// Whether an event that initiates a pending external was written for a schedule. Events from workers' commands refer
 /// to a workflow task completion.
-pub(in crate::workflow) fn begins_for_schedule(workflow_task_completed_event_id: i64) -> bool {
+pub(in crate::workflow) fn is_initiated_by_schedule(workflow_task_completed_event_id: i64) -> bool {
     EventId(workflow_task_completed_event_id) == EventId::NONE
 }
 
 /// A run with more events starts no actions, and continues as new as soon as those that it initiated have started.
-const LONGEST: EventId = EventId(1000);
+const MAX_EVENTS: EventId = EventId(1000);
 
 /// The corresponding limit on bytes of history, not counting the copies of the memo.
-const LARGEST: usize = 4 << 20;
+const MAX_HISTORY_SIZE: usize = 4 << 20;
 
 /// Maximum total bytes of the actions that are starting concurrently. A single action may exceed it.
-const STARTING_BYTES: usize = 2 << 20;
+const MAX_STARTING_BYTES: usize = 2 << 20;
 
 /// The search attribute that names the schedule which started a workflow.
 const SCHEDULED_BY: &str = "TemporalScheduledById";
@@ -380,7 +384,7 @@ const TIMER: &str = "next";
 pub(in crate::workflow) const TERMINATE: &str = "terminate";
 
 /// `control` value that turns a signal to a workflow into a request to report its close again.
-pub(in crate::workflow) const ASK: &str = "ask";
+pub(in crate::workflow) const REQUEST_CLOSE_REPORT: &str = "ask";
 
 const CANCELLED: &str = "cancelled by schedule overlap policy";
 /// The reason recorded when a schedule terminates a workflow.

@@ -34,44 +34,44 @@ use crate::{
     },
 };
 
-pub(in crate::workflow) fn create(draft: &mut Draft<'_>, wanted: &CreateScheduleRequest) -> Result<Response, Failure> {
-    draft.require_known(Feature::Schedules)?;
-    draft.require_known(Feature::OtherWorkflows)?;
+pub(in crate::workflow) fn create(draft: &mut Draft<'_>, params: &CreateScheduleRequest) -> Result<Response, Failure> {
+    draft.require_feature(Feature::Schedules)?;
+    draft.require_feature(Feature::OtherWorkflows)?;
     let current = draft.resolve(None).map(|run| (run, &draft.runs[&run].state));
     if let Some((run, state)) = current.filter(|(_, state)| state.execution.is_running()) {
         let start = &state.execution.start;
-        if start.request_id == wanted.request_id {
+        if start.request_id == params.request_id {
             return Ok(Response::Done);
         }
         return Err(Failure::AlreadyStarted {
-            message: format!("schedule \"{}\" is already registered", wanted.schedule_id),
-            start_request_id: start.own_request_id(),
+            message: format!("schedule \"{}\" is already registered", params.schedule_id),
+            start_request_id: start.public_request_id(),
             run,
             first_run: start.first_run,
         });
     }
-    let mut schedule = wanted.schedule.clone().unwrap_or_default();
-    let state = decide::begin(&schedule, draft.now);
+    let mut schedule = params.schedule.clone().unwrap_or_default();
+    let state = decide::initial_state(&schedule, draft.now);
     schedule.state = None;
-    let mut memo = wanted.memo.clone().unwrap_or_default();
+    let mut memo = params.memo.clone().unwrap_or_default();
     let scheduler = SchedulerState { schedule, state };
     memo.fields.extend(scheduler.encode());
-    let mut search_attributes = wanted.search_attributes.clone().unwrap_or_default();
+    let mut search_attributes = params.search_attributes.clone().unwrap_or_default();
     search_attributes.indexed_fields.extend([schedules::paused(scheduler.is_paused())]);
     let request = StartWorkflowExecutionRequest {
-        workflow_id: schedule::workflow_id(&wanted.schedule_id),
+        workflow_id: schedule::workflow_id(&params.schedule_id),
         workflow_type: Some(WorkflowType { name: schedule::TYPE.into() }),
-        identity: wanted.identity.clone(),
-        request_id: wanted.request_id.clone(),
+        identity: params.identity.clone(),
+        request_id: params.request_id.clone(),
         memo: Some(memo),
         search_attributes: Some(search_attributes),
         ..StartWorkflowExecutionRequest::default()
     };
     let request = start::with_types(draft.namespace, &request)?;
     let run = start::create(draft, &request, None);
-    if let Some(patch) = &wanted.initial_patch {
+    if let Some(patch) = &params.initial_patch {
         let mut transition = draft.transition(run).expect("it was just created");
-        tell(&mut transition, schedule::PATCHED, payload(patch), (&wanted.identity, ""))?;
+        signal_schedule(&mut transition, schedule::PATCHED, payload(patch), (&params.identity, ""))?;
     }
     Ok(Response::Done)
 }
@@ -85,7 +85,7 @@ pub(in crate::workflow) fn update(
     let scheduler = draft.runs[&run].state.kind_state::<SchedulerState>();
     let token = scheduler.map_or(0, |scheduler| scheduler.state.conflict_token);
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if transition.signal_request_known(&change.request_id) {
+    if transition.has_signal_request(&change.request_id) {
         return Ok(Response::Done);
     }
     if !change.conflict_token.is_empty() && change.conflict_token != token.to_be_bytes()[..] {
@@ -108,7 +108,7 @@ pub(in crate::workflow) fn update(
         }
     };
     let schedule = change.schedule.clone().unwrap_or_default();
-    tell(&mut transition, schedule::CHANGED, payload(&schedule), (&change.identity, &change.request_id))?;
+    signal_schedule(&mut transition, schedule::UPDATED, payload(&schedule), (&change.identity, &change.request_id))?;
     if let Some(indexed_fields) = search_attributes.filter(|fields| !fields.is_empty()) {
         let attributes = UpsertWorkflowSearchAttributesEventAttributes {
             search_attributes: Some(SearchAttributes { indexed_fields }),
@@ -126,12 +126,12 @@ pub(in crate::workflow) fn update(
 pub(in crate::workflow) fn patch(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &PatchScheduleRequest,
+    params: &PatchScheduleRequest,
 ) -> Result<Response, Failure> {
     let run = open_schedule(draft, request)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
-    let patch = wanted.patch.clone().unwrap_or_default();
-    tell(&mut transition, schedule::PATCHED, payload(&patch), (&wanted.identity, &wanted.request_id))?;
+    let patch = params.patch.clone().unwrap_or_default();
+    signal_schedule(&mut transition, schedule::PATCHED, payload(&patch), (&params.identity, &params.request_id))?;
     Ok(Response::Done)
 }
 
@@ -141,7 +141,7 @@ fn open_schedule(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure>
 }
 
 /// Signal a schedule, with the caller's identity and request id.
-fn tell(
+fn signal_schedule(
     transition: &mut Transition<'_>,
     name: &str,
     input: Payload,
@@ -158,10 +158,10 @@ fn tell(
 
 /// The upsert that replaces a schedule's fields with `given`, except for the schedule's own reserved fields.
 fn replacing(before: &Fields, mut given: Fields) -> Fields {
-    let is_own = |name: &String| name.starts_with("Temporal") || SchedulerState::reserves(name);
-    given.retain(|name, _| !is_own(name));
-    for name in before.keys().filter(|name| !is_own(name)) {
-        given.entry(name.clone()).or_insert_with(value::nothing);
+    let is_reserved = |name: &String| name.starts_with("Temporal") || SchedulerState::reserves(name);
+    given.retain(|name, _| !is_reserved(name));
+    for name in before.keys().filter(|name| !is_reserved(name)) {
+        given.entry(name.clone()).or_insert_with(value::null_payload);
     }
     given
 }

@@ -47,10 +47,10 @@ impl MutableState {
     #[must_use]
     pub fn describe_activity(&self, now: Timestamp) -> DescribeActivityExecutionResponse {
         let start = &self.execution.start;
-        let remembered = self.activity_state();
+        let stored = self.activity_state();
         let mut info = match self.only_activity() {
             Some(activity) => info(activity, now),
-            None => remembered.info.unwrap_or_default(),
+            None => stored.info.unwrap_or_default(),
         };
         let close = self.execution.close();
         info.run_id = self.run.run.to_string();
@@ -65,18 +65,18 @@ impl MutableState {
         info.state_transition_count = self.local.state_transitions;
         info.state_size_bytes = self.local.history_size;
         info.search_attributes = Some(SearchAttributes { indexed_fields: self.execution.search_attributes.clone() });
-        info.links = remembered.links;
+        info.links = stored.links;
         info.header.clone_from(&start.attributes.header);
         info.user_metadata.clone_from(&start.user_metadata);
-        info.canceled_reason = remembered.cancel.map(|cancel| cancel.reason).unwrap_or_default();
+        info.canceled_reason = stored.cancel.map(|cancel| cancel.reason).unwrap_or_default();
         let delay = start.attributes.first_workflow_task_backoff;
         info.start_delay = delay.filter(|delay| *delay != prost_types::Duration::default());
         DescribeActivityExecutionResponse {
             run_id: self.run.run.to_string(),
             info: Some(info),
             input: start.attributes.input.clone(),
-            outcome: remembered.outcome,
-            callbacks: self.callbacks.of_activity(now),
+            outcome: stored.outcome,
+            callbacks: self.callbacks.describe_for_activity(now),
             ..DescribeActivityExecutionResponse::default()
         }
     }
@@ -126,7 +126,7 @@ fn status(status: WorkflowExecutionStatus) -> ActivityExecutionStatus {
 impl Transition<'_> {
     /// Schedule the activity of a newly started run. Its input is the run's input.
     pub(in crate::workflow) fn begin_standalone(&mut self, attributes: ActivityTaskScheduledEventAttributes) {
-        self.run.changes.wants_workflow_task = false;
+        self.run.changes.needs_workflow_task = false;
         self.record(Attributes::ActivityTaskScheduledEventAttributes(attributes));
     }
 
@@ -142,8 +142,8 @@ impl Transition<'_> {
         let mut info = info(activity, self.now);
         info.run_state = PendingActivityState::Unspecified.into();
         (info.next_attempt_schedule_time, info.current_retry_interval) = (None, None);
-        let mut remembered = self.run.state.activity_state();
-        let is_attempt = activity.started.is_some();
+        let mut stored = self.run.state.activity_state();
+        let was_started = activity.started.is_some();
         let (outcome, closed) = match closing {
             Attributes::ActivityTaskCompletedEventAttributes(a) => {
                 let completed = WorkflowExecutionCompletedEventAttributes::default();
@@ -160,7 +160,7 @@ impl Transition<'_> {
             Attributes::ActivityTaskTimedOutEventAttributes(a) => {
                 // Clear the source: there is no workflow that would read it.
                 let failure = Failure { source: String::new(), ..a.failure.clone().unwrap_or_default() };
-                if is_attempt {
+                if was_started {
                     info.last_failure = Some(failure.clone());
                 }
                 let timed_out =
@@ -168,7 +168,7 @@ impl Transition<'_> {
                 (Value::Failure(failure), Attributes::WorkflowExecutionTimedOutEventAttributes(timed_out))
             }
             Attributes::ActivityTaskCanceledEventAttributes(a) => {
-                let identity = remembered.cancel.as_ref().map(|cancel| cancel.identity.clone()).unwrap_or_default();
+                let identity = stored.cancel.as_ref().map(|cancel| cancel.identity.clone()).unwrap_or_default();
                 let canceled = CanceledFailureInfo { details: a.details.clone(), identity };
                 let failure = Failure {
                     message: "Activity canceled".into(),
@@ -180,7 +180,7 @@ impl Transition<'_> {
             }
             _ => unreachable!("nothing else ends an activity"),
         };
-        if !matches!(closing, Attributes::ActivityTaskCanceledEventAttributes(_)) && (is_attempt || identity.is_some())
+        if !matches!(closing, Attributes::ActivityTaskCanceledEventAttributes(_)) && (was_started || identity.is_some())
         {
             info.last_attempt_complete_time = Some(self.now.into());
         }
@@ -192,10 +192,10 @@ impl Transition<'_> {
         }
         if info.attempt < 2 || !planted(Defect::OutcomeIsForgotten) {
             let retry_state = retry_state(closing);
-            remembered.outcome = Some(ActivityExecutionOutcome { value: Some(outcome), retry_state });
+            stored.outcome = Some(ActivityExecutionOutcome { value: Some(outcome), retry_state });
         }
-        remembered.info = Some(info);
-        self.upsert_memo(remembered.encode());
+        stored.info = Some(info);
+        self.upsert_memo(stored.encode());
         self.record(closed);
     }
 
@@ -256,7 +256,7 @@ impl Transition<'_> {
         let mut state = self.run.state.activity_state();
         let known = state.links.len();
         for link in links {
-            if state.links.len() < MOST_LINKS && !state.links.contains(link) {
+            if state.links.len() < MAX_LINKS && !state.links.contains(link) {
                 state.links.push(link.clone());
             }
         }
@@ -275,4 +275,4 @@ fn retry_state(closing: &Attributes) -> i32 {
 }
 
 /// Maximum number of links in the description of a standalone activity.
-const MOST_LINKS: usize = 100;
+const MAX_LINKS: usize = 100;

@@ -35,88 +35,88 @@ use crate::{
 
 pub(in crate::workflow) fn start(
     draft: &mut Draft<'_>,
-    wanted: &StartActivityExecutionRequest,
+    params: &StartActivityExecutionRequest,
 ) -> Result<Response, Failure> {
-    draft.require_known(Feature::StandaloneActivities)?;
+    draft.require_feature(Feature::StandaloneActivities)?;
     let attributes = ActivityTaskScheduledEventAttributes {
-        activity_id: wanted.activity_id.clone(),
-        activity_type: wanted.activity_type.clone(),
-        task_queue: wanted.task_queue.clone(),
-        schedule_to_close_timeout: wanted.schedule_to_close_timeout,
-        schedule_to_start_timeout: wanted.schedule_to_start_timeout,
-        start_to_close_timeout: wanted.start_to_close_timeout,
-        heartbeat_timeout: wanted.heartbeat_timeout,
-        retry_policy: wanted.retry_policy.clone(),
-        priority: wanted.priority.clone(),
+        activity_id: params.activity_id.clone(),
+        activity_type: params.activity_type.clone(),
+        task_queue: params.task_queue.clone(),
+        schedule_to_close_timeout: params.schedule_to_close_timeout,
+        schedule_to_start_timeout: params.schedule_to_start_timeout,
+        start_to_close_timeout: params.start_to_close_timeout,
+        heartbeat_timeout: params.heartbeat_timeout,
+        retry_policy: params.retry_policy.clone(),
+        priority: params.priority.clone(),
         ..ActivityTaskScheduledEventAttributes::default()
     };
     let attributes =
         normalized_activity(attributes, core::time::Duration::ZERO, draft.limits).map_err(Failure::InvalidArgument)?;
-    let reuse = match wanted.id_reuse_policy() {
+    let reuse = match params.id_reuse_policy() {
         ActivityIdReusePolicy::AllowDuplicateFailedOnly => WorkflowIdReusePolicy::AllowDuplicateFailedOnly,
         ActivityIdReusePolicy::RejectDuplicate => WorkflowIdReusePolicy::RejectDuplicate,
         ActivityIdReusePolicy::Unspecified | ActivityIdReusePolicy::AllowDuplicate => {
             WorkflowIdReusePolicy::AllowDuplicate
         }
     };
-    let conflict = match wanted.id_conflict_policy() {
+    let conflict = match params.id_conflict_policy() {
         ActivityIdConflictPolicy::UseExisting => WorkflowIdConflictPolicy::UseExisting,
         ActivityIdConflictPolicy::Unspecified | ActivityIdConflictPolicy::Fail => WorkflowIdConflictPolicy::Fail,
     };
-    let kind = wanted.activity_type.as_ref().map(|kind| kind.name.clone()).unwrap_or_default();
+    let kind = params.activity_type.as_ref().map(|kind| kind.name.clone()).unwrap_or_default();
     let request = StartWorkflowExecutionRequest {
-        workflow_id: activity::workflow_id(&wanted.activity_id),
+        workflow_id: activity::workflow_id(&params.activity_id),
         // Visibility finds the activity by this type.
         workflow_type: Some(WorkflowType { name: kind }),
         task_queue: attributes.task_queue.clone(),
-        input: wanted.input.clone(),
-        identity: wanted.identity.clone(),
-        request_id: wanted.request_id.clone(),
+        input: params.input.clone(),
+        identity: params.identity.clone(),
+        request_id: params.request_id.clone(),
         workflow_id_reuse_policy: reuse.into(),
         workflow_id_conflict_policy: conflict.into(),
-        memo: Some(Memo { fields: ActivityState { links: wanted.links.clone(), ..ActivityState::default() }.encode() }),
-        search_attributes: wanted.search_attributes.clone(),
-        header: wanted.header.clone(),
-        workflow_start_delay: wanted.start_delay,
-        user_metadata: wanted.user_metadata.clone(),
-        links: wanted.links.clone(),
-        completion_callbacks: wanted.completion_callbacks.clone(),
-        on_conflict_options: wanted.on_conflict_options.map(|options| OnConflictOptions {
+        memo: Some(Memo { fields: ActivityState { links: params.links.clone(), ..ActivityState::default() }.encode() }),
+        search_attributes: params.search_attributes.clone(),
+        header: params.header.clone(),
+        workflow_start_delay: params.start_delay,
+        user_metadata: params.user_metadata.clone(),
+        links: params.links.clone(),
+        completion_callbacks: params.completion_callbacks.clone(),
+        on_conflict_options: params.on_conflict_options.map(|options| OnConflictOptions {
             attach_request_id: options.attach_request_id,
             attach_completion_callbacks: options.attach_completion_callbacks,
             attach_links: options.attach_links,
         }),
-        priority: wanted.priority.clone(),
+        priority: params.priority.clone(),
         ..StartWorkflowExecutionRequest::default()
     };
     let response = start_run(draft, &request, |transition| transition.begin_standalone(attributes))?;
-    if wanted.on_conflict_options.is_some_and(|options| options.attach_links)
+    if params.on_conflict_options.is_some_and(|options| options.attach_links)
         && let Some(mut transition) = draft.resolve(None).and_then(|run| draft.transition(run))
         && transition.run.state.execution.is_running()
     {
-        transition.link_standalone(&wanted.links);
+        transition.link_standalone(&params.links);
     }
     Ok(response)
 }
 
 pub(in crate::workflow) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
-    let run = found(draft, request)?;
+    let run = find_activity(draft, request)?;
     Ok(Response::DescribedActivity(Box::new(draft.runs[&run].state.describe_activity(draft.now))))
 }
 
 pub(in crate::workflow) fn cancel(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &RequestCancelActivityExecutionRequest,
+    params: &RequestCancelActivityExecutionRequest,
 ) -> Result<Response, Failure> {
-    let run = found(draft, request)?;
+    let run = find_activity(draft, request)?;
     let state = &draft.runs[&run].state;
     let earlier = state.activity_state().cancel.filter(|_| state.execution.is_running());
-    if is_repeated(earlier, &wanted.request_id, "cancellation already requested")? {
+    if is_repeated(earlier, &params.request_id, "cancellation already requested")? {
         return Ok(Response::Done);
     }
     require_open(draft, run)?;
-    let order = order(&wanted.request_id, &wanted.identity, &wanted.reason);
+    let order = order(&params.request_id, &params.identity, &params.reason);
     draft.transition(run).expect("the run is loaded").cancel_standalone(order);
     Ok(Response::Done)
 }
@@ -124,14 +124,14 @@ pub(in crate::workflow) fn cancel(
 pub(in crate::workflow) fn terminate(
     draft: &mut Draft<'_>,
     request: &Request,
-    wanted: &TerminateActivityExecutionRequest,
+    params: &TerminateActivityExecutionRequest,
 ) -> Result<Response, Failure> {
-    let run = found(draft, request)?;
-    if is_repeated(draft.runs[&run].state.activity_state().terminate, &wanted.request_id, "already terminated")? {
+    let run = find_activity(draft, request)?;
+    if is_repeated(draft.runs[&run].state.activity_state().terminate, &params.request_id, "already terminated")? {
         return Ok(Response::Done);
     }
     require_open(draft, run)?;
-    let order = order(&wanted.request_id, &wanted.identity, &wanted.reason);
+    let order = order(&params.request_id, &params.identity, &params.reason);
     draft.transition(run).expect("the run is loaded").terminate_standalone(order);
     Ok(Response::Done)
 }
@@ -140,7 +140,7 @@ fn order(request_id: &str, identity: &str, reason: &str) -> Order {
     Order { request_id: request_id.into(), identity: identity.into(), reason: reason.into() }
 }
 
-fn found(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
+fn find_activity(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     let run = find::run(draft, request).ok().filter(|run| draft.runs[run].state.is_activity());
     run.ok_or_else(|| {
         let id = request.workflow.workflow.as_str().trim_start_matches(activity::PREFIX);

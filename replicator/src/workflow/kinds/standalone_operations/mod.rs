@@ -26,7 +26,7 @@ use crate::{
     nexus,
     time::{Timestamp, proto_duration},
     workflow::{
-        EventMeta, ExecutionKind, MutableState, kinds::definition::KindState, nexus::news::failure,
+        EventMeta, ExecutionKind, MutableState, kinds::definition::KindState, nexus::events::failure,
         transaction::draft::Transition,
     },
 };
@@ -53,7 +53,7 @@ impl MutableState {
     /// The full description of a standalone operation.
     #[must_use]
     pub fn describe_operation(&self, now: Timestamp) -> DescribeNexusOperationExecutionResponse {
-        let (start, remembered) = (&self.execution.start, self.operation_state());
+        let (start, stored) = (&self.execution.start, self.operation_state());
         let closed = self.execution.close().map(|close| close.time);
         let mut info = NexusOperationExecutionInfo {
             operation_id: self.run.workflow.workflow.as_str().strip_prefix(nexus::PREFIX).unwrap_or_default().into(),
@@ -69,8 +69,8 @@ impl MutableState {
             identity: start.attributes.identity.clone(),
             ..self.operation_info(now)
         };
-        if let Some((asked, order)) = info.cancellation_info.as_mut().zip(remembered.cancel) {
-            asked.reason = order.reason;
+        if let Some((cancellation, order)) = info.cancellation_info.as_mut().zip(stored.cancel) {
+            cancellation.reason = order.reason;
         }
         let shown = |outcome: Outcome| {
             outcome.failure.map_or_else(|| Shown::Result(outcome.result.unwrap_or_default()), Shown::Failure)
@@ -79,8 +79,8 @@ impl MutableState {
             run_id: self.run.run.to_string(),
             info: Some(info),
             input: self.only_input(),
-            outcome: remembered.outcome.map(shown),
-            completion_callbacks: self.callbacks.of_operation(now),
+            outcome: stored.outcome.map(shown),
+            completion_callbacks: self.callbacks.describe_for_operation(now),
             ..DescribeNexusOperationExecutionResponse::default()
         }
     }
@@ -111,14 +111,14 @@ impl MutableState {
             request_id: operation.scheduled.request_id.clone(),
             nexus_header: operation.scheduled.nexus_header.clone(),
             links: operation.start.as_ref().map(|start| start.links.clone()).unwrap_or_default(),
-            cancellation_info: pending.cancellation_info.map(|asked| NexusOperationExecutionCancellationInfo {
-                requested_time: asked.requested_time,
-                state: asked.state,
-                attempt: asked.attempt,
-                last_attempt_complete_time: asked.last_attempt_complete_time,
-                last_attempt_failure: asked.last_attempt_failure,
-                next_attempt_schedule_time: asked.next_attempt_schedule_time,
-                blocked_reason: asked.blocked_reason,
+            cancellation_info: pending.cancellation_info.map(|cancellation| NexusOperationExecutionCancellationInfo {
+                requested_time: cancellation.requested_time,
+                state: cancellation.state,
+                attempt: cancellation.attempt,
+                last_attempt_complete_time: cancellation.last_attempt_complete_time,
+                last_attempt_failure: cancellation.last_attempt_failure,
+                next_attempt_schedule_time: cancellation.next_attempt_schedule_time,
+                blocked_reason: cancellation.blocked_reason,
                 reason: String::new(),
             }),
             ..NexusOperationExecutionInfo::default()
@@ -158,14 +158,14 @@ impl Transition<'_> {
             info.last_attempt_complete_time.take_if(|_| outcome.failure.is_none());
         }
         self.record_with(ended, meta);
-        self.remember_operation(|state| (state.outcome, state.info) = (Some(outcome), Some(info)));
+        self.update_operation_state(|state| (state.outcome, state.info) = (Some(outcome), Some(info)));
         self.record(closed);
     }
 
     /// Request cancellation of the operation.
     pub(in crate::workflow) fn cancel_operation(&mut self, order: Order) {
         let Some((scheduled, _)) = self.run.state.operations.open().next() else { return };
-        self.remember_operation(|state| state.cancel = Some(order));
+        self.update_operation_state(|state| state.cancel = Some(order));
         let requested = history::NexusOperationCancelRequestedEventAttributes {
             scheduled_event_id: scheduled.0,
             ..Default::default()
@@ -176,10 +176,10 @@ impl Transition<'_> {
     /// Terminate the operation. Its handler is not notified.
     pub(in crate::workflow) fn terminate_operation(&mut self, order: Order) {
         let Order { identity, reason, .. } = order.clone();
-        let how = FailureInfo::TerminatedFailureInfo(TerminatedFailureInfo { identity: identity.clone() });
+        let failure_info = FailureInfo::TerminatedFailureInfo(TerminatedFailureInfo { identity: identity.clone() });
         let (outcome, info) =
-            (Outcome { failure: Some(failure(&reason, how)), ..Outcome::default() }, self.last_info());
-        self.remember_operation(|state| {
+            (Outcome { failure: Some(failure(&reason, failure_info)), ..Outcome::default() }, self.last_info());
+        self.update_operation_state(|state| {
             (state.terminate, state.outcome, state.info) = (Some(order), Some(outcome), Some(info))
         });
         let terminated = history::WorkflowExecutionTerminatedEventAttributes { reason, identity, details: None };
@@ -195,7 +195,7 @@ impl Transition<'_> {
         }
     }
 
-    fn remember_operation(&mut self, change: impl FnOnce(&mut OperationState)) {
+    fn update_operation_state(&mut self, change: impl FnOnce(&mut OperationState)) {
         let mut state = self.run.state.operation_state();
         change(&mut state);
         self.upsert_memo(state.encode());

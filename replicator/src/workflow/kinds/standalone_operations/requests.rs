@@ -34,40 +34,40 @@ use crate::{
 
 pub(in crate::workflow) fn start(
     draft: &mut Draft<'_>,
-    wanted: &StartNexusOperationExecutionRequest,
+    params: &StartNexusOperationExecutionRequest,
 ) -> Result<Response, Failure> {
-    draft.require_known(Feature::Nexus)?;
+    draft.require_feature(Feature::Nexus)?;
     // The operation's input is the run's input.
     let command = ScheduleNexusOperationCommandAttributes {
-        endpoint: wanted.endpoint.clone(),
-        service: wanted.service.clone(),
-        operation: wanted.operation.clone(),
+        endpoint: params.endpoint.clone(),
+        service: params.service.clone(),
+        operation: params.operation.clone(),
         input: None,
-        schedule_to_close_timeout: wanted.schedule_to_close_timeout,
-        schedule_to_start_timeout: wanted.schedule_to_start_timeout,
-        start_to_close_timeout: wanted.start_to_close_timeout,
-        nexus_header: wanted.nexus_header.clone(),
+        schedule_to_close_timeout: params.schedule_to_close_timeout,
+        schedule_to_start_timeout: params.schedule_to_start_timeout,
+        start_to_close_timeout: params.start_to_close_timeout,
+        nexus_header: params.nexus_header.clone(),
     };
     let mut scheduled = normalized_operation(&command, Duration::ZERO).map_err(Failure::InvalidArgument)?;
-    let unknown = || Failure::NotFound(format!("could not find Nexus endpoint by name: {}", wanted.endpoint));
-    scheduled.endpoint_id.clone_from(draft.endpoints.get(&wanted.endpoint).ok_or_else(unknown)?);
+    let unknown = || Failure::NotFound(format!("could not find Nexus endpoint by name: {}", params.endpoint));
+    scheduled.endpoint_id.clone_from(draft.endpoints.get(&params.endpoint).ok_or_else(unknown)?);
     let request = StartWorkflowExecutionRequest {
-        workflow_id: nexus::workflow_id(&wanted.operation_id),
+        workflow_id: nexus::workflow_id(&params.operation_id),
         // Visibility finds the operation by these two.
-        workflow_type: Some(WorkflowType { name: wanted.operation.clone() }),
-        task_queue: Some(normal_queue(&wanted.service)),
-        input: wanted.input.clone().map(|input| Payloads { payloads: [input].into() }),
-        identity: wanted.identity.clone(),
-        request_id: wanted.request_id.clone(),
+        workflow_type: Some(WorkflowType { name: params.operation.clone() }),
+        task_queue: Some(normal_queue(&params.service)),
+        input: params.input.clone().map(|input| Payloads { payloads: [input].into() }),
+        identity: params.identity.clone(),
+        request_id: params.request_id.clone(),
         // These policies have the same enum values as those for workflows.
-        workflow_id_reuse_policy: wanted.id_reuse_policy().into(),
-        workflow_id_conflict_policy: wanted.id_conflict_policy().into(),
+        workflow_id_reuse_policy: params.id_reuse_policy().into(),
+        workflow_id_conflict_policy: params.id_conflict_policy().into(),
         memo: Some(Memo { fields: OperationState::default().encode() }),
-        search_attributes: wanted.search_attributes.clone(),
-        user_metadata: wanted.user_metadata.clone(),
-        links: wanted.links.clone(),
-        completion_callbacks: wanted.completion_callbacks.clone(),
-        on_conflict_options: wanted.on_conflict_options.map(|options| OnConflictOptions {
+        search_attributes: params.search_attributes.clone(),
+        user_metadata: params.user_metadata.clone(),
+        links: params.links.clone(),
+        completion_callbacks: params.completion_callbacks.clone(),
+        on_conflict_options: params.on_conflict_options.map(|options| OnConflictOptions {
             attach_request_id: options.attach_request_id,
             attach_completion_callbacks: options.attach_completion_callbacks,
             attach_links: options.attach_links,
@@ -81,7 +81,7 @@ pub(in crate::workflow) fn start(
 }
 
 pub(in crate::workflow) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
-    let run = found(draft, request)?;
+    let run = find_operation(draft, request)?;
     Ok(Response::DescribedOperation(Box::new(draft.runs[&run].state.describe_operation(draft.now))))
 }
 
@@ -90,8 +90,8 @@ pub(in crate::workflow) fn cancel(
     request: &Request,
     order: &Order,
 ) -> Result<Response, Failure> {
-    let run = found(draft, request)?;
-    if is_news(draft, run, order, |state| state.cancel, "cancellation already requested")? {
+    let run = find_operation(draft, request)?;
+    if is_new_request(draft, run, order, |state| state.cancel, "cancellation already requested")? {
         draft.transition(run).expect("the run is loaded").cancel_operation(order.clone());
     }
     Ok(Response::Done)
@@ -102,8 +102,8 @@ pub(in crate::workflow) fn terminate(
     request: &Request,
     order: &Order,
 ) -> Result<Response, Failure> {
-    let run = found(draft, request)?;
-    if is_news(draft, run, order, |state| state.terminate, "already terminated")? {
+    let run = find_operation(draft, request)?;
+    if is_new_request(draft, run, order, |state| state.terminate, "already terminated")? {
         draft.transition(run).expect("the run is loaded").terminate_operation(order.clone());
     }
     Ok(Response::Done)
@@ -111,7 +111,7 @@ pub(in crate::workflow) fn terminate(
 
 /// Whether a cancel or terminate request still has to be executed. A retry does not, and a second, different request is
 /// rejected.
-fn is_news(
+fn is_new_request(
     draft: &Draft<'_>,
     run: RunId,
     order: &Order,
@@ -129,7 +129,7 @@ fn is_news(
     }
 }
 
-fn found(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
+fn find_operation(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     let run = find::run(draft, request).ok().filter(|run| draft.runs[run].state.is_operation());
     run.ok_or_else(|| {
         let id = request.workflow.workflow.as_str().strip_prefix(nexus::PREFIX).unwrap_or_default();

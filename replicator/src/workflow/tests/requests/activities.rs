@@ -49,7 +49,7 @@ fn an_attempt_is_started_once() {
 }
 
 #[test]
-fn ends_that_wait_go_last() {
+fn buffered_closing_events_are_flushed_last() {
     let mut world = World::taken();
     world
         .complete_with(|completion| {
@@ -99,7 +99,7 @@ fn progress_reaches_the_next_attempt() {
     let mut world = scheduled(|_| {});
     let first = world.take_activity("a");
     let alive = world.heartbeat(first.claim(), "half");
-    assert_eq!(alive, Ok(heard(false)));
+    assert_eq!(alive, Ok(heartbeat_response(false)));
     world.fail_activity(first.claim()).unwrap();
     assert_eq!(refusal(world.heartbeat(first.claim(), "late")), GONE);
     world.pass(1);
@@ -118,14 +118,14 @@ fn an_activity_may_be_ended_by_name_before_it_starts() {
 }
 
 #[test]
-fn a_waiting_activity_is_cancelled_at_once() {
+fn an_unstarted_activity_is_cancelled_immediately() {
     let mut world = World::taken();
     world.complete([activity("a"), cancel_activity(5)]).unwrap();
     check(&world, "ActCancelRequested ActCanceled WftScheduled");
 }
 
 #[test]
-fn what_commands_cancel_is_told_after_all_commands() {
+fn cancellations_are_recorded_after_all_commands() {
     check(
         [activity("a"), cancel_activity(5), cancel_activity(5), activity("a"), marker("m")].into(),
         "ActScheduled ActCancelRequested ActCancelRequested ActScheduled MarkerRecorded ActCanceled WftScheduled",
@@ -141,16 +141,16 @@ fn what_commands_cancel_is_told_after_all_commands() {
 }
 
 #[test]
-fn a_started_activity_is_asked_to_stop() {
-    let (mut world, token) = asked_to_stop();
-    assert_eq!(world.heartbeat(token.clone(), "x"), Ok(heard(true)));
+fn a_started_activity_gets_a_cancel_request() {
+    let (mut world, token) = with_cancel_requested();
+    assert_eq!(world.heartbeat(token.clone(), "x"), Ok(heartbeat_response(true)));
     world.cancel_activity(token).unwrap();
     check(&world, "WftScheduled WftStarted WftCompleted ActCancelRequested ActStarted ActCanceled WftScheduled");
 }
 
 #[test]
-fn who_was_asked_to_stop_is_not_retried() {
-    let (mut world, token) = asked_to_stop();
+fn an_activity_with_a_cancel_request_is_not_retried() {
+    let (mut world, token) = with_cancel_requested();
     world.fail_activity(token).unwrap();
     check(&world, "WftScheduled WftStarted WftCompleted ActCancelRequested ActStarted ActFailed WftScheduled");
     let Some(Attributes::ActivityTaskFailedEventAttributes(failed)) = &world.event(11).attributes else { panic!() };
@@ -158,15 +158,15 @@ fn who_was_asked_to_stop_is_not_retried() {
 }
 
 #[test]
-fn nobody_is_asked_to_stop_twice() {
-    let (mut world, _) = asked_to_stop();
+fn a_second_cancel_request_is_refused() {
+    let (mut world, _) = with_cancel_requested();
     world.signal("1").unwrap();
     world.take();
     assert!(refusal(world.complete([cancel_activity(5)])).contains("ScheduledEventID: 5"));
 }
 
 #[test]
-fn an_end_that_waits_may_still_be_asked_to_stop() {
+fn cancellation_may_be_requested_while_the_closing_event_is_buffered() {
     let mut world = scheduled(|_| {});
     let task = world.take_activity("a");
     world.signal("1").unwrap();
@@ -180,7 +180,7 @@ fn an_end_that_waits_may_still_be_asked_to_stop() {
 }
 
 #[test]
-fn nobody_stops_unasked() {
+fn cancelling_requires_a_cancel_request() {
     let mut world = scheduled(|_| {});
     let task = world.take_activity("a");
     assert_eq!(
@@ -207,7 +207,7 @@ fn an_attempt_that_takes_too_long_is_retried() {
 }
 
 #[test]
-fn silence_times_out() {
+fn missing_heartbeats_time_out() {
     let mut world = scheduled(|a| {
         a.heartbeat_timeout = seconds(3);
         a.retry_policy = attempts(1);
@@ -226,7 +226,7 @@ fn silence_times_out() {
 }
 
 #[test]
-fn nobody_takes_the_activity() {
+fn an_unstarted_activity_times_out() {
     let mut world = scheduled(|a| a.schedule_to_start_timeout = seconds(5));
     world.pass(5);
     check(&world, "ActTimedOut WftScheduled");
@@ -296,7 +296,7 @@ fn scheduled(change: impl FnOnce(&mut ScheduleActivityTaskCommandAttributes)) ->
 }
 
 /// The activity `a` is started, and then its cancellation is requested.
-fn asked_to_stop() -> (World, ActivityClaim) {
+fn with_cancel_requested() -> (World, ActivityClaim) {
     let mut world = World::taken();
     world
         .complete_with(|completion| {
@@ -330,6 +330,6 @@ fn timed_out(world: &World, event: i64) -> (RetryState, Failure) {
 }
 
 /// The heartbeat response for an activity without operator changes.
-fn heard(cancel_requested: bool) -> Response {
+fn heartbeat_response(cancel_requested: bool) -> Response {
     Response::Heartbeat { cancel_requested, is_paused: false, is_reset: false }
 }

@@ -59,8 +59,8 @@ fn a_reset_counts_attempts_from_one() {
     let second = world.take_activity("a");
     assert_eq!(second.poll.attempt, 2);
     reset(&mut world, true).unwrap();
-    let told = Response::Heartbeat { cancel_requested: false, is_paused: false, is_reset: true };
-    assert_eq!(world.heartbeat(second.claim(), "half"), Ok(told));
+    let expected = Response::Heartbeat { cancel_requested: false, is_paused: false, is_reset: true };
+    assert_eq!(world.heartbeat(second.claim(), "half"), Ok(expected));
     world.fail_activity(second.claim()).unwrap();
     world.pass(1);
     let third = world.take_activity("a");
@@ -77,18 +77,18 @@ fn a_reset_counts_attempts_from_one() {
 fn options_change_and_are_restored() {
     let mut world = scheduled();
     let seconds = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
-    let asked = ActivityOptions {
+    let requested = ActivityOptions {
         task_queue: Some(TaskQueue { name: "other".to_string(), ..Default::default() }),
         start_to_close_timeout: seconds(3),
         heartbeat_timeout: seconds(99),
         ..Default::default()
     };
-    change(&mut world, &asked, &["task_queue.name", "start_to_close_timeout"]).unwrap();
+    change(&mut world, &requested, &["task_queue.name", "start_to_close_timeout"]).unwrap();
     let activity = world.cluster.state().activities.by_id("a").unwrap();
     assert_eq!(activity.attributes.task_queue.as_ref().unwrap().name, "other");
     assert_eq!(activity.attributes.start_to_close_timeout, seconds(3));
     assert_ne!(activity.attributes.heartbeat_timeout, seconds(99), "the mask does not name it");
-    let text = refusal(change(&mut world, &asked, &["start_to_close_timeout", "colour"]));
+    let text = refusal(change(&mut world, &requested, &["start_to_close_timeout", "colour"]));
     assert_eq!(text, "InvalidArgument: UpdateMask: activity options have no \"colour\" that can be changed");
 
     world.take_activity("a");

@@ -22,7 +22,7 @@ fn commands_are_carried_out_in_order() {
 }
 
 #[test]
-fn activities_that_make_no_sense() {
+fn invalid_activities_are_refused() {
     let bad = "BadScheduleActivityAttributes";
     check(
         [bare(CommandType::ScheduleActivityTask)],
@@ -54,7 +54,7 @@ fn activities_that_make_no_sense() {
 }
 
 #[test]
-fn a_run_may_have_so_many_activities_pending() {
+fn pending_activities_are_limited() {
     let mut world = World::taken();
     let many = (0..2000).map(|n| activity(&n.to_string()));
     world
@@ -70,7 +70,7 @@ fn a_run_may_have_so_many_activities_pending() {
 }
 
 #[test]
-fn timers_that_make_no_sense() {
+fn invalid_timers_are_refused() {
     check([timer("", 1)], "BadStartTimerAttributes: TimerId is not set on StartTimerCommand.");
     check(
         [timer("t", 1), timer("t", 1)],
@@ -84,7 +84,7 @@ fn timers_that_make_no_sense() {
 }
 
 #[test]
-fn cancellations_that_make_no_sense() {
+fn invalid_cancellations_are_refused() {
     let bad = "BadRequestCancelActivityAttributes";
     check([cancel_activity(0)], &format!("{bad}: ScheduledEventId is not set on RequestCancelActivityTaskCommand."));
     check(
@@ -97,7 +97,7 @@ fn cancellations_that_make_no_sense() {
 }
 
 #[test]
-fn other_commands_that_make_no_sense() {
+fn other_invalid_commands_are_refused() {
     check([marker("")], "BadRecordMarkerAttributes: MarkerName is not set on RecordMarkerCommand.");
     check(
         [bare(CommandType::CompleteWorkflowExecution)],
@@ -147,7 +147,7 @@ fn payloads_too_large_to_ever_fit_end_the_run() {
 fn payloads_of_commands_have_the_limits_of_requests() {
     let outcome = |blob, memo| {
         let mut world = World::taken();
-        (world.cluster.limits.blob, world.cluster.limits.memo) = (blob, memo);
+        (world.cluster.limits.blob_size, world.cluster.limits.memo_size) = (blob, memo);
         let input = Some(payloads("x".repeat(3 << 20).leak()));
         world.complete([activity_with("a", |activity| activity.input = input), modify(&["note"])]).is_ok()
     };
@@ -197,7 +197,7 @@ fn the_next_run_has_the_search_attributes_of_the_command() {
 }
 
 #[test]
-fn events_carry_what_the_command_says_of_itself() {
+fn events_carry_the_metadata_of_their_command() {
     use proto::temporal::api::sdk::v1::{EventGroupMarker, UserMetadata};
     let mut world = World::taken();
     let metadata = UserMetadata { summary: Some(Payload { data: "pay".into(), ..Default::default() }), details: None };

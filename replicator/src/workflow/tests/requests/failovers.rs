@@ -33,7 +33,7 @@ fn a_completion_from_before_the_failover_comes_too_late() {
 }
 
 #[test]
-fn a_transient_task_of_an_older_version_is_told_afresh() {
+fn a_transient_task_of_an_older_version_is_rescheduled_with_an_event() {
     let mut world = World::taken();
     world.fail_task().unwrap();
     world.raise_version();
@@ -52,7 +52,7 @@ fn a_scheduled_task_starts_under_the_new_version() {
 }
 
 #[test]
-fn an_activity_goes_on_across_a_failover() {
+fn an_activity_continues_across_a_failover() {
     let mut world = World::taken();
     world.complete([activity("a")]).unwrap();
     let task = world.take_activity("a");
@@ -62,7 +62,7 @@ fn an_activity_goes_on_across_a_failover() {
 }
 
 #[test]
-fn what_waits_is_written_before_another_cluster_takes_over() {
+fn buffered_events_are_flushed_before_another_cluster_takes_over() {
     let mut world = World::taken();
     world.signal("1").unwrap();
     world.cluster.namespace.active = "b".into();
@@ -71,7 +71,7 @@ fn what_waits_is_written_before_another_cluster_takes_over() {
     world.step(|draft| {
         let mut transition = draft.transition(run).unwrap();
         transition.version = FailoverVersion(1);
-        assert!(failover::demote(&mut transition));
+        assert!(failover::flush_on_demotion(&mut transition));
     });
     world.check("Started WftScheduled WftStarted WftFailed Signaled WftScheduled");
     assert_eq!(world.last().version, 1);

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-const ENDLESS: HistoryLimit = HistoryLimit { most: i64::MAX, warning: i64::MAX, suggestion: i64::MAX };
+const ENDLESS: HistoryLimit = HistoryLimit { max: i64::MAX, warning: i64::MAX, suggest_continue_as_new: i64::MAX };
 const TOO_MANY: &str = "Workflow history count exceeds limit.";
 const TOO_LARGE: &str = "Workflow history size exceeds limit.";
 
@@ -41,8 +41,8 @@ fn the_workflow_task_that_a_change_asks_for_counts() {
 #[test]
 fn a_completion_beyond_the_count_is_forgotten() {
     let mut world = World::taken();
-    let (number, answer) = world.query();
-    assert_eq!(answer, None);
+    let (number, reply) = world.query();
+    assert_eq!(reply, None);
     limit_count(&mut world, 6);
     assert_eq!(world.complete(["a", "b", "c"].map(marker)), refused(TOO_MANY));
     world.check("Started WftScheduled WftStarted WftFailed Terminated");
@@ -50,7 +50,7 @@ fn a_completion_beyond_the_count_is_forgotten() {
 }
 
 #[test]
-fn what_waited_for_a_started_task_is_kept_when_the_run_ends() {
+fn buffered_events_are_kept_when_the_run_ends() {
     let mut world = World::taken();
     world.signal("1").unwrap();
     limit_count(&mut world, 4);
@@ -80,17 +80,17 @@ fn the_first_change_after_the_size_is_exceeded_ends_the_run() {
     let mut world = World::started();
     world.signal("1").unwrap();
     let size = world.cluster.state().local.history_size;
-    world.cluster.limits.history_size.most = size;
+    world.cluster.limits.history_size.max = size;
     world.signal("2").unwrap();
     assert_eq!(world.signal("3"), refused(TOO_LARGE));
     world.check("Started WftScheduled Signaled Signaled Terminated");
 }
 
 #[test]
-fn what_changes_nothing_ends_nothing() {
+fn a_request_without_changes_does_not_end_the_run() {
     let mut world = World::started();
     world.signal("1").unwrap();
-    world.cluster.limits.history_size.most = 1;
+    world.cluster.limits.history_size.max = 1;
     world.signal("1").unwrap();
     world.check("Started WftScheduled Signaled");
 }
@@ -104,33 +104,33 @@ fn requests_of_one_transaction_fail_one_by_one() {
         assert_eq!(signal_in(draft, run, "1"), Ok(()));
         assert_eq!(signal_in(draft, run, "2"), Err(Failure::InvalidArgument(TOO_MANY.to_string())));
         assert!(matches!(signal_in(draft, run, "3"), Err(Failure::NotFound(_))));
-        assert!(matches!(&draft.reports[..], [Report::Outgrown { measure: Measure::Count, now: 3, .. }]));
+        assert!(matches!(&draft.reports[..], [Report::HistoryLimitExceeded { measure: Measure::Count, now: 3, .. }]));
     });
     world.check("Started WftScheduled Signaled Terminated");
 }
 
 #[test]
-fn operators_are_told_once_that_a_history_is_large() {
+fn a_large_history_is_reported_once() {
     let mut world = World::started();
     world.cluster.limits.history_count = HistoryLimit { warning: 3, ..ENDLESS };
     world.cluster.limits.history_size = HistoryLimit { warning: 1 << 40, ..ENDLESS };
-    let told = ["1", "2", "3"].map(|request| {
+    let report_counts = ["1", "2", "3"].map(|request| {
         world.signal(request).unwrap();
         core::mem::take(&mut world.reports).len()
     });
-    assert_eq!(told, [0, 1, 0]);
+    assert_eq!(report_counts, [0, 1, 0]);
 }
 
 #[test]
-fn workers_are_told_to_continue_as_new_when_it_is_time() {
+fn continue_as_new_is_suggested_at_the_threshold() {
     let mut world = World::started();
-    world.cluster.limits.history_count = HistoryLimit { suggestion: 4, ..ENDLESS };
+    world.cluster.limits.history_count = HistoryLimit { suggest_continue_as_new: 4, ..ENDLESS };
     world.take();
     assert_eq!(suggestion(&world, 3), (false, [].into()));
     world.complete_with(|completion| completion.force_create_new_workflow_task = true).unwrap();
     world.take();
     assert_eq!(suggestion(&world, 6), (true, [2].into()));
-    world.cluster.limits.history_size = HistoryLimit { suggestion: 1, ..ENDLESS };
+    world.cluster.limits.history_size = HistoryLimit { suggest_continue_as_new: 1, ..ENDLESS };
     world.cluster.limits.history_count = ENDLESS;
     world.complete_with(|completion| completion.force_create_new_workflow_task = true).unwrap();
     world.take();
@@ -138,7 +138,7 @@ fn workers_are_told_to_continue_as_new_when_it_is_time() {
 }
 
 #[test]
-fn so_many_activities_may_be_pending() {
+fn the_limit_on_pending_activities_is_configurable() {
     let two = || [activity("a"), activity("b")];
     let mut world = World::taken();
     world.cluster.limits.pending_activities = 1;
@@ -153,8 +153,8 @@ fn so_many_activities_may_be_pending() {
     assert!(world.history().ends_with("WftCompleted ActScheduled ActScheduled"), "{}", world.history());
 }
 
-fn limit_count(world: &mut World, most: i64) {
-    world.cluster.limits.history_count = HistoryLimit { most, ..ENDLESS };
+fn limit_count(world: &mut World, limit: i64) {
+    world.cluster.limits.history_count = HistoryLimit { max: limit, ..ENDLESS };
 }
 
 fn refused(text: &str) -> Reply {

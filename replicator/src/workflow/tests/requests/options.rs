@@ -11,7 +11,7 @@ use super::world::*;
 use crate::io::{Call, Response};
 
 #[test]
-fn a_change_builds_on_one_that_waits_for_a_worker() {
+fn a_change_builds_on_a_buffered_one() {
     let mut world = World::taken();
     change(&mut world, Priority { priority_key: 2, ..Default::default() }, "priority.priority_key");
     let both =

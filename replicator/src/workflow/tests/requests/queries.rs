@@ -50,7 +50,7 @@ fn a_worker_may_fail_to_answer() {
 }
 
 #[test]
-fn a_task_that_runs_does_not_see_the_question() {
+fn a_started_task_does_not_see_a_later_query() {
     let mut world = World::taken();
     let (asked, reply) = world.query();
     assert_eq!(reply, None);
@@ -59,7 +59,7 @@ fn a_task_that_runs_does_not_see_the_question() {
 }
 
 #[test]
-fn a_question_moves_on_to_the_next_task() {
+fn a_query_moves_on_to_the_next_task() {
     let mut world = World::taken();
     let (asked, _) = world.query();
     let reply = world.complete_with(|completion| {
@@ -73,7 +73,7 @@ fn a_question_moves_on_to_the_next_task() {
 }
 
 #[test]
-fn a_task_that_fails_takes_no_question_with_it() {
+fn a_query_survives_a_failed_task() {
     let mut world = World::started();
     world.query();
     assert_eq!(world.take().queries.len(), 1);
@@ -82,7 +82,7 @@ fn a_task_that_fails_takes_no_question_with_it() {
 }
 
 #[test]
-fn one_question_may_wait() {
+fn only_one_query_is_buffered() {
     let mut world = World::started();
     world.query();
     let (_, reply) = world.query();
@@ -98,7 +98,7 @@ fn a_closed_workflow_is_asked_directly() {
 
 /// If a run's first workflow task is delayed, queries are answered as soon as it starts.
 #[test]
-fn a_question_waits_for_the_first_task() {
+fn a_query_waits_for_the_first_task() {
     let delayed = World::started_with(|start| start.workflow_start_delay = seconds(1));
     let mut continued = World::taken();
     continued.complete([continue_as_new(|_| {})]).unwrap();
@@ -118,7 +118,7 @@ fn a_question_waits_for_the_first_task() {
 }
 
 #[test]
-fn questions_that_nobody_can_answer() {
+fn unanswerable_queries_are_refused() {
     let mut delayed = World::started_with(|start| start.workflow_start_delay = seconds(30));
     let too_late = delayed.query_for(29).1.unwrap();
     assert_eq!(refusal(too_late), "WorkflowNotReady: Workflow task is not scheduled yet.");
@@ -140,13 +140,13 @@ fn questions_that_nobody_can_answer() {
 }
 
 #[test]
-fn a_question_may_be_rejected() {
+fn a_query_may_be_rejected() {
     let mut world = World::taken();
     world.complete([done()]).unwrap();
     let mut ask = |query_reject_condition| {
         let query = Some(Default::default());
-        let question = QueryWorkflowRequest { query, query_reject_condition, ..Default::default() }.into();
-        let call = Call::Query { question, deadline: Timestamp::MAX };
+        let request = QueryWorkflowRequest { query, query_reject_condition, ..Default::default() }.into();
+        let call = Call::Query { query: request, deadline: Timestamp::MAX };
         world.ask_run(CURRENT, call).unwrap()
     };
     assert!(matches!(ask(1), Ok(Response::QueryDirectly(_))));

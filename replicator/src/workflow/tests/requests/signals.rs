@@ -66,7 +66,7 @@ fn too_many_signals_are_refused() {
 }
 
 #[test]
-fn when_too_much_waits_the_task_fails() {
+fn too_many_buffered_events_fail_the_task() {
     let mut world = World::taken();
     for n in 0..100 {
         world.signal(&n.to_string()).unwrap();
@@ -96,7 +96,7 @@ fn a_started_task_does_not_hold_up_a_termination() {
 }
 
 #[test]
-fn a_closed_run_is_asked_in_vain() {
+fn requests_to_a_closed_run_have_no_effect() {
     let mut world = World::started();
     world.terminate().unwrap();
     let completed = "NotFound: workflow execution already completed";
@@ -133,7 +133,7 @@ fn a_chain_is_named_by_its_first_run() {
 }
 
 #[test]
-fn a_closing_command_must_know_of_everything() {
+fn a_closing_command_fails_with_unhandled_events() {
     let mut world = World::taken();
     world.signal("1").unwrap();
     assert_eq!(refusal(world.complete([done()])), "InvalidArgument: UnhandledCommand");

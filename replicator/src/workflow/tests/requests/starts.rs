@@ -59,7 +59,7 @@ fn a_start_is_known_in_the_runs_that_follow() {
 }
 
 #[test]
-fn an_open_run_is_in_the_way() {
+fn an_open_run_blocks_a_start() {
     let mut world = World::started_with(|start| start.request_id = "1".to_string());
     let run = world.run(0);
     let message = std::format!("Workflow execution is already running. WorkflowId: order-7, RunId: {run}.");
@@ -69,7 +69,7 @@ fn an_open_run_is_in_the_way() {
 }
 
 #[test]
-fn an_open_run_will_do() {
+fn an_open_run_can_be_used() {
     let mut world = World::started();
     let reply = world.start_with(|start| start.workflow_id_conflict_policy = USE_EXISTING);
     assert_eq!(started(&reply), (false, 1, world.run(0).to_string()));
@@ -77,7 +77,7 @@ fn an_open_run_will_do() {
 }
 
 #[test]
-fn an_open_run_gives_way() {
+fn an_open_run_can_be_replaced() {
     let mut world = World::started();
     world.take();
     world.signal("1").unwrap();
@@ -92,7 +92,7 @@ fn an_open_run_gives_way() {
 }
 
 #[test]
-fn a_closed_run_is_in_the_way_of_those_who_say_so() {
+fn a_closed_run_blocks_a_start_as_the_reuse_policy_says() {
     let mut world = World::taken();
     world.complete([done()]).unwrap();
     let run = world.run(0);
@@ -136,7 +136,7 @@ fn policies_that_contradict_each_other_are_refused() {
 }
 
 #[test]
-fn what_is_not_built_is_refused_by_name() {
+fn unsupported_fields_are_refused_by_name() {
     let mut world = World::new();
     let reply = world.start_with(|start| start.time_skipping_config = Some(Default::default()));
     assert_eq!(refusal(reply), "Unimplemented: time_skipping_config is not supported");
@@ -145,7 +145,7 @@ fn what_is_not_built_is_refused_by_name() {
 }
 
 #[test]
-fn nonsense_is_refused() {
+fn invalid_starts_are_refused() {
     let mut world = World::new();
     let minus = Some(prost_types::Duration { seconds: -1, nanos: 0 });
     assert_eq!(
@@ -216,7 +216,7 @@ fn a_signal_with_start_may_replace_the_run() {
 }
 
 #[test]
-fn a_start_says_what_holds() {
+fn the_started_event_has_the_effective_settings() {
     let world = World::started_with(|start| {
         start.workflow_execution_timeout = seconds(100);
         start.retry_policy = attempts(3);

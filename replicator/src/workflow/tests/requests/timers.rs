@@ -15,7 +15,7 @@ fn timers_fire_in_order() {
 }
 
 #[test]
-fn a_timer_of_no_length_fires_at_once() {
+fn a_zero_length_timer_fires_immediately() {
     let mut world = World::taken();
     world.complete([timer("t", 0)]).unwrap();
     world.pass(0);

@@ -57,11 +57,11 @@ fn the_workflow_starts_and_gets_the_update_with_its_first_task() {
 }
 
 #[test]
-fn a_workflow_that_runs_is_used_if_the_caller_wants_that() {
+fn a_running_workflow_is_used_if_the_conflict_policy_allows_it() {
     let mut world = World::taken();
     world.complete([]).unwrap();
     let (_, reply) = both(&mut world, "u", WorkflowIdConflictPolicy::Fail);
-    let Some(Err(Failure::OfStart(refused))) = reply else { panic!("{reply:?}") };
+    let Some(Err(Failure::StartRejected(refused))) = reply else { panic!("{reply:?}") };
     assert!(matches!(*refused, Failure::AlreadyStarted { .. }));
     world.check("Started WftScheduled WftStarted WftCompleted");
     let (asked, _) = both(&mut world, "u", WorkflowIdConflictPolicy::UseExisting);
@@ -77,5 +77,5 @@ fn search_attributes_are_checked_as_for_any_start() {
     let value = crate::search::value::keyword("red");
     start.search_attributes.get_or_insert_default().indexed_fields.insert("Unknown".into(), value);
     let call = Call::UpdateWithStart(start.into(), updates::request("u", Stage::Completed).into());
-    assert!(matches!(World::new().ask_run(CURRENT, call), Some(Err(Failure::OfStart(_)))));
+    assert!(matches!(World::new().ask_run(CURRENT, call), Some(Err(Failure::StartRejected(_)))));
 }

@@ -8,8 +8,8 @@ use proto::temporal::api::{
     enums::v1::{CommandType, UpdateWorkflowExecutionLifecycleStage as Stage},
     protocol::v1::{Message, message::SequencingId},
     update::v1::{
-        Acceptance, Input, Meta, Outcome, Rejection, Request as Asked, Response as Answered, UpdateRef, WaitPolicy,
-        outcome,
+        Acceptance, Input, Meta, Outcome, Rejection, Request as UpdateRequest, Response as UpdateResponse, UpdateRef,
+        WaitPolicy, outcome,
     },
     workflowservice::v1::{
         PollWorkflowExecutionUpdateRequest, RespondWorkflowTaskCompletedRequest, UpdateWorkflowExecutionRequest,
@@ -23,12 +23,12 @@ use crate::{
     io::{
         Call, Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, UpdateOutcome, UpdateStage, Updated,
     },
-    version::Announced,
+    version::AnnouncedFeatures,
     workflow::request,
 };
 
-pub(super) fn asked(id: &str) -> Asked {
-    Asked {
+pub(super) fn update_request(id: &str) -> UpdateRequest {
+    UpdateRequest {
         meta: Some(Meta { update_id: id.to_string(), identity: "client".to_string() }),
         input: Some(Input { name: "add".to_string(), ..Default::default() }),
         ..Default::default()
@@ -37,7 +37,7 @@ pub(super) fn asked(id: &str) -> Asked {
 
 pub(super) fn request(id: &str, stage: Stage) -> UpdateWorkflowExecutionRequest {
     UpdateWorkflowExecutionRequest {
-        request: Some(asked(id)),
+        request: Some(update_request(id)),
         wait_policy: Some(WaitPolicy { lifecycle_stage: stage.into() }),
         ..Default::default()
     }
@@ -57,49 +57,49 @@ fn poll(world: &mut World, id: &str, stage: Stage) -> (u64, Option<Reply>) {
     (world.last_request(), reply)
 }
 
-fn said(id: &str, what: &str, body: Any) -> Message {
+fn worker_message(id: &str, what: &str, body: Any) -> Message {
     Message { id: format!("{id}/{what}"), protocol_instance_id: id.to_string(), body: Some(body), sequencing_id: None }
 }
 
 pub(super) fn accept(id: &str) -> Message {
     let accepted = accepted(id, None);
-    said(id, "accept", Any::from_msg(&accepted).unwrap())
+    worker_message(id, "accept", Any::from_msg(&accepted).unwrap())
 }
 
-fn accepted(id: &str, accepted_request: Option<Asked>) -> Acceptance {
+fn accepted(id: &str, accepted_request: Option<UpdateRequest>) -> Acceptance {
     let accepted_request_message_id = format!("{id}/request");
     Acceptance { accepted_request_message_id, accepted_request_sequencing_event_id: 5, accepted_request }
 }
 
 fn reject(id: &str) -> Message {
     let rejected = Rejection { failure: Some(failure("no")), ..Default::default() };
-    said(id, "reject", Any::from_msg(&rejected).unwrap())
+    worker_message(id, "reject", Any::from_msg(&rejected).unwrap())
 }
 
 pub(super) fn complete(id: &str) -> Message {
     let meta = Some(Meta { update_id: id.to_string(), identity: "client".to_string() });
-    let answered = Answered { meta, outcome: Some(success()) };
-    said(id, "complete", Any::from_msg(&answered).unwrap())
+    let answered = UpdateResponse { meta, outcome: Some(success()) };
+    worker_message(id, "complete", Any::from_msg(&answered).unwrap())
 }
 
 fn success() -> Outcome {
     Outcome { value: Some(outcome::Value::Success(payloads("7"))) }
 }
 
-fn place(message: &Message) -> Command {
+fn command_for(message: &Message) -> Command {
     let named = ProtocolMessageCommandAttributes { message_id: message.id.clone() };
     command(CommandType::ProtocolMessage, CommandAttributes::ProtocolMessageCommandAttributes(named))
 }
 
 /// The worker completes its task with messages, each referenced by a command.
-fn say<const N: usize>(world: &mut World, messages: [Message; N]) -> Reply {
+fn complete_with_messages<const N: usize>(world: &mut World, messages: [Message; N]) -> Reply {
     world.complete_with(|completion| {
-        completion.commands = messages.iter().map(place).collect();
+        completion.commands = messages.iter().map(command_for).collect();
         completion.messages = messages.into();
     })
 }
 
-fn told(reply: &Reply) -> Updated {
+fn updated(reply: &Reply) -> Updated {
     match reply {
         Ok(Response::Updated(updated)) => (**updated).clone(),
         other => panic!("{other:?}"),
@@ -107,13 +107,13 @@ fn told(reply: &Reply) -> Updated {
 }
 
 fn stage(reply: &Reply) -> UpdateStage {
-    told(reply).stage
+    updated(reply).stage
 }
 
 /// The type of the application failure that an update ended with.
 fn kind_of_failure(reply: &Reply) -> std::string::String {
     use proto::temporal::api::failure::v1::failure::FailureInfo;
-    let Some(UpdateOutcome::Known(outcome)) = told(reply).outcome else { panic!("{reply:?}") };
+    let Some(UpdateOutcome::Known(outcome)) = updated(reply).outcome else { panic!("{reply:?}") };
     let Some(outcome::Value::Failure(failure)) = outcome.value else { panic!("{outcome:?}") };
     let Some(FailureInfo::ApplicationFailureInfo(info)) = failure.failure_info else { panic!("{failure:?}") };
     info.r#type
@@ -141,17 +141,17 @@ fn an_update_is_accepted_and_completed_by_the_worker() {
     let [message] = &task.messages[..] else { panic!("{:?}", task.messages) };
     assert_eq!((message.id.as_str(), message.protocol_instance_id.as_str()), ("u/request", "u"));
     assert_eq!(message.sequencing_id, Some(SequencingId::EventId(5)));
-    assert_eq!(message.body.as_ref().unwrap().to_msg::<Asked>().unwrap(), asked("u"));
+    assert_eq!(message.body.as_ref().unwrap().to_msg::<UpdateRequest>().unwrap(), update_request("u"));
     let shown: Vec<i64> = task.transient.iter().map(|event| event.event_id).collect();
     assert_eq!((shown, task.claim.started), (vec![5, 6], EventId(6)));
 
-    say(&mut world, [accept("u")]).unwrap();
+    complete_with_messages(&mut world, [accept("u")]).unwrap();
     assert_eq!(stage(&world.late[&accepted]), UpdateStage::Accepted);
     assert!(!world.late.contains_key(&completed));
     world.signal("s").unwrap();
     assert_eq!(names(&world.take()), Vec::<&str>::new());
-    say(&mut world, [complete("u")]).unwrap();
-    assert_eq!(told(&world.late[&completed]).outcome, Some(UpdateOutcome::Known(success().into())));
+    complete_with_messages(&mut world, [complete("u")]).unwrap();
+    assert_eq!(updated(&world.late[&completed]).outcome, Some(UpdateOutcome::Known(success().into())));
     world.check(
         "Started WftScheduled WftStarted WftCompleted WftScheduled WftStarted WftCompleted UpdateAccepted Signaled \
          WftScheduled WftStarted WftCompleted UpdateCompleted",
@@ -159,7 +159,7 @@ fn an_update_is_accepted_and_completed_by_the_worker() {
     let Some(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(event)) = &world.event(8).attributes else {
         panic!("{:?}", world.event(8))
     };
-    assert_eq!(event.accepted_request, Some(asked("u")));
+    assert_eq!(event.accepted_request, Some(update_request("u")));
     let Some(Attributes::WorkflowExecutionUpdateCompletedEventAttributes(event)) = &world.last().attributes else {
         panic!("{:?}", world.last())
     };
@@ -174,7 +174,7 @@ fn messages_take_effect_where_commands_name_them() {
     world.take();
     let accepted = accept("u");
     let reply = world.complete_with(|completion| {
-        completion.commands = vec![timer("t", 10), place(&accepted), marker("m")];
+        completion.commands = vec![timer("t", 10), command_for(&accepted), marker("m")];
         completion.messages = vec![complete("u"), accepted];
     });
     reply.unwrap();
@@ -199,7 +199,7 @@ fn a_rejected_update_leaves_nothing() {
     // The update id can be reused.
     update(&mut world, "u", Stage::Accepted);
     assert_eq!(names(&world.take()), ["u"]);
-    say(&mut world, [accept("u")]).unwrap();
+    complete_with_messages(&mut world, [accept("u")]).unwrap();
     world.check("Started WftScheduled WftStarted WftCompleted WftScheduled WftStarted WftCompleted UpdateAccepted");
 }
 
@@ -209,10 +209,12 @@ fn the_same_id_is_the_same_update() {
     let (first, _) = update(&mut world, "u", Stage::Accepted);
     let (second, _) = update(&mut world, "u", Stage::Completed);
     assert_eq!(names(&world.take()), ["u"]);
-    say(&mut world, [accept("u"), complete("u")]).unwrap();
+    complete_with_messages(&mut world, [accept("u"), complete("u")]).unwrap();
     assert_eq!([first, second].map(|id| stage(&world.late[&id])), [UpdateStage::Completed; 2]);
     let (_, reply) = update(&mut world, "u", Stage::Completed);
-    let Some(UpdateOutcome::Written { event, batch, .. }) = told(&reply.unwrap()).outcome else { panic!("no outcome") };
+    let Some(UpdateOutcome::Written { event, batch, .. }) = updated(&reply.unwrap()).outcome else {
+        panic!("no outcome")
+    };
     assert_eq!((batch, event), (EventId(7), EventId(9)));
     assert_eq!(world.cluster.state().workflow_task.pending, None, "nothing is sent twice");
 }
@@ -264,7 +266,7 @@ fn an_update_without_a_task_gets_one_when_its_caller_asks_again() {
 }
 
 #[test]
-fn what_came_while_a_rejected_update_was_with_the_worker_is_written() {
+fn events_buffered_during_a_rejected_update_are_written() {
     let mut world = idle();
     update(&mut world, "u", Stage::Accepted);
     world.take();
@@ -284,7 +286,7 @@ fn an_update_is_sent_again_when_its_task_fails_or_times_out() {
     assert_eq!(names(&world.take()), ["u"]);
     world.pass(30);
     assert_eq!(names(&world.take()), ["u"]);
-    say(&mut world, [accept("u")]).unwrap();
+    complete_with_messages(&mut world, [accept("u")]).unwrap();
     world.check(
         "Started WftScheduled WftStarted WftCompleted WftScheduled WftStarted WftFailed WftScheduled WftStarted \
          WftCompleted UpdateAccepted",
@@ -312,7 +314,7 @@ fn a_heartbeat_keeps_the_update_with_the_worker() {
     });
     let Ok(Response::WorkflowTaskCompleted { next: Some(next), .. }) = reply else { panic!("{reply:?}") };
     assert_eq!(names(&next), Vec::<&str>::new());
-    say(&mut world, [accept("u")]).unwrap();
+    complete_with_messages(&mut world, [accept("u")]).unwrap();
     assert_eq!(stage(&world.late[&asked]), UpdateStage::Accepted);
 }
 
@@ -347,10 +349,13 @@ fn bad_messages_fail_the_task() {
     check(vec![accept("u"), accept("u")], "invalid state transition");
     check(vec![accept("u"), reject("u")], "invalid state transition");
     check(vec![accept("other")], "update other wasn't found");
-    check(vec![said("u", "x", Any::from_msg(&asked("u")).unwrap())], "Message type");
-    check(vec![said("u", "x", Any::default())], "Message type");
-    check(vec![said("u", "x", Any::from_msg(&Acceptance::default()).unwrap())], "invalid *update.Acceptance");
-    check(vec![accept("u"), said("u", "x", Any::from_msg(&Answered::default()).unwrap())], "invalid *update.Response");
+    check(vec![worker_message("u", "x", Any::from_msg(&update_request("u")).unwrap())], "Message type");
+    check(vec![worker_message("u", "x", Any::default())], "Message type");
+    check(vec![worker_message("u", "x", Any::from_msg(&Acceptance::default()).unwrap())], "invalid *update.Acceptance");
+    check(
+        vec![accept("u"), worker_message("u", "x", Any::from_msg(&UpdateResponse::default()).unwrap())],
+        "invalid *update.Response",
+    );
 }
 
 /// The server has lost the update, but the worker still has its request.
@@ -360,10 +365,10 @@ fn a_worker_brings_a_lost_update_back() {
     update(&mut world, "u", Stage::Accepted);
     world.take();
     let run = world.run(0);
-    assert_eq!(world.cluster.runs.get_mut(&run).unwrap().forget_callers().len(), 1);
-    let accepted = accepted("u", Some(asked("u")));
+    assert_eq!(world.cluster.runs.get_mut(&run).unwrap().take_callers().len(), 1);
+    let accepted = accepted("u", Some(update_request("u")));
     let reply = world.complete_with(|completion| {
-        completion.messages = vec![said("u", "accept", Any::from_msg(&accepted).unwrap())];
+        completion.messages = vec![worker_message("u", "accept", Any::from_msg(&accepted).unwrap())];
     });
     reply.unwrap();
     assert_eq!(stage(&poll(&mut world, "u", Stage::Accepted).1.unwrap()), UpdateStage::Accepted);
@@ -375,7 +380,7 @@ fn a_task_whose_updates_are_lost_is_not_started() {
     let mut world = idle();
     update(&mut world, "u", Stage::Accepted);
     let run = world.run(0);
-    world.cluster.runs.get_mut(&run).unwrap().forget_callers();
+    world.cluster.runs.get_mut(&run).unwrap().take_callers();
     assert_eq!(refusal(world.take_as(EventId(5), "poll", "queue")), "NotFound: Workflow task not found.");
     assert_eq!(world.cluster.state().workflow_task.pending, None);
     world.check("Started WftScheduled WftStarted WftCompleted");
@@ -386,7 +391,7 @@ fn a_workflow_that_closes_answers_those_who_wait() {
     let mut world = idle();
     update(&mut world, "accepted", Stage::Accepted);
     world.take();
-    say(&mut world, [accept("accepted")]).unwrap();
+    complete_with_messages(&mut world, [accept("accepted")]).unwrap();
     let (outcome, _) = poll(&mut world, "accepted", Stage::Completed);
     world.signal("s").unwrap();
     world.take();
@@ -412,7 +417,7 @@ fn an_update_that_meets_a_run_which_continues_is_to_be_repeated() {
 }
 
 #[test]
-fn a_run_takes_only_so_many() {
+fn in_flight_updates_are_limited() {
     let mut world = idle();
     for number in 0..10 {
         assert_eq!(update(&mut world, &number.to_string(), Stage::Accepted).1, None);
@@ -436,7 +441,7 @@ fn a_failing_workflow_takes_no_updates() {
 #[test]
 fn an_update_that_a_cluster_of_the_namespace_does_not_know_is_refused() {
     let mut world = idle();
-    world.cluster.announced = Announced::default();
+    world.cluster.announced = AnnouncedFeatures::default();
     let (_, reply) = update(&mut world, "u", Stage::Accepted);
     let text = "cluster b of the namespace does not know updates yet: upgrade it";
     assert_eq!(reply, Some(Err(Failure::FailedPrecondition(text.to_string()))));

@@ -65,7 +65,7 @@ fn only_the_first_failure_of_a_streak_is_written() {
 }
 
 #[test]
-fn what_comes_in_between_turns_a_transient_task_into_a_normal_one() {
+fn a_new_event_turns_a_transient_task_into_a_normal_one() {
     let mut world = World::taken();
     world.fail_task().unwrap();
     world.signal("1").unwrap();
@@ -79,7 +79,7 @@ fn what_comes_in_between_turns_a_transient_task_into_a_normal_one() {
 }
 
 #[test]
-fn what_waits_for_a_transient_task_ends_the_streak() {
+fn events_buffered_during_a_transient_task_end_the_streak() {
     let mut world = World::taken();
     world.fail_task().unwrap();
     world.take();
@@ -153,7 +153,7 @@ fn a_heartbeat_brings_the_next_task_along() {
 }
 
 #[test]
-fn nobody_heartbeats_for_ever() {
+fn heartbeats_have_a_time_limit() {
     let mut world = World::taken();
     for _ in 0..200 {
         world.pass(9);
@@ -173,7 +173,7 @@ fn a_task_follows_only_if_there_is_a_reason() {
 }
 
 #[test]
-fn what_waited_comes_with_the_next_task() {
+fn buffered_events_come_with_the_next_task() {
     let mut world = World::taken();
     world.signal("1").unwrap();
     let reply = world.complete_with(|completion| completion.return_new_workflow_task = true);
@@ -208,7 +208,7 @@ fn a_bad_command_fails_its_task_and_leaves_no_trace() {
 }
 
 #[test]
-fn a_list_that_cannot_be_meant_changes_nothing() {
+fn an_invalid_command_sequence_changes_nothing() {
     let mut world = World::taken();
     assert!(refusal(world.complete([done(), timer("t", 1)])).contains("must be the last command"));
     world.check("Started WftScheduled WftStarted");
@@ -216,7 +216,7 @@ fn a_list_that_cannot_be_meant_changes_nothing() {
 }
 
 #[test]
-fn fields_of_a_completion_that_are_not_built_are_refused() {
+fn invalid_fields_of_a_completion_are_refused() {
     let mut world = World::taken();
     let reply = world.complete_with(|completion| completion.versioning_behavior = 1);
     assert_eq!(refusal(reply), "InvalidArgument: versioning_behavior needs deployment_options in versioned mode");

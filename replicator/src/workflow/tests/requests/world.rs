@@ -43,9 +43,9 @@ use crate::{
     time::proto_duration,
     version::FailoverVersion,
     workflow::{
-        Closed,
+        ClosedDraft,
         request::{self, Handled},
-        tasks::due::{self, Fired},
+        tasks::due::{self, TimerOutcome},
         tests::cluster::{Cluster, namespace},
         transaction::draft::Draft,
     },
@@ -218,8 +218,8 @@ impl World {
     /// Like `query`, with a deadline of `seconds` from now.
     pub(super) fn query_for(&mut self, seconds: u64) -> (u64, Option<Reply>) {
         let query = Some(WorkflowQuery { query_type: "state".to_string(), ..Default::default() });
-        let question = QueryWorkflowRequest { query, ..Default::default() }.into();
-        let call = Call::Query { question, deadline: self.cluster.now + Duration::from_secs(seconds) };
+        let request = QueryWorkflowRequest { query, ..Default::default() }.into();
+        let call = Call::Query { query: request, deadline: self.cluster.now + Duration::from_secs(seconds) };
         let reply = self.ask_run(CURRENT, call);
         (self.requests, reply)
     }
@@ -237,7 +237,7 @@ impl World {
         let mut reply = None;
         let closed = self.cluster.transact(|draft| {
             reply = match request::handle(draft, id, &request) {
-                Ok(Handled::Answered(answer)) => Some(Ok(answer)),
+                Ok(Handled::Replied(response)) => Some(Ok(response)),
                 Ok(_) => None,
                 Err(failure) => Some(Err(failure)),
             };
@@ -260,9 +260,9 @@ impl World {
             let Some(task) = due.filter(|task| task.key.fire_time <= end).cloned() else { break };
             self.cluster.tasks.remove(&(Category::Timer, task.key));
             self.cluster.now = self.cluster.now.max(task.key.fire_time);
-            let mut fired = Fired::Stale;
+            let mut fired = TimerOutcome::Stale;
             let closed = self.cluster.transact(|draft| fired = due::fire(draft, &task));
-            if fired == Fired::Delete {
+            if fired == TimerOutcome::Delete {
                 // The owner of the runs deletes it; there is nothing more to observe here.
                 self.deleted.push(task.run.run);
                 break;
@@ -283,7 +283,7 @@ impl World {
         self.requests
     }
 
-    fn note(&mut self, closed: Closed) {
+    fn note(&mut self, closed: ClosedDraft) {
         self.reports.extend(closed.reports);
         for (id, reply) in closed.replies {
             self.late.insert(id.0, reply);
@@ -343,7 +343,7 @@ pub(super) fn refusal(reply: Reply) -> String {
         Failure::NotFound(text) => format!("NotFound: {text}"),
         Failure::AlreadyStarted { message, .. } => format!("AlreadyStarted: {message}"),
         Failure::WorkflowNotReady(text) => format!("WorkflowNotReady: {text}"),
-        Failure::Moved => "Moved".to_string(),
+        Failure::ShardMoved => "Moved".to_string(),
         Failure::Unimplemented(text) => format!("Unimplemented: {text}"),
         other => format!("{other:?}"),
     }

@@ -19,7 +19,7 @@ use crate::{
 /// # Errors
 ///
 /// If the namespace is not active here under `version`, or cannot be handed over.
-pub fn stop(
+pub fn pause_writes(
     old: &Namespace,
     to: &ClusterName,
     version: FailoverVersion,
@@ -27,7 +27,7 @@ pub fn stop(
     federation: &Federation,
 ) -> Result<Change, Refusal> {
     check(old, to, federation)?;
-    expect(old, version)?;
+    check_version(old, version)?;
     let pause = Pause { to: Some(to.clone()), until };
     let namespace = Namespace { replication_state: ReplicationState::Handover(pause), ..old.clone() };
     Ok(Change { namespace, publish: None })
@@ -47,14 +47,14 @@ pub fn switch(
     federation: &Federation,
 ) -> Result<Change, Refusal> {
     check(old, to, federation)?;
-    expect(old, version)?;
+    check_version(old, version)?;
     if old.replication_state.pause().and_then(|pause| pause.to.as_ref()) != Some(to) {
         return invalid("writes are no longer paused");
     }
     if before <= now {
         return invalid("the deadline for the switch has passed");
     }
-    Ok(moved(old, to, now, federation))
+    Ok(failed_over(old, to, now, federation))
 }
 
 /// Resumes writes, if they are paused.
@@ -75,14 +75,14 @@ pub fn take_back(
     now: Timestamp,
     federation: &Federation,
 ) -> Result<Change, Refusal> {
-    expect(old, version)?;
-    Ok(moved(old, federation.topology.current(), now, federation))
+    check_version(old, version)?;
+    Ok(failed_over(old, federation.topology.current(), now, federation))
 }
 
 /// Applies a failover that the quorum decided: `to` is active under `version`, since `at`. Returns `None` if it is
 /// already applied, or if there was a later failover.
 #[must_use]
-pub fn decided(
+pub fn quorum_failover(
     old: &Namespace,
     to: &ClusterName,
     version: FailoverVersion,
@@ -98,7 +98,7 @@ pub fn decided(
         failover_version: version,
         ..old.clone()
     };
-    namespace.remember_failover(at);
+    namespace.record_failover(at);
     // Every cluster with a quorum member writes this itself. The others receive it from the new active cluster.
     let publish = (to == federation.topology.current()).then_some(NamespaceOperation::Update);
     Some(Change { namespace, publish })
@@ -107,9 +107,9 @@ pub fn decided(
 /// Sets or clears the synchronous replica, which must have every write before it is acknowledged to the caller. Returns
 /// `None` if nothing changes.
 #[must_use]
-pub fn paired(old: &Namespace, partner: Option<&ClusterName>) -> Option<Change> {
-    let namespace = Namespace { partner: partner.cloned(), ..old.clone() };
-    (old.partner.as_ref() != partner).then_some(Change { namespace, publish: None })
+pub fn set_sync_replica(old: &Namespace, sync_replica: Option<&ClusterName>) -> Option<Change> {
+    let namespace = Namespace { sync_replica: sync_replica.cloned(), ..old.clone() };
+    (old.sync_replica.as_ref() != sync_replica).then_some(Change { namespace, publish: None })
 }
 
 /// Checks that this cluster can hand a namespace over to `to`.
@@ -140,7 +140,7 @@ pub fn check(namespace: &Namespace, to: &ClusterName, federation: &Federation) -
     Ok(())
 }
 
-fn expect(namespace: &Namespace, version: FailoverVersion) -> Result<(), Refusal> {
+fn check_version(namespace: &Namespace, version: FailoverVersion) -> Result<(), Refusal> {
     if namespace.failover_version == version {
         return Ok(());
     }
@@ -148,7 +148,7 @@ fn expect(namespace: &Namespace, version: FailoverVersion) -> Result<(), Refusal
     invalid(format!("the namespace was failed over in the meantime, to {active} under version {now}"))
 }
 
-fn moved(old: &Namespace, to: &ClusterName, now: Timestamp, federation: &Federation) -> Change {
+fn failed_over(old: &Namespace, to: &ClusterName, now: Timestamp, federation: &Federation) -> Change {
     let version = federation.topology.next_version(to, old.failover_version).expect("a known cluster");
     let mut namespace = Namespace {
         active: to.clone(),
@@ -156,7 +156,7 @@ fn moved(old: &Namespace, to: &ClusterName, now: Timestamp, federation: &Federat
         failover_version: version,
         ..old.clone()
     };
-    namespace.remember_failover(now);
+    namespace.record_failover(now);
     Change { namespace, publish: Some(NamespaceOperation::Update) }
 }
 
@@ -169,39 +169,39 @@ mod tests {
 
     const V1: FailoverVersion = FailoverVersion(1);
 
-    fn stopped() -> Namespace {
-        stop(&global(&["a", "b"], 1), &"b".into(), V1, at(20), &abc()).unwrap().namespace
+    fn paused() -> Namespace {
+        pause_writes(&global(&["a", "b"], 1), &"b".into(), V1, at(20), &abc()).unwrap().namespace
     }
 
     #[test]
     fn what_each_step_writes() {
         let old = global(&["a", "b"], 1);
         check(
-            stop(&old, &"b".into(), V1, at(20), &abc()),
+            pause_writes(&old, &"b".into(), V1, at(20), &abc()),
             Ok("paused for b until 20s, global, active a of a b, version 1"),
         );
-        let moved = "global, active b of a b, version 2 (9s: 2), told";
-        check(switch(&stopped(), &"b".into(), V1, at(9), at(10), &abc()), Ok(moved));
-        check(Ok(release(&stopped())), Ok("global, active a of a b, version 1"));
-        let moved = switch(&stopped(), &"b".into(), V1, at(9), at(10), &abc()).unwrap().namespace;
+        let failed_over = "global, active b of a b, version 2 (9s: 2), told";
+        check(switch(&paused(), &"b".into(), V1, at(9), at(10), &abc()), Ok(failed_over));
+        check(Ok(release(&paused())), Ok("global, active a of a b, version 1"));
+        let failed_over = switch(&paused(), &"b".into(), V1, at(9), at(10), &abc()).unwrap().namespace;
         let back = "global, active a of a b, version 11 (9s: 2, 11s: 11), told";
-        check(take_back(&moved, FailoverVersion(2), at(11), &abc()), Ok(back));
+        check(take_back(&failed_over, FailoverVersion(2), at(11), &abc()), Ok(back));
     }
 
     #[test]
     fn what_a_quorum_decided_is_written_once() {
         let (old, version) = (global(&["a", "b"], 1), FailoverVersion(12));
-        let decided = |old: &Namespace, to: &str, version| decided(old, &to.into(), version, at(9), &abc());
-        let moved = decided(&old, "b", version).unwrap();
-        assert_eq!(summary(&moved), "global, active b of a b, version 12 (9s: 12)");
-        assert_eq!(decided(&moved.namespace, "b", version), None);
-        let back = decided(&moved.namespace, "a", FailoverVersion(21)).unwrap();
+        let decided = |old: &Namespace, to: &str, version| quorum_failover(old, &to.into(), version, at(9), &abc());
+        let failed_over = decided(&old, "b", version).unwrap();
+        assert_eq!(summary(&failed_over), "global, active b of a b, version 12 (9s: 12)");
+        assert_eq!(decided(&failed_over.namespace, "b", version), None);
+        let back = decided(&failed_over.namespace, "a", FailoverVersion(21)).unwrap();
         assert_eq!(summary(&back), "global, active a of a b, version 21 (9s: 12, 9s: 21), told");
     }
 
     #[test]
     fn what_cannot_be_handed_over() {
-        let stop = |old: &Namespace, to: &str| stop(old, &to.into(), V1, at(20), &abc());
+        let stop = |old: &Namespace, to: &str| pause_writes(old, &to.into(), V1, at(20), &abc());
         let local = Namespace::local(id(1), "n", "a".into(), core::time::Duration::from_secs(1));
         check(stop(&local, "b"), Err("namespace n is local to its cluster and cannot be moved"));
         check(stop(&global(&["a", "b"], 1), "a"), Err("namespace n is active in a already"));
@@ -213,10 +213,10 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_comes_in_time_and_to_whom_writes_wait_for_or_not_at_all() {
+    fn a_switch_requires_a_pause_for_its_target_and_meets_its_deadline() {
         let switch = |old: &Namespace, now, before| switch(old, &"b".into(), V1, at(now), at(before), &abc());
         check(switch(&global(&["a", "b"], 1), 9, 10), Err("writes are no longer paused"));
-        check(switch(&stopped(), 10, 10), Err("the deadline for the switch has passed"));
+        check(switch(&paused(), 10, 10), Err("the deadline for the switch has passed"));
     }
 
     #[track_caller]

@@ -38,7 +38,7 @@ use crate::{
 
 /// The parameters and timeouts of a handover.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Terms {
+pub struct HandoverParams {
     /// The target cluster.
     pub to: ClusterName,
     /// The namespace's version when the handover began.
@@ -57,7 +57,7 @@ pub struct Terms {
 /// `poll_timeout` returns when to call [`Handover::handle_timeout`]. At most one write is in flight.
 #[derive(Debug)]
 pub struct Handover {
-    terms: Terms,
+    params: HandoverParams,
     phase: Phase,
     steps: VecDeque<Step>,
 }
@@ -68,10 +68,10 @@ pub enum Step {
     /// Ask every shard to report when the target has nearly caught up.
     Watch,
     /// Poll the target until it is missing nothing that our own streams do not show. Pass each result to
-    /// [`Handover::handle_new_side`].
-    AskNewSide,
-    /// Write the pause to the record ([`change::stop`]). Pass the result to [`Handover::handle_written`].
-    Stop {
+    /// [`Handover::handle_target_readiness`].
+    CheckTarget,
+    /// Write the pause to the record ([`change::pause`]). Pass the result to [`Handover::handle_written`].
+    PauseWrites {
         /// When the shards resume writes on their own.
         until: Timestamp,
     },
@@ -99,16 +99,16 @@ pub enum Step {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outcome {
     /// The target is active and has confirmed it.
-    Moved {
+    Completed {
         /// The new failover version.
         version: FailoverVersion,
         /// How long writes were paused.
         paused: Duration,
     },
     /// The active cluster and the failover version are unchanged.
-    Kept {
+    Abandoned {
         /// Why the handover was abandoned.
-        why: Kept,
+        reason: AbandonReason,
         /// How long writes were paused.
         paused: Duration,
     },
@@ -120,7 +120,7 @@ pub enum Outcome {
         paused: Duration,
     },
     /// Another failover happened in the meantime.
-    Overtaken {
+    Superseded {
         /// The namespace's current failover version.
         version: FailoverVersion,
     },
@@ -128,17 +128,17 @@ pub enum Outcome {
 
 /// Why a handover was abandoned.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Kept {
+pub enum AbandonReason {
     /// An operator aborted the handover.
     Aborted,
     /// The target did not catch up in time; these shards were behind.
     Behind(BTreeSet<ShardId>),
     /// The target was missing something that the source cannot send, or did not respond.
-    Unready(String),
+    NotReady(String),
     /// Draining timed out; these shards still had data to send.
-    Undrained(BTreeSet<ShardId>),
+    NotDrained(BTreeSet<ShardId>),
     /// A write of the record failed, or came too late.
-    Unwritten(String),
+    WriteFailed(String),
 }
 
 /// The progress of a handover, for operators.
@@ -155,19 +155,19 @@ pub enum Stage {
     /// The namespace stays with the source, or returns to it.
     Releasing,
     /// The handover has ended.
-    Over(Outcome),
+    Finished(Outcome),
 }
 
 #[derive(Debug)]
 enum Phase {
-    CatchingUp { behind: BTreeSet<ShardId>, lacks: Option<String>, until: Timestamp },
-    Stopping { stop: Stop, give_up: Option<Kept> },
-    Draining { stop: Stop },
-    Switching { stop: Stop },
+    CatchingUp { behind: BTreeSet<ShardId>, missing: Option<String>, until: Timestamp },
+    Pausing { pause: WritePause, give_up: Option<AbandonReason> },
+    Draining { pause: WritePause },
+    Switching { pause: WritePause },
     Confirming { since: Timestamp, version: FailoverVersion, until: Timestamp },
-    Releasing { stop: Stop, why: Kept, again: Option<Timestamp> },
+    Releasing { pause: WritePause, reason: AbandonReason, retry_at: Option<Timestamp> },
     TakingBack(TakingBack),
-    Over(Outcome),
+    Finished(Outcome),
 }
 
 /// The target does not respond, and the source is becoming active again.
@@ -178,60 +178,60 @@ struct TakingBack {
     /// The version under which the target was to be active.
     version: FailoverVersion,
     /// When to retry the write; `None` while a write is in flight.
-    again: Option<Timestamp>,
+    retry_at: Option<Timestamp>,
     /// A higher version that the namespace was seen to have, possibly from the write in flight.
-    heard: Option<FailoverVersion>,
+    higher_version: Option<FailoverVersion>,
 }
 
 /// Writes are paused, or are about to be.
 #[derive(Clone, Debug)]
-struct Stop {
+struct WritePause {
     /// When the pause began.
     since: Timestamp,
     /// When the shards resume writes on their own.
     until: Timestamp,
     /// Shards that still have data to send.
-    left: BTreeSet<ShardId>,
+    undrained: BTreeSet<ShardId>,
 }
 
 impl Handover {
     /// Starts a handover.
     #[must_use]
-    pub fn new(now: Timestamp, terms: Terms) -> Self {
-        let lacks = Some("the target cluster does not respond".into());
-        let phase = Phase::CatchingUp { behind: all(terms.shards), lacks, until: now + terms.catch_up };
-        Self { terms, phase, steps: [Step::Watch, Step::AskNewSide].into() }
+    pub fn new(now: Timestamp, params: HandoverParams) -> Self {
+        let missing = Some("the target cluster does not respond".into());
+        let phase = Phase::CatchingUp { behind: all_shards(params.shards), missing, until: now + params.catch_up };
+        Self { params, phase, steps: [Step::Watch, Step::CheckTarget].into() }
     }
 
     /// A shard reports that the target has nearly caught up.
-    pub fn handle_near(&mut self, now: Timestamp, shard: ShardId) {
+    pub fn handle_nearly_caught_up(&mut self, now: Timestamp, shard: ShardId) {
         let Phase::CatchingUp { behind, .. } = &mut self.phase else { return };
         behind.remove(&shard);
-        self.stop_if_near(now);
+        self.pause_if_caught_up(now);
     }
 
     /// The target reports that it is ready, or what it is missing that the source cannot send.
-    pub fn handle_new_side(&mut self, now: Timestamp, ready: Result<(), String>) {
-        let Phase::CatchingUp { lacks, .. } = &mut self.phase else { return };
-        *lacks = ready.err();
-        self.stop_if_near(now);
+    pub fn handle_target_readiness(&mut self, now: Timestamp, ready: Result<(), String>) {
+        let Phase::CatchingUp { missing, .. } = &mut self.phase else { return };
+        *missing = ready.err();
+        self.pause_if_caught_up(now);
     }
 
-    fn stop_if_near(&mut self, now: Timestamp) {
-        let Phase::CatchingUp { behind, lacks, .. } = &self.phase else { return };
-        if behind.is_empty() && lacks.is_none() {
-            let until = now + self.terms.max_pause + SWITCH_TIME;
-            let stop = Stop { since: now, until, left: all(self.terms.shards) };
-            self.phase = Phase::Stopping { stop, give_up: None };
-            self.steps.push_back(Step::Stop { until });
+    fn pause_if_caught_up(&mut self, now: Timestamp) {
+        let Phase::CatchingUp { behind, missing, .. } = &self.phase else { return };
+        if behind.is_empty() && missing.is_none() {
+            let until = now + self.params.max_pause + SWITCH_TIME;
+            let pause = WritePause { since: now, until, undrained: all_shards(self.params.shards) };
+            self.phase = Phase::Pausing { pause, give_up: None };
+            self.steps.push_back(Step::PauseWrites { until });
         }
     }
 
     /// A shard reports that the target has everything that the shard wrote before the pause.
     pub fn handle_drained(&mut self, shard: ShardId) {
         // A shard may learn of the pause before the result of the record write arrives here.
-        if let Phase::Stopping { stop, .. } | Phase::Draining { stop } = &mut self.phase {
-            stop.left.remove(&shard);
+        if let Phase::Pausing { pause, .. } | Phase::Draining { pause } = &mut self.phase {
+            pause.undrained.remove(&shard);
         }
         self.switch_if_drained();
     }
@@ -239,68 +239,68 @@ impl Handover {
     /// Handles the result of a record write: the namespace's failover version after a durable write, or an error.
     pub fn handle_written(&mut self, now: Timestamp, written: Result<FailoverVersion, String>) {
         match (&mut self.phase, written) {
-            (Phase::Stopping { stop, give_up: None }, Ok(_)) => {
-                self.phase = Phase::Draining { stop: stop.clone() };
+            (Phase::Pausing { pause, give_up: None }, Ok(_)) => {
+                self.phase = Phase::Draining { pause: pause.clone() };
                 self.switch_if_drained();
             }
-            (Phase::Stopping { stop, give_up: Some(why) }, _) => {
-                let (stop, why) = (stop.clone(), why.clone());
-                self.release(stop, why);
+            (Phase::Pausing { pause, give_up: Some(why) }, _) => {
+                let (pause, why) = (pause.clone(), why.clone());
+                self.release(pause, why);
             }
-            (Phase::Stopping { stop, .. } | Phase::Switching { stop }, Err(reason)) => {
-                let stop = stop.clone();
-                self.release(stop, Kept::Unwritten(reason));
+            (Phase::Pausing { pause, .. } | Phase::Switching { pause }, Err(reason)) => {
+                let pause = pause.clone();
+                self.release(pause, AbandonReason::WriteFailed(reason));
             }
-            (Phase::Switching { stop }, Ok(version)) => {
-                self.phase = Phase::Confirming { since: stop.since, version, until: now + CONFIRM_TIME };
+            (Phase::Switching { pause }, Ok(version)) => {
+                self.phase = Phase::Confirming { since: pause.since, version, until: now + CONFIRM_TIMEOUT };
                 self.steps.push_back(Step::Confirm { version });
             }
-            (Phase::Releasing { stop, why, .. }, Ok(_)) => {
-                let outcome = Outcome::Kept { why: why.clone(), paused: now.since(stop.since) };
-                self.phase = Phase::Over(outcome);
+            (Phase::Releasing { pause, reason: why, .. }, Ok(_)) => {
+                let outcome = Outcome::Abandoned { reason: why.clone(), paused: now.since(pause.since) };
+                self.phase = Phase::Finished(outcome);
             }
-            (Phase::Releasing { again, .. }, Err(_)) => *again = Some(now + RETRY),
-            (Phase::TakingBack(back), Err(_)) => match back.heard {
-                Some(version) => self.phase = Phase::Over(Outcome::Overtaken { version }),
-                None => back.again = Some(now + RETRY),
+            (Phase::Releasing { retry_at, .. }, Err(_)) => *retry_at = Some(now + RETRY_INTERVAL),
+            (Phase::TakingBack(back), Err(_)) => match back.higher_version {
+                Some(version) => self.phase = Phase::Finished(Outcome::Superseded { version }),
+                None => back.retry_at = Some(now + RETRY_INTERVAL),
             },
             (Phase::TakingBack(back), Ok(version)) => {
-                self.phase = Phase::Over(Outcome::TakenBack { version, paused: now.since(back.since) });
+                self.phase = Phase::Finished(Outcome::TakenBack { version, paused: now.since(back.since) });
             }
-            (Phase::CatchingUp { .. } | Phase::Draining { .. } | Phase::Confirming { .. } | Phase::Over(_), _) => {}
+            (Phase::CatchingUp { .. } | Phase::Draining { .. } | Phase::Confirming { .. } | Phase::Finished(_), _) => {}
         }
     }
 
     /// The target has confirmed that it is active.
     pub fn handle_confirmed(&mut self, now: Timestamp) {
         if let Phase::Confirming { since, version, .. } = self.phase {
-            self.phase = Phase::Over(Outcome::Moved { version, paused: now.since(since) });
+            self.phase = Phase::Finished(Outcome::Completed { version, paused: now.since(since) });
         }
     }
 
     /// Handles the namespace's current failover version, regardless of who changed it.
     pub fn handle_version(&mut self, version: FailoverVersion) {
         let known = match &mut self.phase {
-            Phase::CatchingUp { .. } | Phase::Stopping { .. } | Phase::Draining { .. } | Phase::Releasing { .. } => {
-                self.terms.version
+            Phase::CatchingUp { .. } | Phase::Pausing { .. } | Phase::Draining { .. } | Phase::Releasing { .. } => {
+                self.params.version
             }
             Phase::Confirming { version, .. } => *version,
-            Phase::TakingBack(back) if back.again.is_some() => back.version,
+            Phase::TakingBack(back) if back.retry_at.is_some() => back.version,
             // Only the result of the write shows which change came first.
             Phase::TakingBack(back) => {
-                back.heard = Some(version).filter(|version| back.version < *version).max(back.heard);
+                back.higher_version = Some(version).filter(|version| back.version < *version).max(back.higher_version);
                 return;
             }
-            Phase::Switching { .. } | Phase::Over(_) => return,
+            Phase::Switching { .. } | Phase::Finished(_) => return,
         };
         if known < version {
-            self.phase = Phase::Over(Outcome::Overtaken { version });
+            self.phase = Phase::Finished(Outcome::Superseded { version });
         }
     }
 
     /// Aborts the handover, leaving the active cluster unchanged. Returns whether that is still possible.
     pub fn abort(&mut self) -> bool {
-        self.give_up(Kept::Aborted)
+        self.give_up(AbandonReason::Aborted)
     }
 
     /// Handles the expiry of the current timeout.
@@ -309,36 +309,36 @@ impl Handover {
             return;
         }
         match &mut self.phase {
-            Phase::CatchingUp { behind, lacks, .. } => {
-                let why = match lacks {
-                    Some(lacks) if behind.is_empty() => Kept::Unready(lacks.clone()),
-                    _ => Kept::Behind(behind.clone()),
+            Phase::CatchingUp { behind, missing, .. } => {
+                let reason = match missing {
+                    Some(missing) if behind.is_empty() => AbandonReason::NotReady(missing.clone()),
+                    _ => AbandonReason::Behind(behind.clone()),
                 };
-                self.give_up(why);
+                self.give_up(reason);
             }
-            Phase::Stopping { stop, .. } | Phase::Draining { stop } => {
-                let why = Kept::Undrained(stop.left.clone());
-                self.give_up(why);
+            Phase::Pausing { pause, .. } | Phase::Draining { pause } => {
+                let reason = AbandonReason::NotDrained(pause.undrained.clone());
+                self.give_up(reason);
             }
             Phase::Confirming { since, version, .. } => {
                 let (since, version) = (*since, *version);
-                self.phase = Phase::TakingBack(TakingBack { since, version, again: None, heard: None });
+                self.phase = Phase::TakingBack(TakingBack { since, version, retry_at: None, higher_version: None });
                 self.steps.push_back(Step::TakeBack { version });
             }
-            Phase::Releasing { stop, why, .. } if stop.until <= now => {
+            Phase::Releasing { pause, reason, .. } if pause.until <= now => {
                 // The shards resume writes on their own.
-                let outcome = Outcome::Kept { why: why.clone(), paused: stop.until.since(stop.since) };
-                self.phase = Phase::Over(outcome);
+                let outcome = Outcome::Abandoned { reason: reason.clone(), paused: pause.until.since(pause.since) };
+                self.phase = Phase::Finished(outcome);
             }
-            Phase::Releasing { again, .. } => {
-                *again = None;
+            Phase::Releasing { retry_at, .. } => {
+                *retry_at = None;
                 self.steps.push_back(Step::Release);
             }
             Phase::TakingBack(back) => {
-                back.again = None;
+                back.retry_at = None;
                 self.steps.push_back(Step::TakeBack { version: back.version });
             }
-            Phase::Switching { .. } | Phase::Over(_) => {}
+            Phase::Switching { .. } | Phase::Finished(_) => {}
         }
     }
 
@@ -352,12 +352,12 @@ impl Handover {
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         match &self.phase {
             Phase::CatchingUp { until, .. } | Phase::Confirming { until, .. } => Some(*until),
-            Phase::Stopping { stop, give_up: None } | Phase::Draining { stop } => {
-                Some(stop.since + self.terms.max_pause)
+            Phase::Pausing { pause, give_up: None } | Phase::Draining { pause } => {
+                Some(pause.since + self.params.max_pause)
             }
-            Phase::Releasing { stop, again, .. } => Some(again.unwrap_or(stop.until).min(stop.until)),
-            Phase::TakingBack(back) => back.again,
-            Phase::Stopping { give_up: Some(_), .. } | Phase::Switching { .. } | Phase::Over(_) => None,
+            Phase::Releasing { pause, retry_at, .. } => Some(retry_at.unwrap_or(pause.until).min(pause.until)),
+            Phase::TakingBack(back) => back.retry_at,
+            Phase::Pausing { give_up: Some(_), .. } | Phase::Switching { .. } | Phase::Finished(_) => None,
         }
     }
 
@@ -365,65 +365,67 @@ impl Handover {
     #[must_use]
     pub fn stage(&self) -> Stage {
         match &self.phase {
-            Phase::CatchingUp { behind, lacks: Some(lacks), .. } if behind.is_empty() => {
-                Stage::Preparing(lacks.clone())
+            Phase::CatchingUp { behind, missing: Some(missing), .. } if behind.is_empty() => {
+                Stage::Preparing(missing.clone())
             }
             Phase::CatchingUp { behind, .. } => Stage::CatchingUp(behind.clone()),
-            Phase::Stopping { stop, give_up: None } | Phase::Draining { stop } => Stage::Draining(stop.left.clone()),
+            Phase::Pausing { pause, give_up: None } | Phase::Draining { pause } => {
+                Stage::Draining(pause.undrained.clone())
+            }
             Phase::Switching { .. } | Phase::Confirming { .. } => Stage::Switching,
-            Phase::Stopping { give_up: Some(_), .. } | Phase::Releasing { .. } | Phase::TakingBack(_) => {
+            Phase::Pausing { give_up: Some(_), .. } | Phase::Releasing { .. } | Phase::TakingBack(_) => {
                 Stage::Releasing
             }
-            Phase::Over(outcome) => Stage::Over(outcome.clone()),
+            Phase::Finished(outcome) => Stage::Finished(outcome.clone()),
         }
     }
 
     fn switch_if_drained(&mut self) {
-        let Phase::Draining { stop } = &self.phase else { return };
-        if stop.left.is_empty() {
-            let stop = stop.clone();
-            self.steps.push_back(Step::Switch { before: stop.until - WRITE_TIME });
-            self.phase = Phase::Switching { stop };
+        let Phase::Draining { pause } = &self.phase else { return };
+        if pause.undrained.is_empty() {
+            let pause = pause.clone();
+            self.steps.push_back(Step::Switch { before: pause.until - WRITE_MARGIN });
+            self.phase = Phase::Switching { pause };
         }
     }
 
-    fn give_up(&mut self, why: Kept) -> bool {
+    fn give_up(&mut self, reason: AbandonReason) -> bool {
         match &mut self.phase {
             Phase::CatchingUp { .. } => {
-                self.phase = Phase::Over(Outcome::Kept { why, paused: Duration::ZERO });
+                self.phase = Phase::Finished(Outcome::Abandoned { reason, paused: Duration::ZERO });
             }
             // The record write in flight must complete first.
-            Phase::Stopping { give_up, .. } => _ = give_up.get_or_insert(why),
-            Phase::Draining { stop } => {
-                let stop = stop.clone();
-                self.release(stop, why);
+            Phase::Pausing { give_up, .. } => _ = give_up.get_or_insert(reason),
+            Phase::Draining { pause } => {
+                let pause = pause.clone();
+                self.release(pause, reason);
             }
             Phase::Releasing { .. } => {}
-            Phase::Switching { .. } | Phase::Confirming { .. } | Phase::TakingBack(_) | Phase::Over(_) => {
+            Phase::Switching { .. } | Phase::Confirming { .. } | Phase::TakingBack(_) | Phase::Finished(_) => {
                 return false;
             }
         }
         true
     }
 
-    fn release(&mut self, stop: Stop, why: Kept) {
-        self.phase = Phase::Releasing { stop, why, again: None };
+    fn release(&mut self, pause: WritePause, reason: AbandonReason) {
+        self.phase = Phase::Releasing { pause, reason, retry_at: None };
         self.steps.push_back(Step::Release);
     }
 }
 
-fn all(shards: u32) -> BTreeSet<ShardId> {
+fn all_shards(shards: u32) -> BTreeSet<ShardId> {
     (1..=shards).map(ShardId).collect()
 }
 
 /// How long writes stay paused after the drain timeout, so that the switch can be written.
 const SWITCH_TIME: Duration = Duration::from_secs(5);
 /// No switch starts in this last part of the pause, because it must be durable before the shards resume writes.
-const WRITE_TIME: Duration = Duration::from_secs(3);
+const WRITE_MARGIN: Duration = Duration::from_secs(3);
 /// How long the target may take to confirm before the namespace is taken back. Long enough to restart a process.
-const CONFIRM_TIME: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a failed write is retried.
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests;

@@ -25,20 +25,20 @@ impl Example {
             policies: Some(SchedulePolicies { overlap_policy: policy.into(), ..SchedulePolicies::default() }),
             state: None,
         };
-        let state = begin(&schedule, Timestamp::ZERO);
+        let state = initial_state(&schedule, Timestamp::ZERO);
         Self { schedule, state }
     }
 
-    fn decide(&mut self, second: i64, news: Vec<News>) -> Plan {
+    fn decide(&mut self, second: i64, inputs: Vec<ScheduleInput>) -> Plan {
         let Self { schedule, state } = self;
         let now = Timestamp::from_millis(1000 * second);
-        Decision { schedule, state, now, seed: 0, most_starting: MOST_STARTING }.decide(news)
+        Decision { schedule, state, now, seed: 0, max_starting: MAX_STARTING }.decide(inputs)
     }
 
     /// Decides, and starts all planned actions. Returns their nominal times in seconds.
-    fn act(&mut self, second: i64, news: Vec<News>) -> Vec<i64> {
-        let plan = self.decide(second, news);
-        let started = plan.starts.iter().map(|action| News::Started(run(&action.workflow_id))).collect();
+    fn act(&mut self, second: i64, inputs: Vec<ScheduleInput>) -> Vec<i64> {
+        let plan = self.decide(second, inputs);
+        let started = plan.starts.iter().map(|action| ScheduleInput::Started(run(&action.workflow_id))).collect();
         assert_eq!(self.decide(second, started).starts, [], "everything has begun");
         plan.starts.iter().map(|action| Timestamp::from(action.nominal.unwrap()).seconds()).collect()
     }
@@ -52,13 +52,13 @@ fn run(workflow: &str) -> WorkflowExecution {
     WorkflowExecution { workflow_id: workflow.into(), run_id: workflow.into() }
 }
 
-fn closed(second: i64, status: Status) -> News {
-    let workflow = format!("w-{}", text_of(Timestamp::from_millis(1000 * second)));
-    News::Closed(Closed { execution: Some(run(&workflow)), status: status.into(), ..Closed::default() }.into())
+fn closed(second: i64, status: Status) -> ScheduleInput {
+    let workflow = format!("w-{}", format_time(Timestamp::from_millis(1000 * second)));
+    ScheduleInput::Closed(Closed { execution: Some(run(&workflow)), status: status.into(), ..Closed::default() }.into())
 }
 
 #[test]
-fn it_acts_at_its_times_and_looks_again_at_the_next() {
+fn a_schedule_acts_at_its_times_and_wakes_at_the_next() {
     let mut example = Example::new(Overlap::AllowAll);
     assert_eq!(example.decide(0, Vec::new()).wake, Some(Timestamp::from_millis(10_000)));
     assert_eq!(example.act(10, Vec::new()), [10]);
@@ -68,7 +68,7 @@ fn it_acts_at_its_times_and_looks_again_at_the_next() {
 }
 
 #[test]
-fn while_one_runs_others_are_left_out_or_wait() {
+fn overlapping_actions_are_skipped_or_buffered() {
     let seconds = |policy| {
         let mut example = Example::new(policy);
         let first = example.act(10, Vec::new());
@@ -83,17 +83,17 @@ fn while_one_runs_others_are_left_out_or_wait() {
 }
 
 #[test]
-fn one_may_be_over_before_it_is_known_to_have_begun() {
+fn a_workflow_may_close_before_its_start_is_reported() {
     let mut example = Example::new(Overlap::Skip);
     let started = example.decide(10, Vec::new()).starts;
     example.decide(10, [closed(10, Status::Completed)].into());
-    example.decide(10, [News::Started(run(&started[0].workflow_id))].into());
+    example.decide(10, [ScheduleInput::Started(run(&started[0].workflow_id))].into());
     assert_eq!(example.act(20, Vec::new()), [20], "nothing is in its way");
     assert_eq!(example.info().action_count, 2);
 }
 
 #[test]
-fn one_may_be_over_before_this_cluster_begins_it() {
+fn a_workflow_may_close_before_this_cluster_starts_it() {
     let mut example = Example::new(Overlap::BufferAll);
     example.act(10, Vec::new());
     assert_eq!(example.act(20, Vec::new()), [], "it waits for the first");
@@ -105,7 +105,7 @@ fn one_may_be_over_before_this_cluster_begins_it() {
 }
 
 #[test]
-fn it_does_not_look_again_while_the_last_actions_wait() {
+fn a_schedule_does_not_wake_while_its_last_actions_are_buffered() {
     let mut example = Example::new(Overlap::BufferAll);
     example.state.state = Some(ScheduleState { limited_actions: true, remaining_actions: 3, ..Default::default() });
     example.act(10, Vec::new());
@@ -119,12 +119,12 @@ fn the_end_of_the_run_that_won_counts() {
     let mut example = Example::new(Overlap::Skip);
     let started = example.decide(10, Vec::new()).starts;
     let lost = WorkflowExecution { run_id: "lost".into(), ..run(&started[0].workflow_id) };
-    example.decide(10, [News::Started(lost)].into());
+    example.decide(10, [ScheduleInput::Started(lost)].into());
     assert_eq!(example.act(20, [closed(10, Status::Completed)].into()), [20], "nothing is in its way");
 }
 
 #[test]
-fn one_that_is_in_the_way_is_ended_once() {
+fn a_blocking_workflow_is_terminated_once() {
     let mut example = Example::new(Overlap::TerminateOther);
     example.act(10, Vec::new());
     let plan = example.decide(20, Vec::new());
@@ -134,9 +134,9 @@ fn one_that_is_in_the_way_is_ended_once() {
 }
 
 #[test]
-fn a_pause_leaves_times_out_and_a_caller_can_act_meanwhile() {
+fn a_pause_skips_times_but_allows_manual_triggers() {
     let mut example = Example::new(Overlap::AllowAll);
-    let patch = |patch| [News::Patched(patch)].into();
+    let patch = |patch| [ScheduleInput::Patched(patch)].into();
     example.decide(5, patch(SchedulePatch { pause: "why".into(), ..SchedulePatch::default() }));
     assert_eq!(example.decide(6, Vec::new()).wake, None);
     let trigger = Some(TriggerImmediatelyRequest::default());
@@ -149,7 +149,7 @@ fn a_pause_leaves_times_out_and_a_caller_can_act_meanwhile() {
 }
 
 #[test]
-fn what_waits_does_not_begin_while_it_is_paused() {
+fn buffered_actions_do_not_start_while_paused() {
     let mut example = Example::new(Overlap::BufferOne);
     example.schedule.policies.as_mut().unwrap().pause_on_failure = true;
     assert_eq!(example.act(10, Vec::new()), [10]);
@@ -165,7 +165,7 @@ fn a_backfill_acts_at_past_times_with_both_ends() {
     let backfill = BackfillRequest { start_time: time(100), end_time: time(130), overlap_policy: policy };
     let patch = SchedulePatch { backfill_request: [backfill].into(), ..SchedulePatch::default() };
     example.state.looked = time(1000);
-    assert_eq!(example.act(1000, [News::Patched(patch)].into()), [100, 110, 120, 130]);
+    assert_eq!(example.act(1000, [ScheduleInput::Patched(patch)].into()), [100, 110, 120, 130]);
 }
 
 #[test]
@@ -183,27 +183,27 @@ fn actions_are_counted_and_those_that_fail_may_pause_it() {
     let ended = [closed(20, Status::Completed)].into();
     assert_eq!(example.act(30, ended), [], "none are left");
     let plan = example.decide(31, Vec::new());
-    assert_eq!((plan.wake, plan.is_over), (Some(Timestamp::from_millis(20_000) + IDLE), false));
-    assert!(example.decide(8 * 86_400, Vec::new()).is_over);
+    assert_eq!((plan.wake, plan.is_expired), (Some(Timestamp::from_millis(20_000) + IDLE_TIMEOUT), false));
+    assert!(example.decide(8 * 86_400, Vec::new()).is_expired);
 }
 
 #[test]
-fn what_was_missed_for_too_long_is_left_out_and_catching_up_takes_turns() {
+fn times_outside_the_catchup_window_are_skipped_over_several_turns() {
     let mut example = Example::new(Overlap::BufferAll);
     let window = prost_types::Duration { seconds: 60, nanos: 0 };
     example.schedule.policies.as_mut().unwrap().catchup_window = Some(window);
-    let late = 10 * MOST_TIMES as i64 + 100;
+    let late = 10 * MAX_TIMES_PER_TURN as i64 + 100;
     let plan = example.decide(late, Vec::new());
     assert_eq!((plan.wake, plan.starts.len()), (Some(Timestamp::from_millis(1000 * late)), 0));
     assert_eq!(example.act(late, Vec::new()), [late - 60]);
-    assert_eq!(example.info().missed_catchup_window, MOST_TIMES as i64 + 3);
+    assert_eq!(example.info().missed_catchup_window, MAX_TIMES_PER_TURN as i64 + 3);
 }
 
 #[test]
-fn an_action_that_cannot_begin_says_so_and_holds_up_nothing() {
+fn an_action_that_cannot_start_is_reported_and_blocks_nothing() {
     let mut example = Example::new(Overlap::Skip);
     let workflow = example.decide(10, Vec::new()).starts[0].workflow_id.clone();
-    example.decide(11, [News::Refused(workflow)].into());
+    example.decide(11, [ScheduleInput::Refused(workflow)].into());
     #[allow(deprecated, reason = "it is where callers look for what went wrong")]
     let problem: &String = &example.info().invalid_schedule_error;
     assert!(problem.starts_with("the action of 1970-01-01T00:00:10Z was not started"), "{problem}");
@@ -213,7 +213,11 @@ fn an_action_that_cannot_begin_says_so_and_holds_up_nothing() {
 #[test]
 fn an_action_that_waits_for_its_jitter_outlasts_an_update_and_a_pause() {
     let patch = |pause: &str, unpause: &str| {
-        News::Patched(SchedulePatch { pause: pause.into(), unpause: unpause.into(), ..SchedulePatch::default() })
+        ScheduleInput::Patched(SchedulePatch {
+            pause: pause.into(),
+            unpause: unpause.into(),
+            ..SchedulePatch::default()
+        })
     };
     let waits = || {
         let mut example = Example::new(Overlap::AllowAll);
@@ -228,7 +232,7 @@ fn an_action_that_waits_for_its_jitter_outlasts_an_update_and_a_pause() {
         let (mut example, second) = waits();
         let mut changed = example.schedule.clone();
         change(changed.spec.as_mut().unwrap());
-        let wake = example.decide(second + 1, [News::Changed(changed.into())].into()).wake;
+        let wake = example.decide(second + 1, [ScheduleInput::Updated(changed.into())].into()).wake;
         let is_due = wake.is_some_and(|wake| wake.seconds() <= second + 1);
         (is_due, example.act(second + 9, Vec::new()).contains(&second))
     };
@@ -244,7 +248,7 @@ fn an_action_that_waits_for_its_jitter_outlasts_an_update_and_a_pause() {
 }
 
 #[test]
-fn a_search_that_gives_up_goes_on_later() {
+fn an_interrupted_search_continues_later() {
     // The times of January 2026 are excluded one by one.
     let excluded = ScheduleSpec { cron_string: ["*/10 * * * 1 * 2026".into()].into(), ..ScheduleSpec::default() };
     let (january, february) = (1_767_225_600, 1_769_904_000);
@@ -252,11 +256,11 @@ fn a_search_that_gives_up_goes_on_later() {
         let mut example = Example::new(Overlap::AllowAll);
         example.schedule.spec.as_mut().unwrap().exclude_structured_calendar =
             crate::schedule::spec::canonical(&excluded).unwrap().structured_calendar;
-        example.state = begin(&example.schedule, Timestamp::from_millis(1000 * at));
+        example.state = initial_state(&example.schedule, Timestamp::from_millis(1000 * at));
         example
     };
-    let first = |mut example: Example, mut second: i64, mut news: Vec<News>| loop {
-        let plan = example.decide(second, core::mem::take(&mut news));
+    let first = |mut example: Example, mut second: i64, mut inputs: Vec<ScheduleInput>| loop {
+        let plan = example.decide(second, core::mem::take(&mut inputs));
         match plan.starts.first() {
             Some(action) => break action.nominal.unwrap().seconds,
             None => second = plan.wake.expect("it looks again").seconds(),
@@ -265,6 +269,6 @@ fn a_search_that_gives_up_goes_on_later() {
     assert_eq!(first(begun(january), january, Vec::new()), february);
     let [start_time, end_time] = [january, february].map(|second| Some(Timestamp::from_millis(1000 * second).into()));
     let backfill_request = [BackfillRequest { start_time, end_time, ..BackfillRequest::default() }].into();
-    let backfill = News::Patched(SchedulePatch { backfill_request, ..SchedulePatch::default() });
+    let backfill = ScheduleInput::Patched(SchedulePatch { backfill_request, ..SchedulePatch::default() });
     assert_eq!(first(begun(february + 1), february + 1, [backfill].into()), february);
 }

@@ -85,7 +85,7 @@ fn times_of_calendars() {
 }
 
 #[test]
-fn clocks_that_are_set() {
+fn daylight_saving_time_changes() {
     let zone = "America/New_York";
     // In autumn an hour is repeated, and in spring one is skipped.
     times(zone, "30 1 * * *", "2026-11-01T00:30:00Z", "2026-11-01T05:30:00Z 2026-11-01T06:30:00Z 2026-11-02T06:30:00Z");
@@ -139,7 +139,7 @@ fn times(zone: &str, text: &str, after: &str, expected: &str) {
 fn times_of(spec: &ScheduleSpec, after: &str, count: usize) -> String {
     let times = Times::new(spec, 0);
     let found = times.between(time(after), Timestamp::MAX).take(count);
-    found.map(|time| super::super::decide::text_of(time.nominal)).collect::<Vec<_>>().join(" ")
+    found.map(|time| super::super::decide::format_time(time.nominal)).collect::<Vec<_>>().join(" ")
 }
 
 fn time(text: &str) -> Timestamp {
@@ -169,7 +169,7 @@ fn shown(spec: &ScheduleSpec) -> String {
 }
 
 #[test]
-fn a_long_exclusion_is_passed_over() {
+fn a_long_exclusion_is_skipped() {
     let spec =
         |text: &str| canonical(&ScheduleSpec { cron_string: [text.into()].into(), ..Default::default() }).unwrap();
     for (times, excluded) in [

@@ -1,7 +1,7 @@
 //! `simulate servers`: simulates whole servers, with one process per seed.
 
-mod played;
 mod report;
+mod result;
 
 use std::{
     io::Write,
@@ -14,82 +14,82 @@ use std::{
     time::Instant,
 };
 
-use self::played::Played;
-use super::run::seed_of_now;
+use self::result::WorldResult;
+use super::run::seed_from_clock;
 use crate::{
     Verdict,
     args::Servers,
-    farm,
+    pool,
     progress::{Goal, Progress},
 };
 
 /// Runs the requested seeds, and reports.
 pub(crate) fn servers(args: &Servers, out: &mut impl Write) -> anyhow::Result<Verdict> {
     if let Some(seed) = args.seed {
-        return one(args, seed, out);
+        return run_one(args, seed, out);
     }
-    let first = args.from.unwrap_or_else(seed_of_now);
+    let first = args.from.unwrap_or_else(seed_from_clock);
     report::announce(first, args.time.is_none().then_some(args.seeds), out)?;
     let begin = Instant::now();
-    let mut played = many(args, first)?;
-    played.sort_by_key(|played| played.seed);
-    report::summary(&played, begin.elapsed(), out)?;
-    let broken = played.iter().filter(|played| played.broken.is_some());
-    broken.clone().try_for_each(|played| report::broken(played, out))?;
-    Ok(verdict(broken.count()))
+    let mut result = run_many(args, first)?;
+    result.sort_by_key(|result| result.seed);
+    report::summary(&result, begin.elapsed(), out)?;
+    let failed = result.iter().filter(|result| result.broken.is_some());
+    failed.clone().try_for_each(|result| report::violation(result, out))?;
+    Ok(verdict(failed.count()))
 }
 
-fn one(args: &Servers, seed: u64, out: &mut impl Write) -> anyhow::Result<Verdict> {
-    let played = Played::here(seed, args.quorum)?;
+fn run_one(args: &Servers, seed: u64, out: &mut impl Write) -> anyhow::Result<Verdict> {
+    let result = WorldResult::run_in_process(seed, args.quorum)?;
     if args.told_as_json {
-        serde_json::to_writer(&mut *out, &played)?;
+        serde_json::to_writer(&mut *out, &result)?;
     } else {
         if args.log {
-            report::story(&played, out)?;
+            report::event_log(&result, out)?;
         }
-        report::one(&played, out)?;
-        if played.broken.is_some() {
-            report::broken(&played, out)?;
+        report::one(&result, out)?;
+        if result.broken.is_some() {
+            report::violation(&result, out)?;
         }
     }
-    Ok(verdict(usize::from(played.broken.is_some())))
+    Ok(verdict(usize::from(result.broken.is_some())))
 }
 
-fn verdict(broken: usize) -> Verdict {
-    if broken == 0 { Verdict::Kept } else { Verdict::Broken }
+fn verdict(failed: usize) -> Verdict {
+    if failed == 0 { Verdict::Passed } else { Verdict::Failed }
 }
 
 /// Runs consecutive seeds in parallel.
-fn many(args: &Servers, first: u64) -> anyhow::Result<Vec<Played>> {
+fn run_many(args: &Servers, first: u64) -> anyhow::Result<Vec<WorldResult>> {
     let (mut progress, begin) = (Progress::new(args.time.map_or(Goal::Worlds(args.seeds), Goal::Time)), Instant::now());
-    let is_wanted = |number: &u64| args.time.map_or(*number < args.seeds, |time| begin.elapsed() < time);
-    let seeds = Mutex::new((0..).take_while(is_wanted).map(|number| first.wrapping_add(number)));
-    let is_enough = AtomicBool::new(false);
+    let should_run = |number: &u64| args.time.map_or(*number < args.seeds, |time| begin.elapsed() < time);
+    let seeds = Mutex::new((0..).take_while(should_run).map(|number| first.wrapping_add(number)));
+    let should_stop = AtomicBool::new(false);
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
-        for _ in 0..args.jobs.unwrap_or_else(farm::cores).get() {
-            let (sender, seeds, is_enough) = (sender.clone(), &seeds, &is_enough);
+        for _ in 0..args.jobs.unwrap_or_else(pool::cores).get() {
+            let (sender, seeds, should_stop) = (sender.clone(), &seeds, &should_stop);
             scope.spawn(move || {
-                while !is_enough.load(Ordering::Relaxed) {
+                while !should_stop.load(Ordering::Relaxed) {
                     let Some(seed) = seeds.lock().expect("the lock is not poisoned").next() else { return };
                     // The receiver is gone if the main thread has failed.
-                    if sender.send(Played::apart(seed, args.quorum)).is_err() {
+                    if sender.send(WorldResult::run_in_child(seed, args.quorum)).is_err() {
                         return;
                     }
                 }
             });
         }
         drop(sender);
-        let mut all = Vec::new();
-        for played in receiver {
-            let is_good = played.as_ref().is_ok_and(|played| played.broken.is_none());
+        let mut results = Vec::new();
+        for result in receiver {
+            let is_good = result.as_ref().is_ok_and(|result| result.broken.is_none());
             if !is_good && !args.keep_going {
-                is_enough.store(true, Ordering::Relaxed);
+                should_stop.store(true, Ordering::Relaxed);
             }
-            all.push(played?);
+            results.push(result?);
             progress.advance();
         }
         progress.clear();
-        Ok(all)
+        Ok(results)
     })
 }

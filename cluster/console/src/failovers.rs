@@ -1,0 +1,158 @@
+//! Failovers from the console: showing the plan, starting one, and following its progress.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use askama::Template;
+use cli::{failover::progress, time::format_duration};
+use proto::{
+    meridian::failover::v1::{
+        AbortHandoverRequest, HandOverRequest, HandoverProgress, HandoverResult, PlanFailoverRequest,
+        failover_service_client::FailoverServiceClient, handover_progress::Stage,
+    },
+    temporal::api::{
+        replication::v1::NamespaceReplicationConfig,
+        workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
+    },
+};
+use replicator_types::time::duration;
+use tonic::{Status, Streaming};
+
+use super::{PageRequest, Spawner, channel::UserChannel, view::View};
+
+/// The progress of failovers started from this console, by namespace. Clones share all state.
+#[derive(Clone, Default)]
+pub(super) struct Failovers(Arc<Mutex<BTreeMap<String, FailoverProgress>>>);
+
+#[derive(Clone)]
+struct FailoverProgress {
+    to: String,
+    is_over: bool,
+    text: String,
+}
+
+#[derive(Template)]
+#[template(path = "plan.html")]
+struct Plan<'a> {
+    name: &'a str,
+    from: String,
+    to: &'a str,
+    blockers: Vec<String>,
+    loss: String,
+}
+
+/// The page with the plan for a failover.
+pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<View, Status> {
+    let request = PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned(), is_urgent: false };
+    let plan = FailoverServiceClient::new(channel).plan_failover(request).await?.into_inner();
+    let unreplicated = plan.exposure.unwrap_or_default();
+    let loss = match &plan.outage {
+        Some(_) => format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster),
+        None if unreplicated.events == 0 && !unreplicated.at_least => format!("{to} has all data (RPO 0)"),
+        None => {
+            let age = format_duration(duration(unreplicated.age.as_ref()));
+            let more = if unreplicated.at_least { " at least" } else { "" };
+            format!(
+                "{to} lacks {} events{more} of {} workflows, the oldest {age} old",
+                unreplicated.events, unreplicated.workflows
+            )
+        }
+    };
+    let page = Plan { name, from: plan.from_cluster, to, blockers: plan.blockers, loss };
+    View::fixed(format!("Fail over {name} to {to}"), &page)
+}
+
+impl Failovers {
+    /// Start a failover.
+    pub(super) async fn begin(
+        &self,
+        channel: UserChannel,
+        name: &str,
+        page_request: &PageRequest,
+        spawn: &Spawner,
+    ) -> Result<(), Status> {
+        let to = page_request.field("to").to_owned();
+        if page_request.field("how") == "forced" {
+            if page_request.field("sure") != "yes" {
+                return Err(Status::failed_precondition("a forced failover must be confirmed"));
+            }
+            let replication_config =
+                NamespaceReplicationConfig { active_cluster_name: to.clone(), ..NamespaceReplicationConfig::default() };
+            let request = UpdateNamespaceRequest {
+                namespace: name.to_owned(),
+                replication_config: Some(replication_config),
+                ..UpdateNamespaceRequest::default()
+            };
+            let moved = WorkflowServiceClient::new(channel).update_namespace(request).await?.into_inner();
+            let text =
+                format!("The namespace is active in {to} at failover version {}, forced.", moved.failover_version);
+            self.record(name, FailoverProgress { to, is_over: true, text });
+            return Ok(());
+        }
+        let request =
+            HandOverRequest { namespace: name.to_owned(), to_cluster: to.clone(), ..HandOverRequest::default() };
+        let stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
+        self.record(
+            name,
+            FailoverProgress { to: to.clone(), is_over: false, text: "The failover has started.".to_owned() },
+        );
+        let (failovers, name) = (self.clone(), name.to_owned());
+        spawn(Box::pin(async move { failovers.follow(name, to, stages).await }));
+        Ok(())
+    }
+
+    async fn follow(&self, name: String, to: String, mut stages: Streaming<HandoverProgress>) {
+        loop {
+            let (is_over, text) = match stages.message().await {
+                Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => {
+                    let paused = format_duration(duration(ended.writes_paused.as_ref()));
+                    let active = &ended.active_cluster;
+                    let text = match ended.result() {
+                        HandoverResult::Moved => {
+                            format!("The namespace is active in {active}. Writes paused for {paused}.")
+                        }
+                        _ => format!("The namespace is active in {active}: {}.", ended.reason),
+                    };
+                    (true, text)
+                }
+                Ok(Some(HandoverProgress { stage: Some(stage) })) => (false, progress(&stage, &to)),
+                Ok(Some(HandoverProgress { stage: None })) => continue,
+                Ok(None) => (true, "The server closed the progress stream.".to_owned()),
+                Err(status) => (true, format!("The outcome of the failover is unknown: {}.", status.message())),
+            };
+            self.record(&name, FailoverProgress { to: to.clone(), is_over, text });
+            if is_over {
+                return;
+            }
+        }
+    }
+
+    fn record(&self, name: &str, moved: FailoverProgress) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), moved);
+    }
+
+    /// The page with the progress of a namespace's latest failover.
+    pub(super) fn show(&self, name: &str) -> Result<View, Status> {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        let known =
+            known.ok_or_else(|| Status::not_found("no failover of this namespace was started from this console"))?;
+        let page = ProgressPage { name, is_over: known.is_over, text: &known.text };
+        View::live(format!("Failover of {name} to {}", known.to), &page)
+    }
+}
+
+/// Abort a handover, so that the namespace stays in its active cluster.
+pub(super) async fn abort(channel: UserChannel, name: &str) -> Result<(), Status> {
+    let request = AbortHandoverRequest { namespace: name.to_owned() };
+    FailoverServiceClient::new(channel).abort_handover(request).await.map(drop)
+}
+
+#[derive(Template)]
+#[template(path = "move.html")]
+struct ProgressPage<'a> {
+    name: &'a str,
+    is_over: bool,
+    text: &'a str,
+}

@@ -1,0 +1,145 @@
+//! Operations pages: quarantined tasks, drills, the quorum's journal, and hosts.
+
+use askama::Template;
+use cli::{
+    drill::evidence_page,
+    quorum::{Entry, Journal},
+    time::format_timestamp,
+};
+use proto::meridian::{
+    drill::v1::{Drill, GetDrillRequest, ListDrillsRequest, State, drill_service_client::DrillServiceClient},
+    membership::v1::{
+        ListMembersRequest, ListShardsRequest, MemberInfo, membership_service_client::MembershipServiceClient,
+    },
+    quarantine::v1::{
+        Action, ListQuarantinedRequest, Outcome, QuarantinedTask, RetryQuarantinedRequest, SkipQuarantinedRequest,
+        TaskName, quarantine_service_client::QuarantineServiceClient,
+    },
+    quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient},
+};
+use replicator_types::time::Timestamp;
+use tonic::Status;
+
+use super::{channel::UserChannel, view::View};
+
+#[derive(Template)]
+#[template(path = "quarantine.html")]
+struct Quarantine {
+    tasks: Vec<QuarantinedTask>,
+}
+
+impl Quarantine {
+    fn id(task: &QuarantinedTask) -> String {
+        task.name.as_ref().map(|name| format!("{}-{}", name.shard_id, name.task_id)).unwrap_or_default()
+    }
+}
+
+/// The page that lists quarantined tasks.
+pub(super) async fn quarantine(channel: UserChannel) -> Result<View, Status> {
+    let request = ListQuarantinedRequest { page_size: 200, ..ListQuarantinedRequest::default() };
+    let tasks = QuarantineServiceClient::new(channel).list_quarantined(request).await?.into_inner().tasks;
+    View::live("Quarantine", &Quarantine { tasks })
+}
+
+#[derive(Template)]
+#[template(path = "skip.html")]
+struct Skip<'a> {
+    id: &'a str,
+}
+
+/// The confirmation page for skipping a task.
+pub(super) fn confirm_skip(id: &str) -> Result<View, Status> {
+    let _ = task(id)?;
+    View::fixed(format!("Skip task {id}"), &Skip { id })
+}
+
+/// Retry or skip a task.
+pub(super) async fn retry_or_skip(channel: UserChannel, id: &str, is_skipped: bool) -> Result<(), Status> {
+    let (tasks, mut client) = (vec![task(id)?], QuarantineServiceClient::new(channel));
+    let outcomes: Vec<Outcome> = match is_skipped {
+        true => client.skip_quarantined(SkipQuarantinedRequest { tasks, dry_run: false }).await?.into_inner().outcomes,
+        false => {
+            client.retry_quarantined(RetryQuarantinedRequest { tasks, dry_run: false }).await?.into_inner().outcomes
+        }
+    };
+    match outcomes.first().map(Outcome::action) {
+        Some(Action::NotThere) | None => Err(Status::not_found(format!("task {id} is no longer in quarantine"))),
+        Some(_) => Ok(()),
+    }
+}
+
+fn task(id: &str) -> Result<TaskName, Status> {
+    let parts = id.split_once('-').and_then(|(shard, task)| Some((shard.parse().ok()?, task.parse().ok()?)));
+    let (shard_id, task_id) = parts.ok_or_else(|| Status::invalid_argument(format!("{id:?} is not a task name")))?;
+    Ok(TaskName { shard_id, task_id })
+}
+
+#[derive(Template)]
+#[template(path = "drills.html")]
+struct Drills {
+    drills: Vec<Drill>,
+}
+
+impl Drills {
+    fn began(drill: &Drill) -> String {
+        format_timestamp(drill.began.as_ref().map(Timestamp::from).unwrap_or_default())
+    }
+
+    fn state(drill: &Drill) -> &'static str {
+        match drill.state() {
+            State::Passed => "passed",
+            State::Failed => "failed",
+            State::Aborted => "aborted",
+            State::Running | State::Unspecified => "running",
+        }
+    }
+}
+
+/// The page that lists recent drills.
+pub(super) async fn drills(channel: UserChannel) -> Result<View, Status> {
+    let drills = DrillServiceClient::new(channel).list_drills(ListDrillsRequest {}).await?.into_inner().drills;
+    View::live("Drills", &Drills { drills })
+}
+
+/// A drill's evidence, as a self-contained page.
+pub(super) async fn drill(channel: UserChannel, id: &str) -> Result<String, Status> {
+    let drill =
+        DrillServiceClient::new(channel).get_drill(GetDrillRequest { id: id.to_owned() }).await?.into_inner().drill;
+    evidence_page(&drill.unwrap_or_default().evidence)
+        .map_err(|error| Status::internal(format!("the drill was recorded by a different release: {error}")))
+}
+
+#[derive(Template)]
+#[template(path = "journal.html")]
+struct JournalPage {
+    deeds: Vec<Entry>,
+}
+
+/// The page with the quorum's decisions, newest first.
+pub(super) async fn journal(channel: UserChannel) -> Result<View, Status> {
+    let response = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await?.into_inner();
+    let deeds = Journal::of(response).deeds.into_iter().rev().collect();
+    View::live("Journal", &JournalPage { deeds })
+}
+
+#[derive(Template)]
+#[template(path = "hosts.html")]
+struct Hosts {
+    /// Each member with the number of shards that it owns.
+    members: Vec<(MemberInfo, usize)>,
+    shards: usize,
+    orphans: usize,
+}
+
+/// The page with the cluster's processes and their shard counts.
+pub(super) async fn hosts(channel: UserChannel) -> Result<View, Status> {
+    let mut client = MembershipServiceClient::new(channel);
+    let members = client.list_members(ListMembersRequest {}).await?.into_inner().members;
+    let shards = client.list_shards(ListShardsRequest {}).await?.into_inner().shards;
+    let count = |member: &MemberInfo| shards.iter().filter(|shard| shard.address == member.address).count();
+    let is_alone = members.len() == 1;
+    let orphans = if is_alone { 0 } else { shards.iter().filter(|shard| shard.address.is_empty()).count() };
+    let members = members.into_iter().map(|member| (count(&member), member)).map(|(count, member)| (member, count));
+    let page = Hosts { members: members.collect(), shards: shards.len(), orphans };
+    View::live("Hosts", &page)
+}

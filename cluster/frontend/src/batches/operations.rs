@@ -1,0 +1,235 @@
+//! Applies a batch job's operation to one workflow, by making the call that a client would make. The request id is
+//! derived from the job and the run, so the calls of a repeated page are deduplicated.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::temporal::api::{
+    common::v1::{ResetOptions, WorkflowExecution, reset_options::Target},
+    enums::v1::EventType,
+    history::v1::HistoryEvent,
+    workflowservice::v1::{
+        self as api, StartBatchOperationRequest, reset_activity_request, start_batch_operation_request::Operation,
+        unpause_activity_request, update_activity_options_request,
+    },
+};
+use replicator::namespace::Namespace;
+use tonic::metadata::MetadataMap;
+
+use super::request::reset_options;
+use crate::{access_control::Origin, caller::Caller, errors::Error, frontend::Frontend, rpcs::WORKFLOW};
+
+impl Frontend {
+    pub(super) async fn apply_batch_operation(
+        &self,
+        namespace: &Arc<Namespace>,
+        job: &StartBatchOperationRequest,
+        target: &WorkflowExecution,
+    ) -> Result<(), Error> {
+        let name = || namespace.name.clone();
+        let execution = Some(target.clone());
+        let request_id = format!("{} {} {}", job.job_id, target.workflow_id, target.run_id);
+        let reason = job.reason.clone();
+        let (method, request) =
+            match job.operation.as_ref().ok_or_else(|| Error::invalid("the batch job has no operation"))? {
+                Operation::TerminationOperation(operation) => {
+                    let request = api::TerminateWorkflowExecutionRequest {
+                        namespace: name(),
+                        workflow_execution: execution,
+                        reason,
+                        details: operation.details.clone(),
+                        identity: operation.identity.clone(),
+                        ..Default::default()
+                    };
+                    ("TerminateWorkflowExecution", request.encode_to_vec())
+                }
+                Operation::SignalOperation(operation) => {
+                    let request = api::SignalWorkflowExecutionRequest {
+                        namespace: name(),
+                        workflow_execution: execution,
+                        signal_name: operation.signal.clone(),
+                        input: operation.input.clone(),
+                        header: operation.header.clone(),
+                        identity: operation.identity.clone(),
+                        request_id,
+                        ..Default::default()
+                    };
+                    ("SignalWorkflowExecution", request.encode_to_vec())
+                }
+                Operation::CancellationOperation(operation) => {
+                    let request = api::RequestCancelWorkflowExecutionRequest {
+                        namespace: name(),
+                        workflow_execution: execution,
+                        identity: operation.identity.clone(),
+                        request_id,
+                        reason,
+                        ..Default::default()
+                    };
+                    ("RequestCancelWorkflowExecution", request.encode_to_vec())
+                }
+                Operation::DeletionOperation(_) => {
+                    let request =
+                        api::DeleteWorkflowExecutionRequest { namespace: name(), workflow_execution: execution };
+                    ("DeleteWorkflowExecution", request.encode_to_vec())
+                }
+                Operation::ResetOperation(operation) => {
+                    let event = self.reset_point(namespace, target, &reset_options(operation)).await?;
+                    let options = reset_options(operation);
+                    #[allow(deprecated, reason = "clients still send it")]
+                    let request = api::ResetWorkflowExecutionRequest {
+                        namespace: name(),
+                        workflow_execution: execution,
+                        reason,
+                        workflow_task_finish_event_id: event,
+                        request_id,
+                        reset_reapply_type: options.reset_reapply_type,
+                        reset_reapply_exclude_types: options.reset_reapply_exclude_types,
+                        post_reset_operations: operation.post_reset_operations.clone(),
+                        identity: operation.identity.clone(),
+                    };
+                    ("ResetWorkflowExecution", request.encode_to_vec())
+                }
+                Operation::UpdateWorkflowOptionsOperation(operation) => {
+                    let request = api::UpdateWorkflowExecutionOptionsRequest {
+                        namespace: name(),
+                        workflow_execution: execution,
+                        workflow_execution_options: operation.workflow_execution_options.clone(),
+                        update_mask: operation.update_mask.clone(),
+                        identity: operation.identity.clone(),
+                    };
+                    ("UpdateWorkflowExecutionOptions", request.encode_to_vec())
+                }
+                Operation::UnpauseActivitiesOperation(operation) => {
+                    use proto::temporal::api::batch::v1::batch_operation_unpause_activities::Activity;
+                    let activity = operation.activity.as_ref().map(|activity| match activity {
+                        Activity::Type(kind) => unpause_activity_request::Activity::Type(kind.clone()),
+                        Activity::MatchAll(all) => unpause_activity_request::Activity::UnpauseAll(*all),
+                    });
+                    let request = api::UnpauseActivityRequest {
+                        namespace: name(),
+                        execution,
+                        identity: operation.identity.clone(),
+                        activity,
+                        reset_attempts: operation.reset_attempts,
+                        reset_heartbeat: operation.reset_heartbeat,
+                        jitter: operation.jitter,
+                    };
+                    ("UnpauseActivity", request.encode_to_vec())
+                }
+                Operation::ResetActivitiesOperation(operation) => {
+                    use proto::temporal::api::batch::v1::batch_operation_reset_activities::Activity;
+                    let activity = operation.activity.as_ref().map(|activity| match activity {
+                        Activity::Type(kind) => reset_activity_request::Activity::Type(kind.clone()),
+                        Activity::MatchAll(all) => reset_activity_request::Activity::MatchAll(*all),
+                    });
+                    let request = api::ResetActivityRequest {
+                        namespace: name(),
+                        execution,
+                        identity: operation.identity.clone(),
+                        activity,
+                        reset_heartbeat: operation.reset_heartbeat,
+                        keep_paused: operation.keep_paused,
+                        jitter: operation.jitter,
+                        restore_original_options: operation.restore_original_options,
+                    };
+                    ("ResetActivity", request.encode_to_vec())
+                }
+                Operation::UpdateActivityOptionsOperation(operation) => {
+                    use proto::temporal::api::batch::v1::batch_operation_update_activity_options::Activity;
+                    let activity = operation.activity.as_ref().map(|activity| match activity {
+                        Activity::Type(kind) => update_activity_options_request::Activity::Type(kind.clone()),
+                        Activity::MatchAll(all) => update_activity_options_request::Activity::MatchAll(*all),
+                    });
+                    let request = api::UpdateActivityOptionsRequest {
+                        namespace: name(),
+                        execution,
+                        identity: operation.identity.clone(),
+                        activity,
+                        activity_options: operation.activity_options.clone(),
+                        update_mask: operation.update_mask.clone(),
+                        restore_original: operation.restore_original,
+                    };
+                    ("UpdateActivityOptions", request.encode_to_vec())
+                }
+                Operation::CancelActivitiesOperation(operation) => {
+                    let request = api::RequestCancelActivityExecutionRequest {
+                        namespace: name(),
+                        activity_id: target.workflow_id.clone(),
+                        run_id: target.run_id.clone(),
+                        identity: operation.identity.clone(),
+                        request_id,
+                        reason: operation.reason.clone(),
+                    };
+                    ("RequestCancelActivityExecution", request.encode_to_vec())
+                }
+                Operation::TerminateActivitiesOperation(operation) => {
+                    let request = api::TerminateActivityExecutionRequest {
+                        namespace: name(),
+                        activity_id: target.workflow_id.clone(),
+                        run_id: target.run_id.clone(),
+                        identity: operation.identity.clone(),
+                        request_id,
+                        reason: operation.reason.clone(),
+                    };
+                    ("TerminateActivityExecution", request.encode_to_vec())
+                }
+                Operation::DeleteActivitiesOperation(_) => {
+                    let (activity_id, run_id) = (target.workflow_id.clone(), target.run_id.clone());
+                    let request = api::DeleteActivityExecutionRequest { namespace: name(), activity_id, run_id };
+                    ("DeleteActivityExecution", request.encode_to_vec())
+                }
+            };
+        self.call_as_client(namespace, method, request.into()).await.map(drop)
+    }
+
+    /// Calls a method as a client of this cluster would, but without authorization.
+    async fn call_as_client(&self, namespace: &Arc<Namespace>, method: &str, request: Bytes) -> Result<Bytes, Error> {
+        let rpc = WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not implemented")))?;
+        let (headers, origin) = (MetadataMap::new(), Origin::default());
+        let deadline = Some(self.now() + CALL_TIMEOUT);
+        let caller = Caller { rpc, request, headers, origin, deadline, is_internal: false };
+        self.serve_locally(&caller, namespace).await
+    }
+
+    /// Returns the id of the event to which a run is reset.
+    async fn reset_point(
+        &self,
+        namespace: &Arc<Namespace>,
+        target: &WorkflowExecution,
+        options: &ResetOptions,
+    ) -> Result<i64, Error> {
+        if let Some(Target::WorkflowTaskId(event)) = options.target {
+            return Ok(event);
+        }
+        let (mut found, mut token) = (None, Bytes::new());
+        loop {
+            let request = api::GetWorkflowExecutionHistoryRequest {
+                namespace: namespace.name.clone(),
+                execution: Some(target.clone()),
+                next_page_token: token,
+                ..Default::default()
+            };
+            let response =
+                self.call_as_client(namespace, "GetWorkflowExecutionHistory", request.encode_to_vec().into()).await?;
+            let page = api::GetWorkflowExecutionHistoryResponse::decode(response)
+                .map_err(|error| Error::Internal(format!("cannot decode the history: {error}")))?;
+            let events = page.history.unwrap_or_default().events;
+            let completed = events.iter().filter(|event| event.event_type() == EventType::WorkflowTaskCompleted);
+            let completed = completed.map(|event: &HistoryEvent| event.event_id);
+            match options.target {
+                Some(Target::FirstWorkflowTask(())) => found = found.or(completed.min()),
+                _ => found = completed.max().or(found),
+            }
+            token = page.next_page_token;
+            let is_found = found.is_some() && matches!(options.target, Some(Target::FirstWorkflowTask(())));
+            if token.is_empty() || is_found {
+                return found
+                    .ok_or_else(|| Error::invalid("no workflow task has completed, so there is no reset point"));
+            }
+        }
+    }
+}
+
+/// Timeout of a single call.
+const CALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);

@@ -1,0 +1,264 @@
+//! Middleware for the services that operators and other clusters call. It checks that the method is implemented and
+//! that the caller is authorized.
+
+use std::{
+    convert::Infallible,
+    io::Read as _,
+    task::{Context, Poll},
+};
+
+use bytes::{Buf as _, Bytes};
+use flate2::read::GzDecoder;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full, Limited};
+use tonic::{Status, body::Body, codegen::Service, metadata::MetadataMap, server::NamedService};
+
+use crate::{
+    claim::{Claim, undecodable},
+    errors::unimplemented,
+    frontend::Frontend,
+    permission::AuthRequest,
+    rpc::{Rpc, Scope},
+    rpcs,
+    service::{MAX_REQUEST, ResponseFuture, drain, method, refuse},
+};
+
+/// Adds the middleware to services on the public port.
+#[derive(Clone)]
+pub struct AuthLayer {
+    frontend: Frontend,
+}
+
+impl AuthLayer {
+    /// A layer that authorizes callers through this frontend.
+    #[must_use]
+    pub fn new(frontend: Frontend) -> Self {
+        Self { frontend }
+    }
+
+    /// Wraps a service in the middleware.
+    #[must_use]
+    pub fn wrap<S>(&self, service: S) -> AuthMiddleware<S> {
+        AuthMiddleware { service, layer: Some(self.clone()) }
+    }
+}
+
+/// A service wrapped in the middleware.
+#[derive(Clone)]
+pub struct AuthMiddleware<S> {
+    service: S,
+    /// `None` on the internal port, where only other hosts of the cluster call, with requests for a shard of this host.
+    layer: Option<AuthLayer>,
+}
+
+impl<S> AuthMiddleware<S> {
+    /// Wraps a service on the internal port, allowing only methods that address a single shard.
+    #[must_use]
+    pub fn internal(service: S) -> Self {
+        Self { service, layer: None }
+    }
+}
+
+impl<S: NamedService> NamedService for AuthMiddleware<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S> Service<Request<Body>> for AuthMiddleware<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + NamedService + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.service.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
+        let name = method(&request);
+        let Some(rpc) = rpcs::service(S::NAME).and_then(|service| service.find(name)) else {
+            return refuse(unimplemented(name), request);
+        };
+        let Some(AuthLayer { frontend }) = &self.layer else {
+            return match rpc.is_shard_scoped() {
+                true => Box::pin(self.service.call(request)),
+                false => refuse(unimplemented(name), request),
+            };
+        };
+        if !frontend.is_guarded(rpc) {
+            return Box::pin(self.service.call(request));
+        }
+        let (frontend, mut service) = (frontend.clone(), self.service.clone());
+        Box::pin(async move {
+            match admit(&frontend, rpc, request).await {
+                Ok(request) => service.call(request).await,
+                Err(status) => Ok(status.into_http()),
+            }
+        })
+    }
+}
+
+/// Admits or rejects a call.
+async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body>) -> Result<Request<Body>, Status> {
+    let headers = MetadataMap::from_headers(request.headers().clone());
+    let origin = frontend.origin(request.extensions(), &headers, false);
+    if rpc.is_for_peers && origin.is_peer {
+        return Ok(request);
+    }
+    if rpc.is_for_witnesses && frontend.has_shared_secret(&headers) {
+        return Ok(request);
+    }
+    if rpc.is_for_peers && frontend.check_peer_secret(&headers) == Some(false) {
+        return Err(Status::permission_denied(WRONG_SECRET));
+    }
+    if let Some(subject) = frontend.subject(&headers, &origin) {
+        request.extensions_mut().insert(subject);
+    }
+    let to_authorize = |request| AuthRequest { rpc, headers: &headers, origin: &origin, request };
+    if rpc.scope == Scope::Cluster {
+        if let Err(refusal) = frontend.authorize(&to_authorize(&Bytes::new()), None).await {
+            drain(request).await;
+            return Err(refusal.into());
+        }
+        return Ok(request);
+    }
+    let (head, body) = request.into_parts();
+    let whole = Limited::new(body, MAX_REQUEST).collect().await;
+    let whole = whole.map_err(|error| Status::resource_exhausted(format!("cannot read the request: {error}")))?;
+    let whole = whole.to_bytes();
+    let message = message(whole.clone())?;
+    let claim = Claim::read(rpc, &message)?;
+    frontend.authorize(&to_authorize(&message), Some(&claim.namespace)).await?;
+    Ok(Request::from_parts(head, Body::new(Full::new(whole))))
+}
+
+/// Returns the request's single message, without its frame header and decompressed.
+fn message(mut frame: Bytes) -> Result<Bytes, Status> {
+    if frame.len() < FRAME_HEADER_LEN {
+        return Err(undecodable("the body has no message").into());
+    }
+    let (is_compressed, length) = (frame.get_u8() != 0, frame.get_u32());
+    if usize::try_from(length) != Ok(frame.len()) {
+        return Err(undecodable("the body is not exactly one message").into());
+    }
+    if !is_compressed {
+        return Ok(frame);
+    }
+    let mut decompressed = Vec::new();
+    let limit = u64::try_from(MAX_REQUEST).unwrap_or(u64::MAX);
+    GzDecoder::new(&*frame).take(limit.saturating_add(1)).read_to_end(&mut decompressed).map_err(undecodable)?;
+    // A truncated message could name a different namespace than the one that the service decodes.
+    if MAX_REQUEST < decompressed.len() {
+        return Err(Status::resource_exhausted(format!("the request is larger than {MAX_REQUEST} bytes")));
+    }
+    Ok(decompressed.into())
+}
+
+/// The error message for a cluster that presents an invalid secret.
+const WRONG_SECRET: &str = "the caller presented a secret that this cluster does not share with a connected cluster of that name; compare \
+     the files of global.clusterTokens";
+
+/// Size of the frame header: the compression flag and the message length.
+const FRAME_HEADER_LEN: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use flate2::{Compression, write::GzEncoder};
+    use proto::{
+        meridian::status::v1::{
+            GetReplicationStatusRequest, GetReplicationStatusResponse,
+            status_service_server::{StatusService, StatusServiceServer},
+        },
+        temporal::api::operatorservice::v1::{
+            ListClustersRequest, ListSearchAttributesRequest,
+            operator_service_client::OperatorServiceClient,
+            operator_service_server::{OperatorService, OperatorServiceServer},
+        },
+    };
+    use tonic::{Code, codec::CompressionEncoding::Gzip};
+
+    use super::*;
+    use crate::{
+        access_control::Origin,
+        fake::{World, guarded, serve},
+    };
+
+    struct Open;
+
+    #[tonic::async_trait]
+    impl StatusService for Open {
+        async fn get_replication_status(
+            &self,
+            _: tonic::Request<GetReplicationStatusRequest>,
+        ) -> Result<tonic::Response<GetReplicationStatusResponse>, Status> {
+            Ok(tonic::Response::new(GetReplicationStatusResponse::default()))
+        }
+    }
+
+    #[tonic::async_trait]
+    impl OperatorService for Open {}
+
+    #[tokio::test]
+    async fn an_unimplemented_method_is_rejected_by_name() {
+        let frontend = World::standalone(|request, _| panic!("{request:?}")).frontend;
+        let mut client =
+            tonic::client::Grpc::new(serve(AuthLayer::new(frontend).wrap(OperatorServiceServer::new(Open))));
+        client.ready().await.unwrap();
+        let path = "/temporal.api.operatorservice.v1.OperatorService/ListDreams".parse().unwrap();
+        let refused = client.unary(tonic::Request::new(Bytes::new()), path, hosts::BytesCodec).await.unwrap_err();
+        assert_eq!((refused.code(), refused.message()), (Code::Unimplemented, "ListDreams is not implemented"));
+    }
+
+    #[tokio::test]
+    async fn a_caller_without_a_token_is_refused_before_the_service_sees_it() {
+        let service = OperatorServiceServer::new(Open).accept_compressed(Gzip);
+        let channel = serve(AuthLayer::new(guarded()).wrap(service));
+        for client in
+            [OperatorServiceClient::new(channel.clone()), OperatorServiceClient::new(channel).send_compressed(Gzip)]
+        {
+            let mut client = client;
+            let refused = client.list_clusters(ListClustersRequest::default()).await.unwrap_err();
+            assert_eq!(refused.code(), Code::PermissionDenied);
+            let request = ListSearchAttributesRequest { namespace: "orders".into() };
+            let refused = client.list_search_attributes(request).await.unwrap_err();
+            assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn another_cluster_is_known_by_its_certificate() {
+        let mut middleware = AuthLayer::new(guarded()).wrap(StatusServiceServer::new(Open));
+        for is_peer in [true, false] {
+            let origin = Origin { is_peer, ..Origin::default() };
+            let request = Request::post("/meridian.status.v1.StatusService/GetReplicationStatus").extension(origin);
+            let response =
+                middleware.call(request.body(Body::new(Full::from(vec![0; FRAME_HEADER_LEN]))).unwrap()).await.unwrap();
+            let refusal = Status::from_header_map(response.headers()).map(|status| status.code());
+            assert_eq!(refusal, (!is_peer).then_some(Code::PermissionDenied));
+        }
+    }
+
+    #[test]
+    fn a_compressed_message_is_decompressed() {
+        let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());
+        compressed.write_all(b"text").unwrap();
+        let compressed = compressed.finish().unwrap();
+        let mut frame = vec![1];
+        frame.extend(u32::try_from(compressed.len()).unwrap().to_be_bytes());
+        frame.extend(compressed);
+        assert_eq!(message(frame.clone().into()).unwrap(), "text");
+        let mut large = GzEncoder::new(Vec::new(), Compression::fast());
+        large.write_all(&vec![0; MAX_REQUEST + 1]).unwrap();
+        let large = large.finish().unwrap();
+        let length = u32::try_from(large.len()).unwrap().to_be_bytes();
+        let refused = message([&[1], &length[..], &large].concat().into()).unwrap_err();
+        assert_eq!(refused.code(), Code::ResourceExhausted);
+        frame.truncate(9);
+        assert_eq!(message(frame.into()).unwrap_err().code(), Code::Internal);
+        assert_eq!(message(Bytes::from_static(b"abc")).unwrap_err().code(), Code::Internal);
+    }
+}

@@ -1,0 +1,266 @@
+//! The memory budget that the shards of a host share.
+//!
+//! Each shard reports its memory use and gets its limit: what the others leave unused, but at least an equal share of
+//! the total. So a busy shard uses what idle ones do not, and no setting depends on the number of shards. When all need
+//! more, those above their share must evict. An idle one among them is woken to do so.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
+};
+
+use replicator::{shard::CacheStats, time::Timestamp};
+
+/// The limits for all shards of a host, and their current use.
+pub(crate) struct MemoryBudget {
+    /// Bytes that workflows may take.
+    limit: AtomicUsize,
+    /// The number of shards on this host.
+    shards: AtomicUsize,
+    /// How many workflows they have in memory.
+    workflows: AtomicUsize,
+    cached: AtomicUsize,
+    evicted: AtomicU64,
+    /// Bytes of pending requests.
+    waiting: AtomicUsize,
+    /// Requests rejected for lack of capacity.
+    refused: AtomicU64,
+    /// Signalled when memory is short, and shards above their share should check their use.
+    pressure: watch::Sender<()>,
+    /// When `pressure` was last signalled.
+    last_pressure: AtomicI64,
+}
+
+/// The memory use of a host's shards.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Memory {
+    /// Bytes that workflows may take.
+    pub limit: usize,
+    /// Estimated bytes that they take.
+    pub cached: usize,
+    /// Workflows in memory.
+    pub workflows: usize,
+    /// Workflows evicted so far.
+    pub evicted: u64,
+    /// Bytes of pending requests.
+    pub waiting: usize,
+    /// Requests rejected so far for lack of capacity.
+    pub refused: u64,
+}
+
+impl MemoryBudget {
+    pub(crate) fn new() -> Self {
+        Self {
+            limit: AtomicUsize::new(DEFAULT_CACHE_LIMIT),
+            shards: AtomicUsize::default(),
+            workflows: AtomicUsize::default(),
+            cached: AtomicUsize::default(),
+            evicted: AtomicU64::default(),
+            waiting: AtomicUsize::default(),
+            refused: AtomicU64::default(),
+            pressure: watch::Sender::new(()),
+            last_pressure: AtomicI64::new(i64::MIN),
+        }
+    }
+
+    /// Limit the bytes of workflows; `None`: the default.
+    pub(crate) fn limit_cache(&self, limit: Option<usize>) {
+        self.limit.store(limit.unwrap_or(DEFAULT_CACHE_LIMIT), Relaxed);
+        self.pressure.send_replace(());
+    }
+
+    /// The current use.
+    pub(crate) fn memory(&self) -> Memory {
+        Memory {
+            limit: self.limit.load(Relaxed),
+            cached: self.cached.load(Relaxed),
+            workflows: self.workflows.load(Relaxed),
+            evicted: self.evicted.load(Relaxed),
+            waiting: self.waiting.load(Relaxed),
+            refused: self.refused.load(Relaxed),
+        }
+    }
+
+    /// Reserves `bytes` for a request until it gets its reply. If no other request is pending, it is accepted whatever
+    /// its size.
+    pub(crate) fn admit(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        let take = |waiting: usize| (waiting == 0 || waiting + bytes <= MAX_PENDING_BYTES).then_some(waiting + bytes);
+        if self.waiting.fetch_update(Relaxed, Relaxed, take).is_ok() {
+            return Some(Reservation { budget: Arc::clone(self), bytes });
+        }
+        self.refused.fetch_add(1, Relaxed);
+        None
+    }
+
+    /// Each shard's equal share of `total`.
+    fn equal_share(&self, total: usize) -> usize {
+        total / self.shards.load(Relaxed).max(1)
+    }
+}
+
+/// The memory reserved for a request until it gets its reply.
+pub(crate) struct Reservation {
+    budget: Arc<MemoryBudget>,
+    bytes: usize,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.budget.waiting.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// One shard's share of the budget, for as long as the shard is on this host.
+pub(crate) struct MemoryShare {
+    budget: Arc<MemoryBudget>,
+    /// The use that the shard last reported.
+    cache: CacheStats,
+    pressure: watch::Receiver<()>,
+}
+
+impl MemoryShare {
+    pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
+        budget.shards.fetch_add(1, Relaxed);
+        let pressure = budget.pressure.subscribe();
+        Self { budget, cache: CacheStats::default(), pressure }
+    }
+
+    /// Records the shard's current use. Returns how many bytes its workflows may take.
+    pub(crate) fn set(&mut self, now: Timestamp, cache: CacheStats) -> usize {
+        let budget = &self.budget;
+        budget.evicted.fetch_add(cache.evicted - self.cache.evicted, Relaxed);
+        // A decrease wraps around in the subtraction and again in the addition, so the sums end up correct.
+        budget.workflows.fetch_add(cache.workflows.wrapping_sub(self.cache.workflows), Relaxed);
+        let change = cache.bytes.wrapping_sub(self.cache.bytes);
+        let all = budget.cached.fetch_add(change, Relaxed).wrapping_add(change);
+        self.cache = cache;
+        let limit = budget.limit.load(Relaxed);
+        if all > limit && !self.is_above_share() {
+            self.signal_pressure(now);
+        }
+        budget.equal_share(limit).max(limit.saturating_sub(all.saturating_sub(cache.bytes)))
+    }
+
+    /// How many bytes of recent batches the shard may keep.
+    pub(crate) fn batch_limit(&self) -> usize {
+        self.budget.equal_share(RECENT_BATCH_BYTES)
+    }
+
+    /// Completes when the shard is above its share and others need theirs.
+    pub(crate) async fn under_pressure(&mut self) {
+        if !self.is_above_share() || self.pressure.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    fn is_above_share(&self) -> bool {
+        self.cache.bytes > self.budget.equal_share(self.budget.limit.load(Relaxed))
+    }
+
+    fn signal_pressure(&self, now: Timestamp) {
+        let last = self.budget.last_pressure.load(Relaxed);
+        if last.saturating_add(PRESSURE_INTERVAL) <= now.0 || now.0 < last {
+            self.budget.last_pressure.store(now.0, Relaxed);
+            self.budget.pressure.send_replace(());
+        }
+    }
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        self.budget.workflows.fetch_sub(self.cache.workflows, Relaxed);
+        self.budget.cached.fetch_sub(self.cache.bytes, Relaxed);
+        self.budget.shards.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Default limit of the bytes that workflows take in memory.
+const DEFAULT_CACHE_LIMIT: usize = 256 << 20;
+/// Maximum bytes of pending requests. A host with more is too slow for its callers, and rejects requests.
+const MAX_PENDING_BYTES: usize = 64 << 20;
+/// Bytes of recent batches kept for readers. The same amount is kept for replication.
+const RECENT_BATCH_BYTES: usize = 32 << 20;
+/// Minimum interval between two pressure signals, in nanoseconds.
+const PRESSURE_INTERVAL: i64 = 100_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_shard_uses_what_others_do_not() {
+        let room = budget(100);
+        let mut shares: Vec<_> = (0..4).map(|_| MemoryShare::new(Arc::clone(&room))).collect();
+        assert_eq!(shares[0].set(at(0), bytes(10)), 100);
+        assert_eq!(shares[1].set(at(0), bytes(60)), 90);
+        assert_eq!(shares[2].set(at(0), bytes(30)), 30);
+        // The first shard may have its share, however much the others use. A shard above its share must then evict.
+        assert_eq!(shares[0].set(at(0), bytes(25)), 25);
+        assert_eq!(shares[1].set(at(0), bytes(60)), 45);
+        assert_eq!(shares[2].set(at(0), bytes(30)), 25);
+        assert_eq!(room.memory().cached, 115);
+    }
+
+    #[test]
+    fn shards_that_leave_release_their_share() {
+        let room = budget(100);
+        let mut first = MemoryShare::new(Arc::clone(&room));
+        {
+            let mut others: Vec<_> = (0..3).map(|_| MemoryShare::new(Arc::clone(&room))).collect();
+            others.iter_mut().for_each(|share| _ = share.set(at(0), bytes(30)));
+            assert_eq!(first.set(at(0), bytes(5)), 25);
+        }
+        assert_eq!(room.memory().cached, 5);
+        assert_eq!(first.set(at(0), bytes(5)), 100);
+    }
+
+    #[tokio::test]
+    async fn a_large_idle_shard_is_woken_when_others_need_their_share() {
+        let room = budget(100);
+        let (mut idle, mut busy) = (MemoryShare::new(Arc::clone(&room)), MemoryShare::new(Arc::clone(&room)));
+        idle.set(at(0), bytes(100));
+        assert!(!is_under_pressure(&mut idle).await);
+        busy.set(at(1), bytes(20));
+        assert!(is_under_pressure(&mut idle).await);
+        assert!(!is_under_pressure(&mut busy).await);
+        assert_eq!(idle.set(at(1), bytes(100)), 80);
+        busy.set(at(2), bytes(21));
+        assert!(!is_under_pressure(&mut idle).await, "not at once again");
+        busy.set(at(PRESSURE_INTERVAL + 1), bytes(22));
+        assert!(is_under_pressure(&mut idle).await);
+    }
+
+    #[test]
+    fn requests_are_admitted_while_there_is_capacity() {
+        let budget = Arc::new(MemoryBudget::new());
+        let huge = budget.admit(2 * MAX_PENDING_BYTES).expect("nobody waits");
+        assert!(budget.admit(1).is_none());
+        drop(huge);
+        let half = [budget.admit(MAX_PENDING_BYTES / 2), budget.admit(MAX_PENDING_BYTES / 2)];
+        assert!(half.iter().all(Option::is_some) && budget.admit(1).is_none());
+        drop(half);
+        assert_eq!((budget.memory().waiting, budget.memory().refused), (0, 2));
+    }
+
+    async fn is_under_pressure(share: &mut MemoryShare) -> bool {
+        tokio::select! {
+            biased;
+            () = share.under_pressure() => true,
+            () = std::future::ready(()) => false,
+        }
+    }
+
+    fn budget(limit: usize) -> Arc<MemoryBudget> {
+        let budget = MemoryBudget::new();
+        budget.limit_cache(Some(limit));
+        Arc::new(budget)
+    }
+
+    fn bytes(bytes: usize) -> CacheStats {
+        CacheStats { workflows: 1, bytes, evicted: 0 }
+    }
+
+    fn at(now: i64) -> Timestamp {
+        Timestamp(now)
+    }
+}

@@ -1,0 +1,310 @@
+//! The handovers in progress, and the driver that runs each of them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use metadata::Metadata;
+use replicator::{
+    ids::{NamespaceId, ShardId},
+    io::HandoverProgress,
+    namespace::{
+        Change, Federation, Handover, HandoverParams, Namespace, Outcome, Refusal, Step,
+        handover::{Stage, change},
+    },
+    time::Timestamp,
+    version::{ClusterName, FailoverVersion},
+};
+use store::Spawner;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::readiness;
+use crate::{
+    failover::quorum_member::{Author, Quorum},
+    multi_host::AllShards,
+    observability::metrics::Metrics,
+    ports::Clock,
+};
+
+/// An input to a handover.
+enum Event {
+    /// A shard reports its progress.
+    Progress(ShardId, HandoverProgress),
+    /// The namespace's failover version has changed to this.
+    Version(FailoverVersion),
+    /// The result of a write to the namespace record.
+    Written(Result<FailoverVersion, String>),
+    /// The target cluster is ready, or has these blockers.
+    TargetReadiness(Result<(), String>),
+    /// The target cluster has confirmed the switch.
+    Confirmed,
+    /// An operator requests an abort. The reply says whether it came in time.
+    Abort(oneshot::Sender<bool>),
+}
+
+/// The inboxes of the handovers in progress. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct RunningHandovers {
+    inboxes: Arc<Mutex<BTreeMap<NamespaceId, mpsc::UnboundedSender<Event>>>>,
+}
+
+impl RunningHandovers {
+    /// Delivers a shard's progress report.
+    pub(crate) fn progress(&self, shard: ShardId, namespace: NamespaceId, progress: HandoverProgress) {
+        self.send(namespace, Event::Progress(shard, progress));
+    }
+
+    /// Delivers a change of a namespace.
+    pub(crate) fn changed(&self, namespace: &Namespace) {
+        self.send(namespace.id, Event::Version(namespace.failover_version));
+    }
+
+    /// Aborts a handover. Returns whether the abort came in time; `None` if the namespace is not being handed over.
+    pub(crate) async fn abort(&self, namespace: NamespaceId) -> Option<bool> {
+        let (reply, in_time) = oneshot::channel();
+        self.send(namespace, Event::Abort(reply)).then_some(())?;
+        in_time.await.ok()
+    }
+
+    /// Whether a namespace is being handed over by this host.
+    pub(crate) fn drives(&self, namespace: NamespaceId) -> bool {
+        self.inboxes.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&namespace)
+    }
+
+    fn send(&self, namespace: NamespaceId, event: Event) -> bool {
+        let inboxes = self.inboxes.lock().unwrap_or_else(PoisonError::into_inner);
+        inboxes.get(&namespace).is_some_and(|inbox| inbox.send(event).is_ok())
+    }
+
+    fn begin(&self, namespace: NamespaceId) -> Option<mpsc::UnboundedReceiver<Event>> {
+        let (inbox, events) = mpsc::unbounded_channel();
+        let mut inboxes = self.inboxes.lock().unwrap_or_else(PoisonError::into_inner);
+        if inboxes.contains_key(&namespace) {
+            return None;
+        }
+        inboxes.insert(namespace, inbox);
+        Some(events)
+    }
+
+    fn inbox(&self, namespace: NamespaceId) -> Option<mpsc::UnboundedSender<Event>> {
+        self.inboxes.lock().unwrap_or_else(PoisonError::into_inner).get(&namespace).cloned()
+    }
+
+    fn end(&self, namespace: NamespaceId) {
+        self.inboxes.lock().unwrap_or_else(PoisonError::into_inner).remove(&namespace);
+    }
+}
+
+/// The parameters of a handover.
+#[derive(Clone)]
+struct HandoverContext {
+    /// The namespace as it was when the handover began.
+    namespace: Arc<Namespace>,
+    terms: HandoverParams,
+    /// Clusters whose last writes the target cluster is allowed to lack.
+    without: BTreeSet<ClusterName>,
+    /// Who requested the handover.
+    author: Author,
+}
+
+/// Drives handover state machines: feeds them events and executes their steps.
+#[derive(Clone)]
+pub(crate) struct Driver {
+    pub(crate) running: RunningHandovers,
+    pub(crate) metadata: Metadata,
+    pub(crate) shards: AllShards,
+    pub(crate) metrics: Metrics,
+    pub(crate) clock: Clock,
+    pub(crate) spawn: Spawner,
+    /// Decides the active cluster of the namespaces that it governs.
+    pub(crate) quorum: Quorum,
+    /// Whether workers of this cluster get the tasks of a namespace that is active elsewhere.
+    pub(crate) forwards_polls: bool,
+}
+
+impl Driver {
+    /// Starts a handover; `None` if one is already in progress. The handover continues even if the receiver is dropped.
+    ///
+    /// `without`: clusters whose last writes the target cluster is allowed to lack.
+    pub(crate) fn begin(
+        &self,
+        namespace: &Arc<Namespace>,
+        terms: HandoverParams,
+        without: BTreeSet<ClusterName>,
+        author: Author,
+    ) -> Option<watch::Receiver<Stage>> {
+        let events = self.running.begin(namespace.id)?;
+        let handover = Handover::new((self.clock)(), terms.clone());
+        let (stage, seen) = watch::channel(handover.stage());
+        let (driver, context) =
+            (self.clone(), HandoverContext { namespace: namespace.clone(), terms, without, author });
+        (self.spawn)(Box::pin(async move {
+            let outcome = driver.drive(handover, &context, events, &stage).await;
+            let (namespace, to) = (&context.namespace, &context.terms.to);
+            driver.running.end(namespace.id);
+            tracing::info!(namespace = namespace.name, %to, ?outcome, "handover finished");
+            driver.metrics.handover(&namespace.name, to, &outcome);
+            stage.send_replace(Stage::Finished(outcome));
+        }));
+        Some(seen)
+    }
+
+    async fn drive(
+        &self,
+        mut handover: Handover,
+        context: &HandoverContext,
+        mut events: mpsc::UnboundedReceiver<Event>,
+        stage: &watch::Sender<Stage>,
+    ) -> Outcome {
+        loop {
+            while let Some(step) = handover.poll_step() {
+                self.execute(step, context);
+            }
+            match handover.stage() {
+                Stage::Finished(outcome) => return outcome,
+                now => _ = stage.send_replace(now),
+            }
+            let due = handover.poll_timeout();
+            let sleep = async {
+                match due {
+                    Some(due) => tokio::time::sleep(due.sleep_duration((self.clock)())).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let catches_up = matches!(handover.stage(), Stage::CatchingUp(_));
+            tokio::select! {
+                biased;
+                Some(event) = events.recv() => handle(&mut handover, (self.clock)(), event),
+                () = sleep => handover.handle_timeout((self.clock)()),
+                // A shard that has moved to another host in the meantime does not know that it must report.
+                () = tokio::time::sleep(REWATCH_INTERVAL), if catches_up && self.shards.hosts.is_some() => {
+                    self.shards.watch_handover(context.namespace.id, &context.terms.to);
+                }
+            }
+        }
+    }
+
+    fn execute(&self, step: Step, context: &HandoverContext) {
+        let (id, name) = (context.namespace.id, context.namespace.name.as_str());
+        let (to, version) = (context.terms.to.clone(), context.terms.version);
+        let is_decided_elsewhere = self.quorum.controls_failover(id);
+        match step {
+            Step::Switch { .. } if is_decided_elsewhere => self.fail_over_via_quorum(context, to, true),
+            Step::TakeBack { .. } if is_decided_elsewhere => {
+                let here = self.metadata.clusters().view().current().clone();
+                self.fail_over_via_quorum(context, here, false);
+            }
+            Step::Confirm { version } if is_decided_elsewhere => {
+                let Some(inbox) = self.running.inbox(id) else { return };
+                let quorum = self.quorum.clone();
+                (self.spawn)(Box::pin(async move {
+                    tokio::select! {
+                        biased;
+                        () = quorum.wait_until_accepted(id, version) => {
+                            // The handover may be over.
+                            let _ = inbox.send(Event::Confirmed);
+                        }
+                        () = inbox.closed() => {}
+                    }
+                }));
+            }
+            Step::Watch => self.shards.watch_handover(id, &to),
+            Step::PauseWrites { until } => {
+                self.write(id, name, move |old, _, all| change::pause_writes(old, &to, version, until, all));
+            }
+            Step::Switch { before } => {
+                self.write(id, name, move |old, now, all| change::switch(old, &to, version, now, before, all));
+            }
+            Step::Release => self.write(id, name, |old, _, _| Ok(change::release(old))),
+            Step::TakeBack { version } => {
+                self.write(id, name, move |old, now, all| change::take_back(old, version, now, all));
+            }
+            Step::CheckTarget => {
+                let Some(inbox) = self.running.inbox(id) else { return };
+                let (metadata, context) = (self.metadata.clone(), context.clone());
+                (self.spawn)(Box::pin(async move {
+                    // The handover may be over.
+                    let report = |blockers| _ = inbox.send(Event::TargetReadiness(Err(blockers)));
+                    tokio::select! {
+                        biased;
+                        () = readiness::wait_until_ready(&metadata, &context.namespace, &to, &context.without, report) => {
+                            let _ = inbox.send(Event::TargetReadiness(Ok(())));
+                        }
+                        () = inbox.closed() => {}
+                    }
+                }));
+            }
+            Step::Confirm { version } => {
+                let Some(inbox) = self.running.inbox(id) else { return };
+                let metadata = self.metadata.clone();
+                (self.spawn)(Box::pin(async move {
+                    tokio::select! {
+                        biased;
+                        () = metadata.confirmed(id, &to, version) => {
+                            // The handover may be over.
+                            let _ = inbox.send(Event::Confirmed);
+                        }
+                        // The handover is over.
+                        () = inbox.closed() => {}
+                    }
+                }));
+            }
+        }
+    }
+
+    /// Has the quorum fail the namespace over. `has_stepped_down`: this cluster is the active one and has stopped serving it.
+    fn fail_over_via_quorum(&self, context: &HandoverContext, to: ClusterName, has_stepped_down: bool) {
+        let Some(inbox) = self.running.inbox(context.namespace.id) else { return };
+        let (quorum, namespaces, id) = (self.quorum.clone(), self.metadata.namespaces().clone(), context.namespace.id);
+        let author = context.author.clone();
+        (self.spawn)(Box::pin(async move {
+            let Some(mut namespace) = namespaces.get_by_id(id) else { return };
+            let why = if has_stepped_down { "it was handed over" } else { "the new side did not take it" };
+            let result = quorum.fail_over(&namespace, &to, author.as_str(), why, has_stepped_down).await;
+            if let Ok(version) = result {
+                while namespace.failover_version < version {
+                    let Some(changed) = namespaces.changed(&namespace).await else { return };
+                    namespace = changed;
+                }
+            }
+            // The handover may be over.
+            let _ = inbox.send(Event::Written(result.map_err(|status| status.message().to_owned())));
+        }));
+    }
+
+    fn write(
+        &self,
+        id: NamespaceId,
+        name: &str,
+        decide: impl Fn(&Namespace, Timestamp, &Federation) -> Result<Change, Refusal> + Send + 'static,
+    ) {
+        let Some(inbox) = self.running.inbox(id) else { return };
+        let (namespaces, name) = (self.metadata.namespaces().clone(), name.to_owned());
+        (self.spawn)(Box::pin(async move {
+            let written = namespaces.change(name, decide).await;
+            let written = written.map(|now| now.failover_version).map_err(|status| status.message().to_owned());
+            // The handover may be over.
+            let _ = inbox.send(Event::Written(written));
+        }));
+    }
+}
+
+fn handle(handover: &mut Handover, now: Timestamp, event: Event) {
+    match event {
+        Event::Progress(shard, HandoverProgress::NearlyCaughtUp) => handover.handle_nearly_caught_up(now, shard),
+        Event::Progress(shard, HandoverProgress::Drained) => handover.handle_drained(shard),
+        Event::Version(version) => handover.handle_version(version),
+        Event::Written(written) => handover.handle_written(now, written),
+        Event::TargetReadiness(ready) => handover.handle_target_readiness(now, ready),
+        Event::Confirmed => handover.handle_confirmed(now),
+        Event::Abort(reply) => {
+            // The caller may have gone.
+            let _ = reply.send(handover.abort());
+        }
+    }
+}
+
+/// How often shards that have not reported the target cluster as nearly caught up are asked again.
+const REWATCH_INTERVAL: Duration = Duration::from_secs(1);

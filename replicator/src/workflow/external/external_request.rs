@@ -1,0 +1,429 @@
+//! Builds the requests that a run makes of other workflows, and records their responses.
+//!
+//! A request may be repeated after a crash or a failover. Its request id is derived from the initiating event and the
+//! run that wrote that event, so the other workflow can deduplicate it.
+
+#![allow(deprecated, reason = "workers may still send `namespace` and `control`")]
+
+use alloc::{
+    boxed::Box,
+    string::{String, ToString},
+};
+
+use proto::{
+    meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
+    temporal::api::{
+        common::v1::WorkflowExecution,
+        enums::v1::{
+            CancelExternalWorkflowExecutionFailedCause, ParentClosePolicy, SignalExternalWorkflowExecutionFailedCause,
+            StartChildWorkflowExecutionFailedCause,
+        },
+        history::v1::{
+            ChildWorkflowExecutionStartedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
+            ExternalWorkflowExecutionCancelRequestedEventAttributes, ExternalWorkflowExecutionSignaledEventAttributes,
+            RequestCancelExternalWorkflowExecutionFailedEventAttributes,
+            SignalExternalWorkflowExecutionFailedEventAttributes, StartChildWorkflowExecutionFailedEventAttributes,
+            StartChildWorkflowExecutionInitiatedEventAttributes,
+        },
+        workflowservice::v1::{
+            RequestCancelWorkflowExecutionRequest, SignalWorkflowExecutionRequest, StartWorkflowExecutionRequest,
+        },
+    },
+};
+
+use super::pending::{Child, ExternalKind, PendingExternal};
+use crate::{
+    history::event::{Attributes, HistoryEvent},
+    ids::{EventId, NamespaceId, RunId, WorkflowKey},
+    io::{Call, CallOutcome, RefusalReason, Request},
+    namespace::Namespace,
+    routing::inherit_priority,
+    schedule,
+    version::FailoverVersion,
+    workflow::{
+        EventMeta, MutableState,
+        api_values::execution,
+        comparison::digest::{self, Digest},
+        conflicts::failover,
+        identity::SERVER,
+        kinds::schedules,
+        request,
+        transaction::draft::{Draft, Run},
+    },
+};
+
+/// The request for a pending external.
+#[must_use]
+pub fn build_request(
+    state: &MutableState,
+    namespace: &Namespace,
+    event: EventId,
+    external: &PendingExternal,
+) -> Request {
+    let writer = state.lineage.original_run(state.run.run, event);
+    let from = Sender {
+        namespace: namespace.name.clone(),
+        namespace_id: namespace.id.to_string(),
+        execution: Some(execution(state.run.workflow.workflow.as_str(), &writer.to_string())),
+        event_id: event.0,
+        version: external.version.0,
+    };
+    let request_id = request_id(writer, event, external.version);
+    let (namespace_id, name) = target_namespace(state, namespace, &external.kind);
+    let (to, body) = match &external.kind {
+        ExternalKind::Child(child) if external.is_after_close => {
+            let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
+            let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
+            (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(CloseChild { asks }))
+        }
+        ExternalKind::Child(Child { attributes, started: Some((_, run)), .. }) => {
+            (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(AskChild {}))
+        }
+        ExternalKind::Child(child) => start_child(state, child, name, request_id, namespace_id == namespace.id),
+        ExternalKind::Signal(signal)
+            if signal.control == schedules::REQUEST_CLOSE_REPORT
+                && schedules::is_initiated_by_schedule(signal.workflow_task_completed_event_id) =>
+        {
+            (signal.workflow_execution.clone().unwrap_or_default(), errand::What::AskChild(AskChild {}))
+        }
+        ExternalKind::Signal(signal) => {
+            let to = signal.workflow_execution.clone().unwrap_or_default();
+            let request = SignalWorkflowExecutionRequest {
+                namespace: name.into(),
+                workflow_execution: Some(to.clone()),
+                signal_name: signal.signal_name.clone(),
+                input: signal.input.clone(),
+                identity: SERVER.into(),
+                request_id,
+                header: signal.header.clone(),
+                ..SignalWorkflowExecutionRequest::default()
+            };
+            let child_only = signal.child_workflow_only;
+            (to, errand::What::Signal(Signal { request: Some(request), child_only }))
+        }
+        ExternalKind::Cancel(cancel)
+            if cancel.control == schedules::TERMINATE
+                && schedules::is_initiated_by_schedule(cancel.workflow_task_completed_event_id) =>
+        {
+            let to = cancel.workflow_execution.clone().unwrap_or_default();
+            (to, errand::What::CloseChild(CloseChild { asks: false }))
+        }
+        ExternalKind::Cancel(cancel) => {
+            let to = cancel.workflow_execution.clone().unwrap_or_default();
+            let request = RequestCancelWorkflowExecutionRequest {
+                namespace: name.into(),
+                workflow_execution: Some(to.clone()),
+                identity: SERVER.into(),
+                request_id,
+                reason: cancel.reason.clone(),
+                ..RequestCancelWorkflowExecutionRequest::default()
+            };
+            let child_only = cancel.child_workflow_only;
+            (to, errand::What::Cancel(Cancel { request: Some(request), child_only }))
+        }
+        ExternalKind::NotifyParent(closed) if state.execution.start.attributes.parent_workflow_execution.is_none() => {
+            notify_schedule(state, closed, name, request_id)
+        }
+        ExternalKind::NotifyParent(closed) => notify_parent(state, closed),
+    };
+    Request {
+        workflow: WorkflowKey { namespace: namespace_id, workflow: to.workflow_id.as_str().into() },
+        run: RunId::parse(&to.run_id).ok(),
+        call: Call::ExternalRequest(Box::new(Errand { from: Some(from), what: Some(body) })),
+    }
+}
+
+/// The target workflow and the body of the request.
+type TargetAndBody = (WorkflowExecution, errand::What);
+
+fn start_child(
+    state: &MutableState,
+    child: &Child,
+    name: &str,
+    request_id: String,
+    is_same_namespace: bool,
+) -> TargetAndBody {
+    let mut request = start_request(name, child, request_id);
+    if schedules::is_initiated_by_schedule(child.attributes.workflow_task_completed_event_id) {
+        request.request_id.clone_from(&child.attributes.control);
+        schedules::fill_in_start_request(state, name, &mut request);
+    }
+    request.priority = inherit_priority(child.attributes.priority.as_ref(), state.execution.priority());
+    let start = StartChild {
+        request: Some(request),
+        root: Some(state.root_execution()),
+        versioning: state.execution.versioning_for(&child.attributes).filter(|_| is_same_namespace),
+        parent_task_queue: state.execution.start.task_queue().into(),
+    };
+    (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
+}
+
+fn notify_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, request_id: String) -> TargetAndBody {
+    let to = execution(&state.scheduled_by().unwrap_or_default(), "");
+    let request = SignalWorkflowExecutionRequest {
+        namespace: name.into(),
+        workflow_execution: Some(to.clone()),
+        signal_name: schedule::CLOSED.into(),
+        input: Some(schedules::close_report(state, closed)),
+        identity: SERVER.into(),
+        request_id,
+        ..SignalWorkflowExecutionRequest::default()
+    };
+    (to, errand::What::Signal(Signal { request: Some(request), child_only: false }))
+}
+
+fn notify_parent(state: &MutableState, closed: &HistoryEvent) -> TargetAndBody {
+    let start = &state.execution.start;
+    let closed = ChildClosed {
+        initiated_event_id: start.attributes.parent_initiated_event_id,
+        // The termination of a run that lost is not the child's close. A notification without an event makes the parent
+        // recheck the child.
+        event: state.execution.close().is_none_or(|close| !close.lost).then(|| closed.clone()),
+        workflow_type: start.attributes.workflow_type.clone(),
+        first_run_id: start.first_run.to_string(),
+        initiated_event_version: start.attributes.parent_initiated_event_version,
+    };
+    let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
+    (parent, errand::What::ChildClosed(closed))
+}
+
+/// The namespace of the target workflow.
+fn target_namespace<'a>(state: &'a MutableState, own: &'a Namespace, kind: &'a ExternalKind) -> (NamespaceId, &'a str) {
+    let (id, name) = match kind {
+        ExternalKind::Child(child) => (&child.attributes.namespace_id, &child.attributes.namespace),
+        ExternalKind::Signal(signal) => (&signal.namespace_id, &signal.namespace),
+        ExternalKind::Cancel(cancel) => (&cancel.namespace_id, &cancel.namespace),
+        ExternalKind::NotifyParent(_) => {
+            let start = &state.execution.start.attributes;
+            (&start.parent_workflow_namespace_id, &start.parent_workflow_namespace)
+        }
+    };
+    match NamespaceId::parse(id) {
+        Ok(id) if id != own.id => (id, name),
+        _ => (own.id, &own.name),
+    }
+}
+
+/// A request id that is the same for every call for one pending external, in every cluster and across resets.
+fn request_id(writer: RunId, event: EventId, version: FailoverVersion) -> String {
+    let half = |name| Digest::new(name).bytes(writer.as_bytes()).event(event).number(version.0).finish();
+    digest::uuid(half("call"), half("call again")).to_string()
+}
+
+fn start_request(namespace: &str, child: &Child, request_id: String) -> StartWorkflowExecutionRequest {
+    let Child { attributes: child, user_metadata, .. } = child;
+    StartWorkflowExecutionRequest {
+        namespace: namespace.into(),
+        workflow_id: child.workflow_id.clone(),
+        workflow_type: child.workflow_type.clone(),
+        task_queue: child.task_queue.clone(),
+        input: child.input.clone(),
+        workflow_execution_timeout: child.workflow_execution_timeout,
+        workflow_run_timeout: child.workflow_run_timeout,
+        workflow_task_timeout: child.workflow_task_timeout,
+        request_id,
+        workflow_id_reuse_policy: child.workflow_id_reuse_policy,
+        retry_policy: child.retry_policy.clone(),
+        cron_schedule: child.cron_schedule.clone(),
+        memo: child.memo.clone(),
+        search_attributes: child.search_attributes.clone(),
+        header: child.header.clone(),
+        versioning_override: child.versioning_override.clone(),
+        user_metadata: user_metadata.clone(),
+        ..StartWorkflowExecutionRequest::default()
+    }
+}
+
+/// Handle the other workflow's response. `was_after_close`: the run had already closed when the call was made.
+pub fn handle_response(draft: &mut Draft<'_>, run: RunId, event: EventId, was_after_close: bool, outcome: CallOutcome) {
+    if draft.require_active_for(run).is_err() {
+        return;
+    }
+    let Some(entry) = draft.runs.get_mut(&run) else { return };
+    let Some(external) = entry
+        .state
+        .pending_externals
+        .table
+        .get(&event)
+        .filter(|external| external.needs_call() && external.is_after_close == was_after_close)
+    else {
+        return;
+    };
+    if was_after_close {
+        entry.state.pending_externals.table.remove(&event);
+        entry.changes.is_bookkeeping |= !entry.changes.is_touched();
+        entry.changes.changed = true;
+        return;
+    }
+    if !entry.state.execution.is_running() {
+        return;
+    }
+    let attributes = match &external.kind {
+        ExternalKind::Child(Child { attributes, started: Some(started), .. }) => match outcome {
+            CallOutcome::Refused(RefusalReason::NotFound) => removed_child_event(event, attributes, *started),
+            // The child is still running, or will report its close.
+            CallOutcome::Done(None) | CallOutcome::Refused(RefusalReason::Limit) => {
+                return entry.clear_child_recheck(event);
+            }
+            // A late response to the child's start.
+            CallOutcome::Done(Some(_)) | CallOutcome::Refused(RefusalReason::AlreadyExists) => return,
+        },
+        _ => match outcome_event(&entry.state, draft.namespace, event, external, outcome) {
+            Some(attributes) => attributes,
+            None => return,
+        },
+    };
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    failover::on_version_change(&mut transition);
+    transition.record_or_buffer(attributes, EventMeta::default());
+    request::enforce_limit(draft, run);
+    request::release_callers(draft, run);
+}
+
+impl Run {
+    /// Schedule a recheck of a child that may have closed and may never report it.
+    pub(crate) fn recheck_child(&mut self, initiated: EventId) {
+        if self.state.pending_externals.recheck_child(initiated) {
+            self.changes.is_bookkeeping |= !self.changes.is_touched();
+            self.changes.changed = true;
+        }
+    }
+
+    /// Clear the recheck: the child will report its close, if it has not already.
+    fn clear_child_recheck(&mut self, initiated: EventId) {
+        if let Some(PendingExternal { kind: ExternalKind::Child(child), .. }) =
+            self.state.pending_externals.table.get_mut(&initiated)
+        {
+            child.needs_recheck = false;
+            self.changes.is_bookkeeping |= !self.changes.is_touched();
+            self.changes.changed = true;
+        }
+    }
+}
+
+/// The event for a child that was removed after it closed, so that its outcome is unknown.
+fn removed_child_event(
+    initiated: EventId,
+    child: &StartChildWorkflowExecutionInitiatedEventAttributes,
+    (started, run): (EventId, RunId),
+) -> Attributes {
+    Attributes::ChildWorkflowExecutionTerminatedEventAttributes(ChildWorkflowExecutionTerminatedEventAttributes {
+        namespace: child.namespace.clone(),
+        namespace_id: child.namespace_id.clone(),
+        workflow_execution: Some(execution(&child.workflow_id, &run.to_string())),
+        workflow_type: child.workflow_type.clone(),
+        initiated_event_id: initiated.0,
+        started_event_id: started.0,
+    })
+}
+
+/// The event that records the outcome of a call.
+fn outcome_event(
+    state: &MutableState,
+    own: &Namespace,
+    initiated: EventId,
+    external: &PendingExternal,
+    outcome: CallOutcome,
+) -> Option<Attributes> {
+    let (id, name) = target_namespace(state, own, &external.kind);
+    let (name, id) = (name.to_string(), id.to_string());
+    Some(match &external.kind {
+        ExternalKind::Child(child) => return child_start_event(child, initiated, outcome, name, id),
+        ExternalKind::Signal(signal) => {
+            let workflow_execution = signal.workflow_execution.clone();
+            match outcome {
+                CallOutcome::Done(_) => Attributes::ExternalWorkflowExecutionSignaledEventAttributes(
+                    ExternalWorkflowExecutionSignaledEventAttributes {
+                        initiated_event_id: initiated.0,
+                        namespace: name,
+                        namespace_id: id,
+                        workflow_execution,
+                        control: signal.control.clone(),
+                    },
+                ),
+                CallOutcome::Refused(reason) => {
+                    use SignalExternalWorkflowExecutionFailedCause as Cause;
+                    let cause = match reason {
+                        RefusalReason::Limit => Cause::SignalCountLimitExceeded,
+                        RefusalReason::NotFound | RefusalReason::AlreadyExists => {
+                            Cause::ExternalWorkflowExecutionNotFound
+                        }
+                    };
+                    Attributes::SignalExternalWorkflowExecutionFailedEventAttributes(
+                        SignalExternalWorkflowExecutionFailedEventAttributes {
+                            cause: cause.into(),
+                            namespace: name,
+                            namespace_id: id,
+                            workflow_execution,
+                            initiated_event_id: initiated.0,
+                            control: signal.control.clone(),
+                            ..SignalExternalWorkflowExecutionFailedEventAttributes::default()
+                        },
+                    )
+                }
+            }
+        }
+        ExternalKind::Cancel(cancel) => {
+            let workflow_execution = cancel.workflow_execution.clone();
+            match outcome {
+                CallOutcome::Done(_) => Attributes::ExternalWorkflowExecutionCancelRequestedEventAttributes(
+                    ExternalWorkflowExecutionCancelRequestedEventAttributes {
+                        initiated_event_id: initiated.0,
+                        namespace: name,
+                        namespace_id: id,
+                        workflow_execution,
+                    },
+                ),
+                CallOutcome::Refused(_) => Attributes::RequestCancelExternalWorkflowExecutionFailedEventAttributes(
+                    RequestCancelExternalWorkflowExecutionFailedEventAttributes {
+                        cause: CancelExternalWorkflowExecutionFailedCause::ExternalWorkflowExecutionNotFound.into(),
+                        namespace: name,
+                        namespace_id: id,
+                        workflow_execution,
+                        initiated_event_id: initiated.0,
+                        control: cancel.control.clone(),
+                        ..RequestCancelExternalWorkflowExecutionFailedEventAttributes::default()
+                    },
+                ),
+            }
+        }
+        // A closed run writes no events.
+        ExternalKind::NotifyParent(_) => return None,
+    })
+}
+
+/// The event that records the outcome of starting a child. `None` if the response names no run.
+pub(in crate::workflow) fn child_start_event(
+    child: &Child,
+    initiated: EventId,
+    outcome: CallOutcome,
+    namespace: String,
+    namespace_id: String,
+) -> Option<Attributes> {
+    let attributes = &child.attributes;
+    Some(match outcome {
+        CallOutcome::Done(run) => {
+            let run = run?.to_string();
+            Attributes::ChildWorkflowExecutionStartedEventAttributes(ChildWorkflowExecutionStartedEventAttributes {
+                namespace,
+                namespace_id,
+                initiated_event_id: initiated.0,
+                workflow_execution: Some(execution(&attributes.workflow_id, &run)),
+                workflow_type: attributes.workflow_type.clone(),
+                header: attributes.header.clone(),
+            })
+        }
+        CallOutcome::Refused(_) => Attributes::StartChildWorkflowExecutionFailedEventAttributes(
+            StartChildWorkflowExecutionFailedEventAttributes {
+                namespace,
+                namespace_id,
+                workflow_id: attributes.workflow_id.clone(),
+                workflow_type: attributes.workflow_type.clone(),
+                cause: StartChildWorkflowExecutionFailedCause::WorkflowAlreadyExists.into(),
+                control: attributes.control.clone(),
+                initiated_event_id: initiated.0,
+                workflow_task_completed_event_id: attributes.workflow_task_completed_event_id,
+            },
+        ),
+    })
+}

@@ -1,0 +1,359 @@
+//! A run's unfinished interactions with other workflows: its children, its signals and cancel requests to other
+//! workflows, and the work that remains after the run itself has closed.
+//!
+//! All of this is derived from events, so every cluster has it. The active cluster makes the calls (`external_request.rs`).
+
+use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::{
+    meridian::persistence::v1 as wire,
+    temporal::api::{
+        common::v1::Payloads,
+        enums::v1::ParentClosePolicy,
+        history::v1::{
+            RequestCancelExternalWorkflowExecutionInitiatedEventAttributes,
+            SignalExternalWorkflowExecutionInitiatedEventAttributes,
+            StartChildWorkflowExecutionInitiatedEventAttributes,
+        },
+        sdk::v1::UserMetadata,
+    },
+};
+
+use crate::{
+    defects::{Defect, planted},
+    history::event::{self, Attributes, ExternalEvent, HistoryEvent},
+    ids::{EventId, RunId},
+    io::ItemKind,
+    time::Timestamp,
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        comparison::digest::Digest,
+        kinds::schedules,
+        state::{
+            encoding::{self, MalformedRun},
+            event_context::{EventContext, Reason},
+            items::{DigestPolicy, ItemCollection},
+            size,
+            table::{Item, Table},
+        },
+    },
+};
+
+/// The run's pending externals.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PendingExternals {
+    /// By initiating event.
+    pub table: Table<EventId, PendingExternal>,
+}
+
+/// A pending child, signal, cancel request or parent notification.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PendingExternal {
+    /// Version of the initiating event.
+    pub version: FailoverVersion,
+    /// The kind of interaction, with its attributes.
+    pub kind: ExternalKind,
+    /// Whether the run has closed and this work remains. Each cluster completes it independently.
+    pub is_after_close: bool,
+    /// Whether the other workflow's response is buffered. Cluster-local.
+    pub is_response_buffered: bool,
+}
+
+/// The kind of a pending external.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ExternalKind {
+    /// A child workflow.
+    Child(Child),
+    /// A signal to another workflow.
+    Signal(Arc<SignalExternalWorkflowExecutionInitiatedEventAttributes>),
+    /// A cancel request to another workflow.
+    Cancel(Arc<RequestCancelExternalWorkflowExecutionInitiatedEventAttributes>),
+    /// The run is itself a child and closed with this event. Its parent must be notified.
+    NotifyParent(Arc<HistoryEvent>),
+}
+
+/// A pending child workflow.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Child {
+    /// The attributes of the initiated event. The input is dropped once the child has started.
+    pub attributes: Arc<StartChildWorkflowExecutionInitiatedEventAttributes>,
+    /// The human-readable metadata that the workflow attached to the child.
+    pub user_metadata: Option<UserMetadata>,
+    /// The child's started event and its first run.
+    pub started: Option<(EventId, RunId)>,
+    /// Whether the child may have closed and reported that only to an earlier run, to a losing branch, or to a cluster
+    /// that did not have this run yet.
+    pub needs_recheck: bool,
+}
+
+impl Child {
+    /// The child's namespace id and workflow id.
+    fn workflow_key(&self) -> (String, String) {
+        (self.attributes.namespace_id.clone(), self.attributes.workflow_id.clone())
+    }
+
+    /// A child that is initiated but not started.
+    #[must_use]
+    pub fn initiated(attributes: StartChildWorkflowExecutionInitiatedEventAttributes) -> Self {
+        Self { attributes: attributes.into(), user_metadata: None, started: None, needs_recheck: false }
+    }
+}
+
+impl PendingExternal {
+    /// Whether the other workflow must be called.
+    #[must_use]
+    pub fn needs_call(&self) -> bool {
+        let is_running_child =
+            matches!(&self.kind, ExternalKind::Child(child) if child.started.is_some() && !child.needs_recheck);
+        !self.is_response_buffered && (self.is_after_close || !is_running_child)
+    }
+}
+
+impl PendingExternals {
+    /// The entries that need a call to another workflow, in no particular order.
+    pub fn needing_call(&self) -> impl Iterator<Item = (&EventId, &PendingExternal)> {
+        self.table.with_deadline().filter_map(|key| Some((key, self.table.get(key)?)))
+    }
+
+    /// The child that an event initiated.
+    #[must_use]
+    pub fn child(&self, initiated: EventId) -> Option<&Child> {
+        match &self.table.get(&initiated)?.kind {
+            ExternalKind::Child(child) => Some(child),
+            _ => None,
+        }
+    }
+
+    /// The number of pending externals of the selected kind.
+    pub(in crate::workflow) fn count(&self, is_selected: fn(&ExternalKind) -> bool) -> usize {
+        self.table.iter().filter(|(_, external)| is_selected(&external.kind)).count()
+    }
+
+    pub(in crate::workflow) fn add(&mut self, at: EventContext, kind: ExternalKind) {
+        self.table.insert(
+            at.event,
+            PendingExternal { version: at.version, kind, is_after_close: false, is_response_buffered: false },
+        );
+    }
+
+    /// Attach the user metadata of a child's initiated event, which is not part of its attributes.
+    pub(in crate::workflow) fn set_child_metadata(&mut self, initiated: EventId, user_metadata: Option<&UserMetadata>) {
+        if let Some(user_metadata) = user_metadata
+            && let Some(PendingExternal { kind: ExternalKind::Child(child), .. }) = self.table.get_mut(&initiated)
+        {
+            child.user_metadata = Some(user_metadata.clone());
+        }
+    }
+
+    /// Schedule a recheck of all children: they may have reported their close when the run could not receive it.
+    pub fn recheck_children(&mut self) {
+        let children = self.table.iter().filter(|(_, external)| matches!(external.kind, ExternalKind::Child(_)));
+        for initiated in children.map(|(event, _)| *event).collect::<Vec<_>>() {
+            self.recheck_child(initiated);
+        }
+    }
+
+    /// Schedule a recheck of whether a child has closed. Returns whether the child exists and had no recheck scheduled
+    /// yet.
+    pub fn recheck_child(&mut self, initiated: EventId) -> bool {
+        if planted(Defect::ResetForgetsChildren) {
+            return false;
+        }
+        match self.table.get_mut(&initiated) {
+            Some(PendingExternal { kind: ExternalKind::Child(child), .. }) if !child.needs_recheck => {
+                child.needs_recheck = true;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Apply an event that advances or resolves a pending external.
+    pub(in crate::workflow) fn apply(&mut self, at: EventContext, attributes: &Attributes) -> Result<(), Reason> {
+        let (initiated, event_kind) = event::external_event(attributes).ok_or("it is about no other workflow")?;
+        let external = self.table.get_mut(&initiated).ok_or("nothing was begun that it ends")?;
+        match (event_kind, &mut external.kind, attributes) {
+            (
+                ExternalEvent::ChildStarted,
+                ExternalKind::Child(child),
+                Attributes::ChildWorkflowExecutionStartedEventAttributes(started),
+            ) if child.started.is_none() => {
+                // A workflow started by a schedule is not a child.
+                if schedules::is_initiated_by_schedule(child.attributes.workflow_task_completed_event_id) {
+                    self.table.remove(&initiated);
+                    return Ok(());
+                }
+                let run = started.workflow_execution.as_ref().and_then(|run| RunId::parse(&run.run_id).ok());
+                child.started = Some((at.event, run.ok_or("the child has no proper run id")?));
+                let attributes = Arc::make_mut(&mut child.attributes);
+                (attributes.input, attributes.header) = (None, None);
+                (attributes.memo, attributes.search_attributes) = (None, None);
+                child.user_metadata = None;
+                external.is_response_buffered = false;
+            }
+            (ExternalEvent::ChildStarted, ..) => return Err("the child cannot start here"),
+            (ExternalEvent::ChildClosed, ExternalKind::Child(_), _) | (ExternalEvent::Resolved, ..) => {
+                drop(self.table.remove(&initiated))
+            }
+            (ExternalEvent::ChildClosed, ..) => return Err("no child was begun there"),
+        }
+        Ok(())
+    }
+
+    /// Add the parent notification for a run that closed with this event.
+    pub(in crate::workflow) fn add_parent_notification(&mut self, at: EventContext, closed: &HistoryEvent) {
+        let kind = ExternalKind::NotifyParent(Arc::new(closed.clone()));
+        self.table.insert(
+            at.event,
+            PendingExternal { version: at.version, kind, is_after_close: true, is_response_buffered: false },
+        );
+    }
+
+    /// Remove all entries, because another run of the workflow takes them over.
+    pub(in crate::workflow) fn clear(&mut self) {
+        for key in self.table.keys().copied().collect::<Vec<_>>() {
+            self.table.remove(&key);
+        }
+    }
+}
+
+impl ItemCollection for PendingExternals {
+    type Key = EventId;
+    type Item = PendingExternal;
+
+    const ITEM_KIND: ItemKind = ItemKind::PendingExternal;
+    const DIGEST_POLICY: DigestPolicy = DigestPolicy::IfAny;
+
+    fn from_state(state: &MutableState) -> &Self {
+        &state.pending_externals
+    }
+
+    fn table(&self) -> &Table<EventId, PendingExternal> {
+        &self.table
+    }
+
+    fn table_mut(&mut self) -> &mut Table<EventId, PendingExternal> {
+        &mut self.table
+    }
+
+    fn encode_key(event: &EventId) -> Bytes {
+        encoding::event_key(*event)
+    }
+
+    fn encode(external: &PendingExternal) -> Bytes {
+        let user_metadata = match &external.kind {
+            ExternalKind::Child(child) => child.user_metadata.clone(),
+            _ => None,
+        };
+        let (kind, started) = match &external.kind {
+            ExternalKind::Child(child) => (wire::tie::What::Child(child.attributes.as_ref().clone()), child.started),
+            ExternalKind::Signal(signal) => (wire::tie::What::Signal(signal.as_ref().clone()), None),
+            ExternalKind::Cancel(cancel) => (wire::tie::What::Cancel(cancel.as_ref().clone()), None),
+            ExternalKind::NotifyParent(closed) => (wire::tie::What::Closed(closed.as_ref().clone()), None),
+        };
+        let value = wire::Tie {
+            version: external.version.0,
+            what: Some(kind),
+            started: started.map_or(0, |(event, _)| event.0),
+            run: started.map_or_else(Bytes::new, |(_, run)| Bytes::copy_from_slice(run.as_bytes())),
+            is_left: external.is_after_close,
+            user_metadata,
+            is_unsure: matches!(&external.kind, ExternalKind::Child(child) if child.needs_recheck),
+        };
+        value.encode_to_vec().into()
+    }
+
+    fn decode(key: &[u8], value: Bytes) -> Result<(EventId, PendingExternal), MalformedRun> {
+        let external = wire::Tie::decode(value).map_err(|_| MalformedRun("tie"))?;
+        let kind = match external.what.ok_or(MalformedRun("tie"))? {
+            wire::tie::What::Child(attributes) => {
+                let started = encoding::optional_event(external.started);
+                let run = encoding::run_id(&external.run);
+                ExternalKind::Child(Child {
+                    attributes: attributes.into(),
+                    user_metadata: external.user_metadata,
+                    started: started.zip(run),
+                    needs_recheck: external.is_unsure,
+                })
+            }
+            wire::tie::What::Signal(signal) => ExternalKind::Signal(signal.into()),
+            wire::tie::What::Cancel(cancel) => ExternalKind::Cancel(cancel.into()),
+            wire::tie::What::Closed(closed) => ExternalKind::NotifyParent(closed.into()),
+        };
+        let version = FailoverVersion(external.version);
+        Ok((
+            encoding::event_from_key(key)?,
+            PendingExternal { version, kind, is_after_close: external.is_left, is_response_buffered: false },
+        ))
+    }
+
+    fn set_end_buffered(&mut self, event: &Attributes, is_buffered: bool) {
+        if let Some(external) = event::external_event(event).and_then(|(initiated, _)| self.table.get_mut(&initiated)) {
+            external.is_response_buffered = is_buffered;
+        }
+    }
+
+    /// A child can still start and close; every other kind can be resolved.
+    fn max_future_events(&self) -> usize {
+        2 * self.table.len()
+    }
+
+    /// Children are closed according to their parent close policy. Signals and cancel requests are still delivered.
+    fn on_run_closed(&mut self) {
+        // A child cannot start under the workflow id of a running child. If the running child has a different version,
+        // it would be mistaken for the twin from a losing branch, and closed in its place.
+        let started = self.table.iter().filter_map(|(_, external)| match &external.kind {
+            ExternalKind::Child(child) if child.started.is_some() => Some((child.workflow_key(), external.version)),
+            _ => None,
+        });
+        let taken: BTreeMap<_, _> = started.collect();
+        for key in self.table.keys().copied().collect::<Vec<_>>() {
+            let is_done = self.table.get(&key).is_some_and(|external| match &external.kind {
+                ExternalKind::Child(child) => {
+                    child.attributes.parent_close_policy() == ParentClosePolicy::Abandon
+                        || child.started.is_none()
+                            && taken.get(&child.workflow_key()).is_some_and(|other| *other != external.version)
+                }
+                _ => external.is_response_buffered,
+            });
+            if is_done {
+                self.table.remove(&key);
+            } else if let Some(external) = self.table.get_mut(&key) {
+                (external.is_after_close, external.is_response_buffered) = (true, false);
+            }
+        }
+    }
+}
+
+impl Item<EventId> for PendingExternal {
+    fn digest(&self, key: &EventId) -> u64 {
+        if self.is_after_close {
+            return 0;
+        }
+        let started = match &self.kind {
+            ExternalKind::Child(child) => child.started,
+            _ => None,
+        };
+        let digest = Digest::new("tie").event(*key).number(self.version.0);
+        digest.optional(started, |digest, (event, run)| digest.event(event).bytes(run.as_bytes())).finish()
+    }
+
+    /// Lets the table index the entries that need a call.
+    fn deadline(&self) -> Option<Timestamp> {
+        self.needs_call().then_some(Timestamp::ZERO)
+    }
+
+    fn estimated_size(&self, _: &EventId) -> usize {
+        let payloads =
+            |payloads: Option<&Payloads>, bytes: usize| size::count_payloads(payloads) * size::PAYLOAD_OVERHEAD + bytes;
+        match &self.kind {
+            ExternalKind::Child(child) => payloads(child.attributes.input.as_ref(), child.attributes.encoded_len()),
+            ExternalKind::Signal(signal) => payloads(signal.input.as_ref(), signal.encoded_len()),
+            ExternalKind::Cancel(cancel) => cancel.encoded_len(),
+            ExternalKind::NotifyParent(closed) => size::PAYLOAD_OVERHEAD + closed.encoded_len(),
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! Handles requests from other workflows ([`proto::meridian::errand::v1`]).
+
+use alloc::{collections::BTreeSet, format};
+
+use proto::{
+    meridian::errand::v1::{Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
+    temporal::api::{
+        enums::v1::{RetryState, WorkflowExecutionStatus},
+        history::v1::{
+            ChildWorkflowExecutionCanceledEventAttributes, ChildWorkflowExecutionCompletedEventAttributes,
+            ChildWorkflowExecutionFailedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
+            ChildWorkflowExecutionTimedOutEventAttributes, WorkflowExecutionCancelRequestedEventAttributes,
+        },
+    },
+};
+
+use super::{Handled, cancel, find, signal, start, terminate};
+use crate::{
+    history::{
+        EventRange,
+        event::{self, Attributes, ExternalEvent},
+    },
+    ids::{EventId, NamespaceId, RunId},
+    io::{CallOutcome, Failure, Request, Response},
+    schedule,
+    version::{FailoverVersion, VersionHistoryItem},
+    workflow::{
+        EventMeta, MutableState,
+        conflicts::failover,
+        external::{
+            external_request::child_start_event,
+            pending::{Child, ExternalKind, PendingExternal},
+        },
+        identity::SERVER,
+        kinds::schedules,
+        transaction::draft::{Draft, Need, Transition},
+    },
+};
+
+pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) -> Result<Handled, Failure> {
+    let from = errand.from.as_ref().ok_or_else(|| missing("errand.from"))?;
+    let response = match &errand.what {
+        Some(errand::What::StartChild(body)) => start_child(draft, from, body),
+        Some(errand::What::Signal(body)) => receive_signal(draft, request, from, body),
+        Some(errand::What::Cancel(body)) => receive_cancel(draft, request, from, body),
+        Some(errand::What::CloseChild(body)) => close_child(draft, from, *body),
+        Some(errand::What::ChildClosed(closed)) => child_closed(draft, request, from, closed),
+        Some(errand::What::AskChild(_)) => return handle_recheck(draft, request, from),
+        None => Err(missing("errand.what")),
+    };
+    response.map(Handled::Replied)
+}
+
+fn start_child(draft: &mut Draft<'_>, from: &Sender, body: &StartChild) -> Result<Response, Failure> {
+    let request = body.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
+    // A workflow started by a schedule is not a child.
+    let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
+    start::start(draft, request, parent)
+}
+
+fn receive_signal(draft: &mut Draft<'_>, request: &Request, from: &Sender, body: &Signal) -> Result<Response, Failure> {
+    let inner = body.request.as_ref().ok_or_else(|| missing("signal.request"))?;
+    let run = target_run(draft, request, from, body.child_only)?;
+    signal::signal(draft, run, inner, from.execution.as_ref())
+}
+
+fn receive_cancel(draft: &mut Draft<'_>, request: &Request, from: &Sender, body: &Cancel) -> Result<Response, Failure> {
+    let inner = body.request.as_ref().ok_or_else(|| missing("cancel.request"))?;
+    let run = target_run(draft, request, from, body.child_only)?;
+    let attributes = WorkflowExecutionCancelRequestedEventAttributes {
+        cause: inner.reason.clone(),
+        external_initiated_event_id: from.event_id,
+        external_workflow_execution: from.execution.clone(),
+        identity: inner.identity.clone(),
+    };
+    cancel::cancel(draft, run, attributes, EventMeta::default())
+}
+
+fn missing(field: &str) -> Failure {
+    Failure::InvalidArgument(format!("{field} is missing"))
+}
+
+/// The run that a signal or cancel request targets. A workflow cannot target itself.
+fn target_run(draft: &Draft<'_>, request: &Request, from: &Sender, child_only: bool) -> Result<RunId, Failure> {
+    let sender = from.execution.as_ref();
+    let is_same_namespace = NamespaceId::parse(&from.namespace_id).is_ok_and(|id| id == draft.key.namespace);
+    if is_same_namespace && sender.is_some_and(|sender| sender.workflow_id == draft.key.workflow.as_str()) {
+        return Err(find::missing(request));
+    }
+    if is_schedule(from) {
+        return scheduled_run(draft, from).ok_or_else(|| find::missing(request));
+    }
+    let run = find::run(draft, request)?;
+    if child_only && !is_parent(&draft.runs[&run].state, from) {
+        return Err(Failure::NotFound("the workflow is not a child of the sender".into()));
+    }
+    Ok(run)
+}
+
+/// A schedule knows only the first run of an action, but targets the whole chain: returns the current run if the
+/// schedule started its chain.
+fn scheduled_run(draft: &Draft<'_>, from: &Sender) -> Option<RunId> {
+    draft.resolve(None).filter(|run| is_schedule(from) && is_parent(&draft.runs[run].state, from))
+}
+
+/// Whether the sender is the run's parent, or the schedule that started it.
+fn is_parent(state: &MutableState, from: &Sender) -> bool {
+    if is_schedule(from) {
+        let sender = from.execution.as_ref().map(|sender| sender.workflow_id.as_str());
+        return sender == state.scheduled_by().as_deref();
+    }
+    let start = &state.execution.start.attributes;
+    start.parent_workflow_execution.is_some() && start.parent_workflow_execution == from.execution
+}
+
+fn is_schedule(from: &Sender) -> bool {
+    from.execution.as_ref().is_some_and(|sender| schedule::is_schedule(&sender.workflow_id))
+}
+
+/// Apply the parent close policy. In the meantime the child may have continued as new, or been replaced by an unrelated
+/// run.
+fn close_child(draft: &mut Draft<'_>, from: &Sender, body: CloseChild) -> Result<Response, Failure> {
+    let is_child = |run: &RunId| {
+        let state = &draft.runs[run].state;
+        let start = &state.execution.start.attributes;
+        // Both clusters may have been active when the parent initiated the child, and the other cluster's child may
+        // have won.
+        let is_same = start.parent_initiated_event_id == from.event_id;
+        let is_twin = start.parent_initiated_event_version != from.version;
+        state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
+    };
+    let Some(run) = draft.resolve(None).filter(is_child) else { return Ok(Response::Done) };
+    if body.asks {
+        let attributes = WorkflowExecutionCancelRequestedEventAttributes {
+            external_workflow_execution: from.execution.clone(),
+            identity: SERVER.into(),
+            ..WorkflowExecutionCancelRequestedEventAttributes::default()
+        };
+        return cancel::cancel(draft, run, attributes, EventMeta::default());
+    }
+    let order = terminate::Termination {
+        reason: if is_schedule(from) { schedules::TERMINATED } else { PARENT_CLOSE_REASON }.into(),
+        details: None,
+        identity: SERVER.into(),
+        links: alloc::vec::Vec::new(),
+    };
+    terminate::terminate(&mut draft.transition(run).expect("the run is loaded"), order);
+    Ok(Response::Done)
+}
+
+/// Handle a parent's recheck of this child. An open child reports its close when it happens; a closed child reports it
+/// again.
+fn handle_recheck(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result<Handled, Failure> {
+    let done = Ok(Handled::Replied(Response::Done));
+    let mut last = scheduled_run(draft, from).map_or_else(|| find::run(draft, request), Ok)?;
+    let mut visited = BTreeSet::new();
+    let close = loop {
+        let state = &draft.runs[&last].state;
+        // An unrelated run may have won.
+        if !is_parent(state, from) {
+            return Err(find::missing(request));
+        }
+        let Some(close) = state.execution.close() else { return done };
+        visited.insert(last);
+        // If the run is still current, its reset run has lost.
+        let is_reset = close.status == WorkflowExecutionStatus::Terminated && *draft.current != Some(last);
+        let (reset, winner) = (state.local.reset_run.filter(|_| is_reset), draft.current.filter(|_| close.lost));
+        let next = close.next_run.or(reset).or(winner).filter(|next| !visited.contains(next));
+        let Some(next) = next else { break close.clone() };
+        if !draft.runs.contains_key(&next) {
+            if draft.absent.contains(&next) {
+                return Err(find::missing(request));
+            }
+            return Ok(Handled::Needs(Need::Run(next)));
+        }
+        last = next;
+    };
+    let run = draft.runs.get_mut(&last).expect("the run was just read");
+    if close.lost {
+        // The winning run was removed, or has not reached this cluster yet.
+        let is_winner_in_flight = *draft.current == Some(last) && run.state.local.suppressed_by.is_none();
+        return if is_winner_in_flight { done } else { Err(find::missing(request)) };
+    }
+    if run.state.pending_externals.table.get(&close.event).is_some() {
+        return done;
+    }
+    if run.changes.is_touched() {
+        return Ok(Handled::AfterWrite);
+    }
+    let branch = run.state.histories.current().branch.clone();
+    let end = EventRange { branch, first: close.batch, end: close.event.next() };
+    let Some(batches) = draft.loaded_ranges.get(&end) else { return Ok(Handled::Needs(Need::Events(end))) };
+    let closed = batches.iter().flat_map(|batch| batch.events()).find(|event| event.event_id == close.event.0);
+    if closed.is_some_and(|closed| run.state.renotify_parent(closed)) {
+        run.changes.is_bookkeeping = true;
+        run.changes.changed = true;
+    }
+    done
+}
+
+/// Handle the close of a child. If the parent was reset after starting the child, the reset run receives it.
+fn child_closed(
+    draft: &mut Draft<'_>,
+    request: &Request,
+    from: &Sender,
+    closed: &ChildClosed,
+) -> Result<Response, Failure> {
+    let initiated_at = VersionHistoryItem {
+        event_id: EventId(closed.initiated_event_id),
+        version: FailoverVersion(closed.initiated_event_version),
+    };
+    // The parent ran in a cluster that this cluster does not yet know to be active. The child must retry.
+    if draft.namespace.failover_version < initiated_at.version {
+        return Err(Failure::Unavailable("this cluster has not yet received the namespace's latest failover".into()));
+    }
+    let is_sender =
+        |child: &Child| from.execution.as_ref().is_some_and(|it| it.workflow_id == child.attributes.workflow_id);
+    let waiting = |run: RunId| {
+        let state = &draft.runs[&run].state;
+        let is_writer = request.run.is_none_or(|named| state.lineage.original_run(run, initiated_at.event_id) == named);
+        if !is_writer || !state.execution.is_running() {
+            return None;
+        }
+        // On the winning branch, a different child may have the same initiated event id.
+        let own = state
+            .pending_externals
+            .child(initiated_at.event_id)
+            .filter(|child| is_sender(child))
+            .map(|_| initiated_at.event_id);
+        own.or_else(|| find_twin(state, from, initiated_at)).map(|initiated| (run, initiated))
+    };
+    let named = request.run.filter(|run| draft.runs.contains_key(run));
+    let Some((run, initiated)) = named.into_iter().chain(*draft.current).find_map(waiting) else {
+        return Ok(Response::Done);
+    };
+    if closed.event.is_none() {
+        draft.runs.get_mut(&run).expect("the run is loaded").recheck_child(initiated);
+        return Ok(Response::Done);
+    }
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    // After a reset, this is not the run that the child knows as its parent.
+    failover::on_version_change(&mut transition);
+    let Some(child) = transition.run.state.pending_externals.child(initiated).cloned() else {
+        return Ok(Response::Done);
+    };
+    if !is_sender(&child) || is_close_buffered(&transition, initiated) {
+        return Ok(Response::Done);
+    }
+    let Some(close_event) = child_closed_event(&child, initiated, from, closed) else {
+        return Err(Failure::InvalidArgument("child_closed.event closes no run".into()));
+    };
+    // The child's close arrived before the response to its start.
+    if child.started.is_none()
+        && !transition
+            .run
+            .state
+            .pending_externals
+            .table
+            .get(&initiated)
+            .is_some_and(|external| external.is_response_buffered)
+    {
+        let first = CallOutcome::Done(RunId::parse(&closed.first_run_id).ok());
+        let (namespace, namespace_id) = (from.namespace.clone(), from.namespace_id.clone());
+        let started = child_start_event(&child, initiated, first, namespace, namespace_id);
+        transition.record_or_buffer(started.ok_or_else(|| missing("child_closed.first_run_id"))?, EventMeta::default());
+    }
+    transition.record_or_buffer(close_event, EventMeta::default());
+    Ok(Response::Done)
+}
+
+/// The pending child that is the twin of one initiated by a losing branch of the parent, and so receives its close.
+/// Both had the same workflow id, and only one of them could continue.
+fn find_twin(state: &MutableState, from: &Sender, initiated_at: VersionHistoryItem) -> Option<EventId> {
+    if initiated_at.version.0 == 0 || state.histories.current().versions.contains(initiated_at) {
+        return None;
+    }
+    let child = from.execution.as_ref()?;
+    let externals = state.pending_externals.table.iter();
+    let is_twin = |external: &PendingExternal| match &external.kind {
+        ExternalKind::Child(twin) => {
+            twin.attributes.workflow_id == child.workflow_id && twin.attributes.namespace_id == from.namespace_id
+        }
+        _ => false,
+    };
+    externals.filter(|(_, external)| is_twin(external)).map(|(event, _)| *event).next()
+}
+
+/// Whether the child's close event is buffered.
+fn is_close_buffered(transition: &Transition<'_>, initiated: EventId) -> bool {
+    let buffered = transition.run.state.local.buffered.iter().filter_map(|event| event.attributes.as_ref());
+    buffered
+        .filter_map(event::external_event)
+        .any(|(initiated_at, kind)| initiated_at == initiated && kind != ExternalEvent::ChildStarted)
+}
+
+/// The parent's event that corresponds to the child's close event.
+fn child_closed_event(child: &Child, initiated: EventId, from: &Sender, closed: &ChildClosed) -> Option<Attributes> {
+    let (namespace, namespace_id) = (child.attributes.namespace.clone(), child.attributes.namespace_id.clone());
+    let workflow_execution = from.execution.clone();
+    let workflow_type = closed.workflow_type.clone();
+    let started = child.started.map_or(0, |(event, _)| event.0);
+    Some(match closed.event.as_ref()?.attributes.as_ref()? {
+        Attributes::WorkflowExecutionCompletedEventAttributes(a) => {
+            Attributes::ChildWorkflowExecutionCompletedEventAttributes(ChildWorkflowExecutionCompletedEventAttributes {
+                result: a.result.clone(),
+                namespace,
+                namespace_id,
+                workflow_execution,
+                workflow_type,
+                initiated_event_id: initiated.0,
+                started_event_id: started,
+            })
+        }
+        Attributes::WorkflowExecutionFailedEventAttributes(a) => {
+            Attributes::ChildWorkflowExecutionFailedEventAttributes(ChildWorkflowExecutionFailedEventAttributes {
+                failure: a.failure.clone(),
+                namespace,
+                namespace_id,
+                workflow_execution,
+                workflow_type,
+                initiated_event_id: initiated.0,
+                started_event_id: started,
+                retry_state: a.retry_state,
+            })
+        }
+        Attributes::WorkflowExecutionCanceledEventAttributes(a) => {
+            Attributes::ChildWorkflowExecutionCanceledEventAttributes(ChildWorkflowExecutionCanceledEventAttributes {
+                details: a.details.clone(),
+                namespace,
+                namespace_id,
+                workflow_execution,
+                workflow_type,
+                initiated_event_id: initiated.0,
+                started_event_id: started,
+            })
+        }
+        Attributes::WorkflowExecutionTimedOutEventAttributes(a) => {
+            let retry_state = if a.retry_state == 0 { RetryState::Timeout.into() } else { a.retry_state };
+            Attributes::ChildWorkflowExecutionTimedOutEventAttributes(ChildWorkflowExecutionTimedOutEventAttributes {
+                namespace,
+                namespace_id,
+                workflow_execution,
+                workflow_type,
+                initiated_event_id: initiated.0,
+                started_event_id: started,
+                retry_state,
+            })
+        }
+        Attributes::WorkflowExecutionTerminatedEventAttributes(_) => {
+            Attributes::ChildWorkflowExecutionTerminatedEventAttributes(
+                ChildWorkflowExecutionTerminatedEventAttributes {
+                    namespace,
+                    namespace_id,
+                    workflow_execution,
+                    workflow_type,
+                    initiated_event_id: initiated.0,
+                    started_event_id: started,
+                },
+            )
+        }
+        _ => return None,
+    })
+}
+
+/// Termination reason for children that are closed with their parent.
+const PARENT_CLOSE_REASON: &str = "by parent close policy";

@@ -1,0 +1,67 @@
+//! A run is archived before retention removes it. A cluster drops the archival task only when the archive has the same
+//! close of the run as that cluster.
+
+use std::collections::BTreeSet;
+
+use replicator::{
+    ids::{NamespaceId, RunKey, WorkflowKey},
+    version::FailoverVersion,
+};
+
+use super::{Checker, Finding, Observation};
+use crate::plan::Plan;
+
+#[derive(Default)]
+pub(super) struct ArchivedBeforeRemoval {
+    is_enabled: bool,
+    runs: BTreeSet<RunKey>,
+    ends: BTreeSet<(RunKey, FailoverVersion)>,
+    /// Explicitly deleted workflows and removed namespaces need not be archived.
+    deleted: BTreeSet<WorkflowKey>,
+    removed: BTreeSet<NamespaceId>,
+}
+
+impl ArchivedBeforeRemoval {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { is_enabled: plan.archives, ..Self::default() }
+    }
+
+    fn concerns(&self, workflow: &WorkflowKey) -> bool {
+        !workflow.workflow.as_str().starts_with("temporal-sys-")
+            && !self.deleted.contains(workflow)
+            && !self.removed.contains(&workflow.namespace)
+    }
+}
+
+impl Checker for ArchivedBeforeRemoval {
+    fn invariant(&self) -> &'static str {
+        "a run is archived before retention removes it"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+        match seen {
+            _ if !self.is_enabled => {}
+            Observation::Deleting { workflow } => _ = self.deleted.insert((*workflow).clone()),
+            Observation::NamespaceRemoved { namespace } => _ = self.removed.insert(*namespace),
+            Observation::Archived { state } => {
+                self.runs.insert(state.run.clone());
+                self.ends.insert((state.run.clone(), state.last_write_version()));
+            }
+            Observation::Committed { cluster, transaction, runs, .. } => {
+                if let Some(run) =
+                    transaction.removed().find(|run| self.concerns(&run.workflow) && !self.runs.contains(run))
+                {
+                    return Err(Finding::of(run, format!("cluster {cluster} removes it, and the archive lacks it")));
+                }
+                for state in runs.iter().filter(|state| !state.is_open() && self.concerns(&state.run.workflow)) {
+                    let is_archived = self.ends.contains(&(state.run.clone(), state.last_write_version()));
+                    if !is_archived && state.local.outstanding.archive.is_none() {
+                        return Err(Finding::of(&state.run, format!("cluster {cluster} will never archive its close")));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

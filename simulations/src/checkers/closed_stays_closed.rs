@@ -1,0 +1,110 @@
+//! A closed run stays closed: after its removal no worker gets any of its tasks, and eventually no cluster has it open.
+//!
+//! The close may be on a losing branch: a cluster that knew of it may continue another branch. In that case the close
+//! is among the branches of the open run. A standby may also receive a run that it has removed a second time, from
+//! start to close.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use replicator::{
+    ids::{RunKey, WorkflowKey},
+    version::{VersionHistories, VersionHistoryItem},
+    workflow::state::execution::Phase,
+};
+
+use super::{Checker, Finding, Observation};
+use crate::trace::name;
+
+/// Tracks the runs of all clusters.
+#[derive(Default)]
+pub(super) struct ClosedStaysClosed {
+    open: BTreeMap<(usize, RunKey), VersionHistories>,
+    /// The last events of closed runs.
+    ended: BTreeMap<(usize, RunKey), VersionHistoryItem>,
+    /// The last events of closed runs that were since removed, by removing cluster. Excludes runs that a cluster
+    /// continued although it knew of that close.
+    removed: BTreeMap<RunKey, BTreeMap<usize, VersionHistoryItem>>,
+    /// Workflows with a deletion: the deleting cluster may not know that others continue the run.
+    deleting: BTreeSet<WorkflowKey>,
+    is_caught_up: bool,
+    /// How many clusters have written anything.
+    clusters: usize,
+}
+
+impl ClosedStaysClosed {
+    /// Fails if one of the clusters that `by` selects has closed and removed the run.
+    fn check(&self, run: &RunKey, by: impl Fn(usize) -> bool, what: &str) -> Result<(), Finding> {
+        match self.removed.get(run).into_iter().flatten().find(|(cluster, _)| by(**cluster)) {
+            Some((_, end)) => Err(Finding::of(run, format!("it closed at {end} and was removed, but {what}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether some cluster has the run open although it knows of this close.
+    fn is_continued_despite(&self, run: &RunKey, end: VersionHistoryItem) -> bool {
+        self.open.iter().any(|((_, open), histories)| open == run && histories.containing(end).is_some())
+    }
+}
+
+impl Checker for ClosedStaysClosed {
+    fn invariant(&self) -> &'static str {
+        "a closed run stays closed"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+        match seen {
+            Observation::Deleting { workflow } => drop(self.deleting.insert((*workflow).clone())),
+            Observation::CaughtUp => {
+                self.is_caught_up = true;
+                for (cluster, run) in self.open.keys() {
+                    self.check(run, |_| true, &format!("is open in {}", name(*cluster)))?;
+                }
+            }
+            Observation::Restored { cluster, .. } => {
+                self.open.retain(|(of, _), _| of != cluster);
+                self.ended.retain(|(of, _), _| of != cluster);
+                self.removed.values_mut().for_each(|by| by.retain(|of, _| of != cluster));
+            }
+            Observation::Committed { cluster, transaction, runs, .. } => {
+                self.clusters = self.clusters.max(*cluster + 1);
+                for state in *runs {
+                    let key = (*cluster, state.run.clone());
+                    match state.execution.phase {
+                        Phase::Closed(_) => {
+                            self.open.remove(&key);
+                            self.ended.insert(key, state.histories.current().versions.last());
+                        }
+                        Phase::Running | Phase::Zombie => {
+                            self.ended.remove(&key);
+                            if let Some(ends) = self.removed.get_mut(&state.run) {
+                                ends.retain(|_, end| state.histories.containing(*end).is_none());
+                            }
+                            self.open.insert(key, state.histories.clone());
+                        }
+                    }
+                }
+                for run in transaction.removed() {
+                    let key = (*cluster, run.clone());
+                    self.open.remove(&key);
+                    let is_deleted = self.deleting.contains(&run.workflow);
+                    if let Some(end) =
+                        self.ended.remove(&key).filter(|end| !is_deleted && !self.is_continued_despite(run, *end))
+                    {
+                        self.removed.entry(run.clone()).or_default().insert(*cluster, end);
+                    }
+                }
+            }
+            Observation::AttemptStarted { cluster, attempt, .. } => {
+                let is_known = |by: usize| self.is_caught_up || by == *cluster;
+                // With three clusters, only the one that wrote the close remembers which peers lack it. Another may get
+                // the run back.
+                let is_elsewhere = self.open.keys().any(|(of, open)| of != cluster && *open == attempt.run);
+                if self.is_caught_up || self.clusters < 3 || !is_elsewhere {
+                    self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)))?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,179 @@
+//! Clusters converge: once the world is quiescent, they have the same runs, byte-identical branches, the same current
+//! branches and the same state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use replicator::{
+    ids::{EventId, RunKey, WorkflowKey},
+    io::Report,
+    workflow::{MutableState, comparison::summary::Summary, state::execution::Phase},
+};
+
+use super::{
+    Checker, Finding, Observation, QuiescentWorld,
+    verdict::{Verdict, same},
+};
+use crate::{store::Store, trace::name};
+
+/// Needs no model: clusters are compared with each other.
+#[derive(Default)]
+pub(super) struct ClustersConverge {
+    /// Workflows of which a run is being deleted.
+    deleting: BTreeSet<WorkflowKey>,
+    /// Whether a cluster runs an earlier release, whose deletions do not say that the deleted run was the current one.
+    has_old_wire: bool,
+}
+
+impl ClustersConverge {
+    pub(super) fn new(has_old_wire: bool) -> Self {
+        Self { has_old_wire, ..Self::default() }
+    }
+}
+
+impl Checker for ClustersConverge {
+    fn invariant(&self) -> &'static str {
+        "clusters agree"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+        if let Observation::Deleting { workflow } = seen {
+            self.deleting.insert((*workflow).clone());
+        }
+        let Observation::Reported { cluster, report } = seen else { return Ok(()) };
+        match report {
+            Report::DigestDiffers { run, from } => {
+                let text = format!(
+                    "{} derives a different state from the run's events than cluster {}",
+                    name(*cluster),
+                    from.0
+                );
+                Err(Finding::of(run, text))
+            }
+            Report::Quarantined { run: Some(run), reason, .. }
+                if reason == PEER_LACKS_EVENTS && self.deleting.contains(&run.workflow) =>
+            {
+                Ok(())
+            }
+            Report::Quarantined { run, reason, from, .. } if !is_transient(reason) => {
+                let text = format!("{} quarantines a task from cluster {}: {reason}", name(*cluster), from.0);
+                Err(run.as_ref().map_or_else(|| Finding::global(text.clone()), |run| Finding::of(run, text.clone())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+        let all: BTreeSet<&RunKey> = world.stores.iter().flat_map(|store| store.runs()).collect();
+        for run in all {
+            let snapshots = world
+                .stores
+                .iter()
+                .map(|store| snapshot_of(store, run))
+                .collect::<Result<Vec<RunSnapshot>, Finding>>()?;
+            let may_miss_deletion = self.has_old_wire && self.deleting.contains(&run.workflow);
+            for (cluster, snapshot) in snapshots.iter().enumerate().skip(1) {
+                if let Some(part) = snapshots[0].difference(snapshot, may_miss_deletion) {
+                    let text = format!("{part} between {} and {}", name(0), name(cluster));
+                    return Err(Finding::of(run, text));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The parts of a run that are compared.
+struct RunSnapshot {
+    /// The event batches of each branch, keyed by its version history.
+    branches: BTreeMap<String, Vec<bytes::Bytes>>,
+    current: String,
+    phase: &'static str,
+    digest: u64,
+    /// What `meridian replication verify` compares.
+    summary: Summary,
+    is_current: bool,
+}
+
+impl RunSnapshot {
+    /// `may_miss_deletion`: whether one of the clusters may not know that a newer run was deleted.
+    fn difference(&self, other: &Self, may_miss_deletion: bool) -> Option<String> {
+        if !self.branches.keys().eq(other.branches.keys()) {
+            let names = |snapshot: &Self| snapshot.branches.keys().cloned().collect::<Vec<_>>().join(", ");
+            return Some(format!("its branches differ, {} and {},", names(self), names(other)));
+        }
+        if self.current != other.current {
+            return Some(format!("its current branch differs, {} and {},", self.current, other.current));
+        }
+        if self.phase != other.phase {
+            return Some(format!("it is {} and {}", self.phase, other.phase));
+        }
+        let (ours, theirs) = (&self.branches[&self.current], &other.branches[&other.current]);
+        if ours != theirs {
+            let shared = ours.iter().zip(theirs).take_while(|(ours, theirs)| ours == theirs).count();
+            let (ours, theirs) = (ours.len(), theirs.len());
+            return Some(format!(
+                "its events differ, {ours} and {theirs} batches of which the first {shared} are alike,"
+            ));
+        }
+        let parts = [
+            ("the events of a losing branch differ", self.branches == other.branches),
+            ("its state differs", self.digest == other.digest),
+            ("its verification summary differs", self.summary == other.summary),
+            ("whether it is the current run differs", may_miss_deletion || self.is_current == other.is_current),
+        ];
+        parts.into_iter().find(|(_, is_equal)| !is_equal).map(|(part, _)| part.to_owned())
+    }
+}
+
+fn snapshot_of(store: &Store, run: &RunKey) -> Result<RunSnapshot, Finding> {
+    let broken = |text: &str| Finding::of(run, text.into());
+    let stored = store.run(run).ok_or_else(|| broken("it is not on every cluster"))?;
+    let summary = Summary::from_record(stored.state.clone()).map_err(|_| broken("it has no summary"))?;
+    let state = MutableState::decode(stored).map_err(|_| broken("it cannot be decoded"))?;
+    check_summary(&summary, &state).map_err(|text| broken(&text))?;
+    let branches = state.histories.all().iter().map(|history| {
+        let end = history.versions.last().event_id.next();
+        (history.versions.to_string(), store.history(&history.branch, EventId::FIRST, end))
+    });
+    Ok(RunSnapshot {
+        branches: branches.collect(),
+        current: state.histories.current().versions.to_string(),
+        phase: match state.execution.phase {
+            Phase::Running => "running",
+            Phase::Zombie => "a zombie",
+            Phase::Closed(_) => "closed",
+        },
+        digest: state.digest(),
+        summary,
+        is_current: store.current(&run.workflow) == Some(run.run),
+    })
+}
+
+/// A summary matches its run and distinguishes its branches.
+fn check_summary(summary: &Summary, state: &MutableState) -> Verdict {
+    let current = summary.branches.get(summary.current).map(|(versions, _)| versions.clone());
+    same("its summary's current branch", current, Some(state.histories.current().versions.to_string()))?;
+    same("its summary's digest", summary.state_digest, state.digest())?;
+    same("its summary's status", summary.status, state.execution.status().into())?;
+    let contents = BTreeSet::from_iter(summary.branches.iter().map(|(_, contents)| contents));
+    same("the number of distinct branches in its summary", contents.len(), state.histories.all().len())
+}
+
+/// Whether a task is quarantined only because a fault delays something that it needs. No such task remains at
+/// quiescence.
+fn is_transient(reason: &str) -> bool {
+    let begins = [
+        "the events before it cannot be fetched",
+        "the branch that it belongs to cannot be read",
+        "it would end a run that has tasks in quarantine",
+        "it waits behind",
+        PEER_LACKS_RUN,
+    ];
+    begins.iter().any(|begin| reason.starts_with(begin))
+}
+
+/// Quarantine reason: the run was deleted meanwhile, and the task waits until the deletion is replicated.
+pub(crate) const PEER_LACKS_RUN: &str = "the peer no longer has the run";
+/// Quarantine reason: a deleted run came back without the events that no peer had. A task that follows those events may
+/// stay in quarantine.
+pub(crate) const PEER_LACKS_EVENTS: &str = "the peer does not have the events before it";

@@ -1,0 +1,40 @@
+//! Clusters converge on the same record of a namespace, in whatever order they received its changes.
+
+use replicator::namespace::Namespace;
+
+use super::{Checker, Finding, Observation, QuiescentWorld};
+use crate::trace::name;
+
+/// Needs no model: clusters are compared with each other.
+pub(super) struct NamespacesConverge;
+
+impl Checker for NamespacesConverge {
+    fn invariant(&self) -> &'static str {
+        "namespace records converge"
+    }
+
+    fn observe(&mut self, _: &Observation<'_>) -> Result<(), Finding> {
+        Ok(())
+    }
+
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+        for (cluster, records) in world.records.iter().enumerate().skip(1) {
+            if let Some((id, ours)) = world.records[0].iter().find(|(id, ours)| !agrees(ours, records.get(id))) {
+                let theirs = records.get(id);
+                let text = format!("{} has {ours:?}, but {} has {theirs:?}", name(0), name(cluster));
+                return Err(Finding::global(text));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether another cluster has the same record. A cluster that never had a removed namespace needs no record of it.
+fn agrees(ours: &Namespace, theirs: Option<&Namespace>) -> bool {
+    theirs.map_or(ours.is_removed(), |theirs| replicated_part(theirs) == replicated_part(ours))
+}
+
+/// The replicated part of a namespace record.
+pub(crate) fn replicated_part(namespace: &Namespace) -> Namespace {
+    Namespace { resumed_in: None, sync_replica: None, kept_until: None, ..namespace.clone() }
+}

@@ -1,0 +1,91 @@
+//! A Nexus operation ends once, with the outcome that its handler determines. That it ends at all is checked as part of
+//! quiescence.
+
+use std::collections::BTreeMap;
+
+use replicator::{
+    history::event::{self, Attributes, HistoryEvent, OperationEvent},
+    ids::EventId,
+    time::Timestamp,
+};
+
+use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
+use crate::{
+    plan::Plan,
+    program::{self, CANCELLED, NEVER, OPERATION_TIMEOUT, SYNCHRONOUS},
+    trace::name,
+};
+
+/// Reads the callers' histories once the world is quiescent.
+pub(super) struct NexusOperationEndsOnce {
+    /// Whether any run has had an operation.
+    is_used: bool,
+    /// Whether callback updates may be replicated before the close of their run, in which case they are dropped.
+    may_overtake: bool,
+}
+
+impl NexusOperationEndsOnce {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { is_used: false, may_overtake: plan.may_conflict() || 2 < plan.clusters() }
+    }
+}
+
+impl Checker for NexusOperationEndsOnce {
+    fn invariant(&self) -> &'static str {
+        "a Nexus operation ends once, with its handler's outcome"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+        self.may_overtake |= matches!(seen, Observation::ConflictsPossible);
+        let Observation::Committed { runs, .. } = seen else { return Ok(()) };
+        self.is_used |= runs.iter().any(|run| !run.operations.table.is_empty());
+        let mut standalone = runs.iter().filter(|run| run.is_operation());
+        match standalone.find(|run| run.is_open() == run.describe_operation(Timestamp::ZERO).outcome.is_some()) {
+            Some(run) => Err(Finding::of(&run.run, "the run and its operation do not end together".into())),
+            None => Ok(()),
+        }
+    }
+
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+        for (cluster, store) in world.stores.iter().enumerate().filter(|_| self.is_used) {
+            for run in store.runs() {
+                let state = state_of(store, run)?;
+                if !self.may_overtake && state.callbacks.due().next().is_some() {
+                    return Err(Finding::of(run, format!("{} would deliver its callback again", name(cluster))));
+                }
+                let batches = store.history(&state.histories.current().branch, EventId::FIRST, state.next_event_id());
+                let events: Vec<_> = batches.iter().flat_map(|batch| program::events(batch)).collect();
+                check(&events).map_err(|text| Finding::of(run, text))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check(events: &[HistoryEvent]) -> Result<(), String> {
+    let mut pending = BTreeMap::new();
+    for event in events {
+        let (Some(attributes), Some(time)) = (&event.attributes, event.event_time.map(Timestamp::from)) else {
+            continue;
+        };
+        if let Attributes::NexusOperationScheduledEventAttributes(scheduled) = attributes {
+            pending.insert(scheduled.request_id.as_str(), (scheduled.operation.as_str(), time, event.version));
+        }
+        let Some((_, OperationEvent::Closed(request))) = event::operation_event(attributes) else { continue };
+        let (handler, began, version) =
+            pending.remove(request).ok_or_else(|| format!("{request} ends and is not pending"))?;
+        let is_right = match attributes {
+            Attributes::NexusOperationCompletedEventAttributes(done) => done.result.as_ref().is_some_and(|result| {
+                (result.data == request) == (handler == SYNCHRONOUS) && handler != NEVER && !handler.ends_with("fail")
+            }),
+            Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
+            Attributes::NexusOperationCanceledEventAttributes(_) => handler == CANCELLED,
+            // The winner writes a losing branch's timeout again, and its clock may be behind.
+            _ => handler == NEVER && (began + OPERATION_TIMEOUT <= time || version != event.version),
+        };
+        if !is_right {
+            return Err(format!("the operation {handler:?} ends with {:?}", event.event_type()));
+        }
+    }
+    Ok(())
+}

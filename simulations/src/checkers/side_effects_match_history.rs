@@ -1,0 +1,86 @@
+//! Every side effect that a history records did happen: the bank issued each receipt in it, for exactly that
+//! transaction. A completed workflow has deposited as much as it withdrew.
+
+use std::collections::BTreeMap;
+
+use proto::temporal::api::{common::v1::Payloads, enums::v1::EventType, history::v1::history_event::Attributes};
+use replicator::ids::{EventId, RunKey, WorkflowKey};
+
+use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
+use crate::{bank, program::ActivityKind, store::Store, trace::name};
+
+/// The bank's transactions, by receipt.
+#[derive(Default)]
+pub(super) struct SideEffectsMatchHistory {
+    bookings: BTreeMap<u64, (WorkflowKey, ActivityKind)>,
+}
+
+impl Checker for SideEffectsMatchHistory {
+    fn invariant(&self) -> &'static str {
+        "every side effect that a history records did happen"
+    }
+
+    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+        if let Observation::Booked { receipt, workflow, activity } = seen {
+            self.bookings.insert(*receipt, ((*workflow).clone(), *activity));
+        }
+        Ok(())
+    }
+
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+        if self.bookings.is_empty() {
+            return Ok(());
+        }
+        for (cluster, store) in world.stores.iter().enumerate() {
+            store.runs().try_for_each(|run| self.check(store, run, name(cluster)))?;
+        }
+        Ok(())
+    }
+}
+
+impl SideEffectsMatchHistory {
+    fn check(&self, store: &Store, run: &RunKey, cluster: &str) -> Result<(), Finding> {
+        let state = state_of(store, run)?;
+        for (index, history) in state.histories.all().iter().enumerate() {
+            let (mut scheduled, mut balance, mut ends) = (BTreeMap::new(), 0, false);
+            let end = history.versions.last().event_id.next();
+            for event in store.events(&history.branch, EventId::FIRST, end).flat_map(|batch| batch.iter()) {
+                ends |= [EventType::WorkflowExecutionCompleted, EventType::WorkflowExecutionContinuedAsNew]
+                    .contains(&event.event_type());
+                match &event.attributes {
+                    Some(Attributes::ActivityTaskScheduledEventAttributes(a)) => {
+                        let kind = a.activity_type.as_ref().map_or("", |kind| &kind.name);
+                        scheduled.insert(event.event_id, ActivityKind::of(kind, a.input.as_ref()));
+                    }
+                    Some(Attributes::ActivityTaskCompletedEventAttributes(a)) => {
+                        let activity = scheduled.get(&a.scheduled_event_id).copied().unwrap_or(ActivityKind::Plain);
+                        balance += match activity {
+                            ActivityKind::Deposit(amount) => i64::from(amount),
+                            ActivityKind::Withdraw(amount) => -i64::from(amount),
+                            ActivityKind::Plain | ActivityKind::Signal(_) => 0,
+                        };
+                        let booking = receipt(a.result.as_ref()).and_then(|receipt| self.bookings.get(&receipt));
+                        let is_match = booking.is_some_and(|booking| *booking == (run.workflow.clone(), activity));
+                        if bank::is_booked(activity) && !is_match {
+                            let text = format!(
+                                "{activity:?} of event {} in {cluster} was booked as {booking:?}",
+                                event.event_id
+                            );
+                            return Err(Finding::of(run, text));
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            if ends && index == state.histories.current_index() && balance != 0 {
+                return Err(Finding::of(run, format!("it is closed in {cluster}, and {balance} is not accounted for")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The receipt in an activity's result.
+fn receipt(result: Option<&Payloads>) -> Option<u64> {
+    std::str::from_utf8(&result?.payloads.first()?.data).ok()?.parse().ok()
+}

@@ -1,0 +1,96 @@
+//! A shard that has reported the end of its writes for a namespace writes nothing more for it, whether the namespace is
+//! being handed over or is active elsewhere. The new side continues from there.
+
+use std::collections::BTreeMap;
+
+use replicator::{
+    history::{
+        HistoryBatch,
+        event::{Attributes, EventType, HistoryEvent},
+    },
+    ids::NamespaceId,
+    io::{Frame, Transaction},
+    task::{ReplicationTask, TaskKind},
+    time::Timestamp,
+    version::FailoverVersion,
+    workflow::conflicts::reapplied,
+};
+
+use super::{World, shards::NodeId};
+use crate::checkers::Finding;
+
+/// The writes that a shard has guaranteed not to make.
+#[derive(Clone, Copy)]
+pub(super) struct WriteBan {
+    until: Timestamp,
+    below: FailoverVersion,
+}
+
+impl World {
+    /// A shard reports that a namespace is drained to the new side, while its writes are paused.
+    pub(super) fn on_drained(&mut self, id: NodeId, namespace: NamespaceId) {
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let pause = self.clusters[node.cluster].records[&namespace].replication_state.pause();
+        if let Some(pause) = pause {
+            node.write_bans.insert(namespace, WriteBan { until: pause.until, below: FailoverVersion(i64::MAX) });
+        }
+    }
+
+    /// A shard announces to a peer that it has stopped writing under earlier versions of the namespaces that are active
+    /// elsewhere.
+    pub(super) fn on_frame_sent(&mut self, id: NodeId, frame: &Frame) {
+        let Frame::Tasks(messages) = frame else { return };
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        for quiesced in messages.meridian.iter().flat_map(|extension| &extension.settled) {
+            if let Ok(namespace) = NamespaceId::parse(&quiesced.namespace_id) {
+                let ban = WriteBan { until: Timestamp::MAX, below: FailoverVersion(quiesced.failover_version) };
+                node.write_bans.insert(namespace, ban);
+            }
+        }
+    }
+
+    /// Checks a shard's write. The shard may still close a losing run of its own. After a restore, peers send its
+    /// earlier writes back to it.
+    pub(super) fn check_write_ban(&mut self, id: NodeId, transaction: &Transaction) {
+        let Some((node, run)) = self.nodes.get(&id).zip(transaction.runs.first()) else { return };
+        let Some(ban) = node.write_bans.get(&run.run.workflow.namespace) else { return };
+        let topology = &self.clusters[node.cluster].topology;
+        // The same write may replicate a peer's run, which may begin with old events of this cluster.
+        let is_replicated = |branch| {
+            transaction.tasks.iter().any(|task| match &task.kind {
+                TaskKind::Replication(ReplicationTask::History(event_range)) => {
+                    event_range.to.is_none() && event_range.batch.branch.id == branch
+                }
+                _ => false,
+            })
+        };
+        let own = transaction.history.iter().filter(|write| is_replicated(write.branch));
+        // Only the last batch of each run counts. A losing run's speculative task is written in a batch before its
+        // close.
+        let last: BTreeMap<_, _> = own.map(|write| (write.branch, &write.events)).collect();
+        let batches = last.into_values().filter_map(|events| HistoryBatch::from_bytes(events.clone()).ok());
+        let mut versions = batches.filter(|batch| !ends_a_run(batch)).map(|batch| batch.version());
+        let broken = versions.find(|version| topology.is_mine(*version) && *version < ban.below);
+        if let Some(version) = broken.filter(|_| self.local_time(node.cluster) < ban.until) {
+            let writer = format!("shard {} of {}", node.shard.0, crate::trace::name(node.cluster));
+            let finding = Finding::of(&run.run, format!("{writer} writes under {version}"));
+            self.report_violation(
+                "a shard does not write to a namespace after reporting the end of its writes",
+                finding,
+            );
+        }
+    }
+}
+
+/// Whether the events only close a run. A losing run's buffered inputs are written with its close, to be reapplied to
+/// the winner.
+fn ends_a_run(batch: &HistoryBatch) -> bool {
+    let lost = |event: &HistoryEvent| match event.attributes.as_ref() {
+        Some(Attributes::WorkflowExecutionTerminatedEventAttributes(end)) => end.reason == reapplied::LOST_REASON,
+        _ => false,
+    };
+    batch.events().last().is_some_and(lost) || batch.events().iter().all(|event| ENDS.contains(&event.event_type()))
+}
+
+/// The events that close a run. An in-flight workflow task fails with it.
+const ENDS: [EventType; 2] = [EventType::WorkflowTaskFailed, EventType::WorkflowExecutionTerminated];
