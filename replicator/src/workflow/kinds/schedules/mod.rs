@@ -335,7 +335,8 @@ pub(in crate::workflow) fn fill_in_start_request(
     namespace: &str,
     start: &mut StartWorkflowExecutionRequest,
 ) {
-    let schedule = &state.run.workflow.workflow.as_str()[schedule::PREFIX.len()..];
+    // A peer's event can look like a schedule's in a run that has any id.
+    let schedule = state.run.workflow.workflow.as_str().get(schedule::PREFIX.len()..).unwrap_or_default();
     start.identity = format!("temporal-scheduler-{namespace}-{schedule}");
     if let Some(SchedulerState { state, .. }) = SchedulerState::decode(&state.execution.memo) {
         (start.last_completion_result, start.continued_failure) = (state.last_result, state.last_failure);
