@@ -39,7 +39,12 @@ fn no_two_files_import_each_other() {
     for package in ["replicator/src", "replicator/types/src"] {
         let files = core().filter_map(|(file, code)| Some((module(file.strip_prefix(package).ok()?), code)));
         let files: BTreeMap<Vec<String>, String> = files.collect();
+        let exported: BTreeMap<_, _> = files.iter().flat_map(|(module, code)| reexports(module, code)).collect();
         let file_of = |mut path: Vec<String>| {
+            while let Some(origin) = exported.get(&path).filter(|origin| **origin != path && !files.contains_key(&path))
+            {
+                path.clone_from(origin);
+            }
             while !path.is_empty() && !files.contains_key(&path) {
                 path.pop();
             }
@@ -83,6 +88,8 @@ fn fields_and_imports_are_found() {
                 struct G(pub(crate) u8);\nstruct H {\n    /// I.\n    pub i: u8,\n}\n";
     let paths: Vec<_> = imports(&["x".into(), "y".into()], code).iter().map(|path| path.join("::")).collect();
     assert_eq!(paths, ["x::a::B", "x::a", "x::C", "e::F", "x::y::alloc::vec"]);
+    let exported = reexports(&["x".into()], "//! X.\nuse a::B;\npub use c::D;\n");
+    assert_eq!(exported, [(vec!["x".into(), "D".into()], vec!["x".into(), "c".into(), "D".into()])]);
     assert_eq!(fields(code).collect::<Vec<_>>(), ["pub(crate) u8);", "/// I.", "pub i: u8,"]);
 }
 
@@ -141,4 +148,13 @@ pub(super) fn imports(module: &[String], code: &str) -> Vec<Vec<String>> {
         }
     }
     found
+}
+
+/// What a module re-exports: the path under which others import it, and the path that it has.
+fn reexports(module: &[String], code: &str) -> Vec<(Vec<String>, Vec<String>)> {
+    let code = ["pub use ", "pub(crate) use ", "pub(super) use "]
+        .iter()
+        .fold(code.replace("\nuse ", "\n"), |code, public| code.replace(&format!("\n{public}"), "\nuse "));
+    let exported = |path: Vec<String>| Some(([module, path.last_chunk::<1>()?].concat(), path));
+    imports(module, &code).into_iter().filter_map(exported).collect()
 }

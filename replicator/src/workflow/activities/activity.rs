@@ -25,7 +25,6 @@ use crate::{
     time::{Timestamp, duration},
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{
-        MutableState,
         activities::control_state::Control,
         comparison::digest::Digest,
         state::{
@@ -319,10 +318,6 @@ impl ItemCollection for Activities {
 
     const ITEM_KIND: ItemKind = ItemKind::Activity;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::Always;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.activities
-    }
 
     fn table(&self) -> &Table<EventId, Activity> {
         &self.table

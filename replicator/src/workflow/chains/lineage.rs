@@ -15,7 +15,7 @@ use crate::{
     ids::{EventId, RunId, TaskId},
     time::Timestamp,
     version::FailoverVersion,
-    workflow::{MutableState, state::event_context::EventContext},
+    workflow::state::event_context::EventContext,
 };
 
 /// The resets on a run's current branch, oldest first. Empty for a run that was not created by a reset.
@@ -52,16 +52,6 @@ impl Reset {
         let [base, run] = [&attributes.base_run_id, &attributes.new_run_id].map(|id| RunId::parse(id).ok());
         let (base, run) = (base.filter(|_| is_reset)?, run?);
         Some(Self { event: at.event, time: at.time, version: at.version, task_id: TaskId(0), base, run })
-    }
-}
-
-impl MutableState {
-    /// Version and task id of the event that created the run: its first event, or its reset.
-    #[must_use]
-    pub fn start_clock(&self) -> (FailoverVersion, TaskId) {
-        let start = &self.execution.start;
-        let reset = self.lineage.reset_that_created(self.run.run);
-        reset.map_or((start.version, start.task_id), |reset| (reset.version, reset.task_id))
     }
 }
 

@@ -35,9 +35,10 @@ use crate::{
         external::pending::ExternalKind,
         identity::{RESETTER, SERVER},
         messages::updates_in_memory::UpdatesInMemory,
-        request::{self, record_transient, start_pending, terminate},
+        request::{self, start_pending, terminate},
         state::size::RowSizes,
         transaction::draft::{Changes, Draft, Run, Transition},
+        workflow_tasks::transient::record_transient,
     },
 };
 

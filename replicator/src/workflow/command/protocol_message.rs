@@ -20,7 +20,7 @@ use crate::{
     version::Feature,
     workflow::{
         messages::update::{Progress, Update},
-        request::{reject_update, notify_update_callers},
+        request::{notify_update_callers, reject_update},
     },
 };
 

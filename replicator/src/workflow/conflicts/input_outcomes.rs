@@ -43,10 +43,6 @@ impl ItemCollection for Table<Origin, InputResolution> {
     const ITEM_KIND: ItemKind = ItemKind::InputOutcome;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::Never;
 
-    fn from_state(state: &MutableState) -> &Self {
-        &state.local.input_outcomes
-    }
-
     fn table(&self) -> &Self {
         self
     }

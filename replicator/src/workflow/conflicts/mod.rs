@@ -3,5 +3,6 @@
 pub mod clock;
 pub mod failover;
 pub mod input_outcomes;
+mod origins;
 pub mod reapplied;
 pub mod rebuild;

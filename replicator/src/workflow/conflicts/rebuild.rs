@@ -156,7 +156,7 @@ impl MutableState {
     /// The store holds the items and tasks of `old`. Mark those that the new state lacks for deletion.
     fn diff_against_stored(&mut self, old: &Self) {
         self.activities.release(old.activities.table.iter().filter_map(|(id, activity)| Some((*id, activity.task?))));
-        self.collections_mut().for_each(|kind| kind.diff_against_stored(old));
+        self.collections_mut().zip(old.collections()).for_each(|(kind, stored)| kind.diff_against_stored(stored));
     }
 }
 

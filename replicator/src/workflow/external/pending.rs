@@ -29,7 +29,6 @@ use crate::{
     time::Timestamp,
     version::FailoverVersion,
     workflow::{
-        MutableState,
         comparison::digest::Digest,
         kinds::schedules,
         state::{
@@ -226,10 +225,6 @@ impl ItemCollection for PendingExternals {
 
     const ITEM_KIND: ItemKind = ItemKind::PendingExternal;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::IfAny;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.pending_externals
-    }
 
     fn table(&self) -> &Table<EventId, PendingExternal> {
         &self.table

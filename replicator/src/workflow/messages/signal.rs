@@ -10,7 +10,6 @@ use crate::{
     io::ItemKind,
     time::Timestamp,
     workflow::{
-        MutableState,
         comparison::digest::Digest,
         state::{
             encoding::MalformedRun,
@@ -49,10 +48,6 @@ impl ItemCollection for Signals {
 
     const ITEM_KIND: ItemKind = ItemKind::SignalRequest;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::Always;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.signals
-    }
 
     fn table(&self) -> &Table<String, EventId> {
         &self.requests

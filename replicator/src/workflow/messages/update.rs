@@ -24,7 +24,6 @@ use crate::{
     io::ItemKind,
     time::Timestamp,
     workflow::{
-        MutableState,
         comparison::digest::Digest,
         state::{
             encoding::MalformedRun,
@@ -160,10 +159,6 @@ impl ItemCollection for Updates {
 
     const ITEM_KIND: ItemKind = ItemKind::Update;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::IfAny;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.updates
-    }
 
     fn table(&self) -> &Table<String, Update> {
         &self.table

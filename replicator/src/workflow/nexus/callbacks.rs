@@ -3,45 +3,24 @@
 //!
 //! A delivery has no event, so peers learn which callbacks were delivered from a SyncActivity task.
 
-use alloc::{boxed::Box, format, string::ToString, vec::Vec};
+use alloc::{boxed::Box, string::ToString, vec::Vec};
 
 use bytes::Bytes;
 use prost::Message;
 use proto::{
     meridian::nexus::v1::{Callback, CallbackProgress, Outcome, UpdateTrigger},
-    temporal::{
-        api::{
-            activity::v1::activity_execution_outcome::Value,
-            common::v1::{self as common, Payloads},
-            enums::v1::CallbackState,
-            failure::v1::{
-                CanceledFailureInfo, Failure, TerminatedFailureInfo, TimeoutFailureInfo, failure::FailureInfo,
-            },
-            history::v1::WorkflowExecutionOptionsUpdatedEventAttributes,
-        },
-        server::api::replication::v1::SyncActivityTaskAttributes,
-    },
+    temporal::api::{common::v1 as common, enums::v1::CallbackState},
 };
 
-use super::events::failure;
 use crate::{
-    history::event::Attributes,
-    ids::{ClusterId, EventId},
-    io::{self, ItemKind},
-    task::ReplicationTask,
+    io::ItemKind,
     time::Timestamp,
-    version::Feature,
-    workflow::{
-        EventMeta, ExecutionKind, MutableState,
-        conflicts::failover,
-        state::{
-            encoding::MalformedRun,
-            event_context::EventContext,
-            items::{DigestPolicy, ItemCollection},
-            size,
-            table::{Item, Table},
-        },
-        transaction::draft::{Draft, Transition},
+    workflow::state::{
+        encoding::MalformedRun,
+        event_context::EventContext,
+        items::{DigestPolicy, ItemCollection},
+        size,
+        table::{Item, Table},
     },
 };
 
@@ -52,7 +31,7 @@ pub struct Callbacks {
     pub table: Table<u32, Box<Callback>>,
 }
 
-fn state(callback: &Callback) -> CallbackState {
+pub(super) fn state(callback: &Callback) -> CallbackState {
     callback.progress.as_ref().map_or(CallbackState::Standby, CallbackProgress::state)
 }
 
@@ -61,7 +40,7 @@ pub(super) fn update_of(callback: &Callback) -> Option<&str> {
     callback.update.as_ref().map(|update| update.update_id.as_str())
 }
 
-fn is_finished(state: CallbackState) -> bool {
+pub(super) fn is_finished(state: CallbackState) -> bool {
     matches!(state, CallbackState::Succeeded | CallbackState::Failed)
 }
 
@@ -169,130 +148,12 @@ impl Callbacks {
     }
 }
 
-impl MutableState {
-    /// [`Callbacks::waiting`], plus the callbacks in buffered events.
-    pub(in crate::workflow) fn waiting_callbacks(&self) -> Vec<common::Callback> {
-        let mut all = self.callbacks.waiting();
-        for event in &self.local.buffered {
-            if let Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options)) = &event.attributes {
-                all.extend(options.attached_completion_callbacks.iter().cloned());
-            }
-        }
-        all
-    }
-
-    /// The number of callbacks that count towards the run's limit: those from events, including buffered events.
-    pub(in crate::workflow) fn callback_count(&self) -> usize {
-        let buffered = self.local.buffered.iter().map(|event| match &event.attributes {
-            Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => {
-                a.attached_completion_callbacks.len()
-            }
-            _ => 0,
-        });
-        self.callbacks.table.len() + buffered.sum::<usize>()
-    }
-
-    /// The replication task that tells one peer, or all, which callbacks have finished; `None` if none has.
-    #[must_use]
-    pub fn callback_sync_task(&self, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
-        let all = || self.callbacks.table.iter().map(|(_, callback)| callback);
-        all().find(|callback| is_finished(state(callback)))?;
-        let standby = || CallbackProgress { state: CallbackState::Standby.into(), attempts: None };
-        let sync = SyncActivityTaskAttributes {
-            namespace_id: self.run.workflow.namespace.to_string(),
-            workflow_id: self.run.workflow.workflow.to_string(),
-            run_id: self.run.run.to_string(),
-            version: self.last_write_version().0,
-            version_history: Some(self.histories.current().to_wire()),
-            meridian_callbacks: all().map(|callback| callback.progress.clone().unwrap_or_else(standby)).collect(),
-            ..SyncActivityTaskAttributes::default()
-        };
-        let attributes = sync.encode_to_vec().into();
-        Some(ReplicationTask::SyncActivity { written: now, scheduled: EventId::FIRST, attributes, to })
-    }
-
-    /// The outcome that callbacks report for a run closed by this event.
-    pub(in crate::workflow) fn outcome(&self, closed: &Attributes) -> Outcome {
-        let is_canceled = matches!(closed, Attributes::WorkflowExecutionCanceledEventAttributes(_));
-        let failed = |failure: Failure| Outcome { result: None, failure: Some(failure), is_canceled };
-        let completed = |all: Option<&Payloads>| Outcome {
-            result: all.and_then(|all| all.payloads.first().cloned()),
-            ..Outcome::default()
-        };
-        let activity_outcome = match self.kind() {
-            ExecutionKind::StandaloneOperation => return self.operation_state().outcome.unwrap_or_default(),
-            ExecutionKind::StandaloneActivity => self.activity_state().outcome.and_then(|outcome| outcome.value),
-            ExecutionKind::Workflow | ExecutionKind::Schedule | ExecutionKind::BatchJob => None,
-        };
-        match (activity_outcome, closed) {
-            (Some(Value::Result(result)), _) => completed(Some(&result)),
-            (Some(Value::Failure(failure)), _) => failed(failure),
-            (None, Attributes::WorkflowExecutionCompletedEventAttributes(a)) => completed(a.result.as_ref()),
-            (None, Attributes::WorkflowExecutionFailedEventAttributes(a)) => {
-                failed(a.failure.clone().unwrap_or_default())
-            }
-            (None, Attributes::WorkflowExecutionCanceledEventAttributes(a)) => {
-                let info = CanceledFailureInfo { details: a.details.clone(), ..CanceledFailureInfo::default() };
-                failed(failure("operation canceled", FailureInfo::CanceledFailureInfo(info)))
-            }
-            (None, Attributes::WorkflowExecutionTimedOutEventAttributes(_)) => {
-                let info = FailureInfo::TimeoutFailureInfo(TimeoutFailureInfo::default());
-                failed(failure("operation exceeded internal timeout", info))
-            }
-            (None, _) => failed(failure(
-                "operation terminated",
-                FailureInfo::TerminatedFailureInfo(TerminatedFailureInfo::default()),
-            )),
-        }
-    }
-}
-
-impl Draft<'_> {
-    /// Reject `more` callbacks for a run that already `has` some, if they exceed the limit or a cluster does not
-    /// support callbacks.
-    pub(in crate::workflow) fn check_callback_limit(&self, has: usize, more: usize) -> Result<(), io::Failure> {
-        let limit = self.limits.callbacks;
-        let text = || format!("cannot attach more than {limit} callbacks to an execution ({has} are attached already)");
-        match more {
-            0 => Ok(()),
-            _ if limit < more => Err(io::Failure::InvalidArgument(text())),
-            _ if limit < has + more => Err(io::Failure::FailedPrecondition(text())),
-            _ => self.require_feature(Feature::Nexus),
-        }
-    }
-}
-
-impl Transition<'_> {
-    /// Adopt the callbacks of a run that this run has superseded. Returns whether any were added.
-    pub fn take_over_callbacks(&mut self, mut callbacks: Vec<common::Callback>) -> bool {
-        let own = self.run.state.waiting_callbacks();
-        callbacks.retain(|callback| !own.contains(callback));
-        if callbacks.is_empty() || !self.run.state.execution.is_running() {
-            return false;
-        }
-        failover::on_version_change(self);
-        let attached = WorkflowExecutionOptionsUpdatedEventAttributes {
-            attached_completion_callbacks: callbacks,
-            ..Default::default()
-        };
-        self.record_or_buffer(
-            Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(attached),
-            EventMeta::default(),
-        );
-        true
-    }
-}
-
 impl ItemCollection for Callbacks {
     type Key = u32;
     type Item = Box<Callback>;
 
     const ITEM_KIND: ItemKind = ItemKind::Callback;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::Never;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.callbacks
-    }
 
     fn table(&self) -> &Table<u32, Box<Callback>> {
         &self.table

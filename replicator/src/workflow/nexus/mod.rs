@@ -5,6 +5,7 @@
 
 mod attempts;
 mod callbacks;
+mod completion;
 mod describe;
 pub(super) mod events;
 mod operations;

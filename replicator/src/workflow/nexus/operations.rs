@@ -20,7 +20,6 @@ use crate::{
     time::{Timestamp, duration},
     version::FailoverVersion,
     workflow::{
-        MutableState,
         comparison::digest::Digest,
         state::{
             encoding::{self, MalformedRun},
@@ -194,10 +193,6 @@ impl ItemCollection for Operations {
 
     const ITEM_KIND: ItemKind = ItemKind::Operation;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::IfAny;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.operations
-    }
 
     fn table(&self) -> &Table<EventId, Operation> {
         &self.table

@@ -15,7 +15,7 @@ use super::{
     savepoint::Savepoint,
     start_activity,
     start_workflow_task::{self, INLINE_REQUEST_ID},
-    terminate, updates, view,
+    terminate, updates,
 };
 use crate::{
     history::event::Attributes,
@@ -31,7 +31,7 @@ use crate::{
         identity::SERVER,
         state::mutable_state::Sticky,
         transaction::draft::{Draft, Transition},
-        workflow_tasks::{speculative, task_failure, workflow_task::WorkflowTask},
+        workflow_tasks::{speculative, task_failure, transient::record_transient, workflow_task::WorkflowTask},
     },
 };
 
@@ -176,19 +176,6 @@ fn refuse(
         task_failure::fail(transition, refusal.cause, failure, identity);
     }
     Failure::InvalidArgument(message)
-}
-
-/// Write the events of a task that has none yet, because its outcome has to be recorded.
-pub(in crate::workflow) fn record_transient(transition: &mut Transition<'_>, task: &WorkflowTask) {
-    if !task.is_transient() {
-        return;
-    }
-    let scheduled = view::scheduled_attributes(&transition.run.state, task);
-    transition.record_at(task.scheduled_time, Attributes::WorkflowTaskScheduledEventAttributes(scheduled));
-    if let Some(start) = &task.started {
-        let started = view::started_attributes(task, start);
-        transition.record_at(start.time, Attributes::WorkflowTaskStartedEventAttributes(started));
-    }
 }
 
 fn completed(

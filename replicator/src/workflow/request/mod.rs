@@ -41,7 +41,6 @@ mod updates;
 pub mod view;
 
 pub(crate) use buffered::enforce_limit;
-pub(super) use complete_workflow_task::record_transient;
 pub(crate) use delete::quietly_deleted;
 pub(super) use fail_activity::decide as decide_activity;
 pub(super) use history_limit::{enforce, guard};

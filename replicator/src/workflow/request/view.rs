@@ -72,7 +72,10 @@ fn transient_events(state: &MutableState) -> Vec<HistoryEvent> {
 }
 
 /// The attributes that the scheduled event of a transient task would have.
-pub(super) fn scheduled_attributes(state: &MutableState, task: &WorkflowTask) -> WorkflowTaskScheduledEventAttributes {
+pub(in crate::workflow) fn scheduled_attributes(
+    state: &MutableState,
+    task: &WorkflowTask,
+) -> WorkflowTaskScheduledEventAttributes {
     let normal = normal_queue(state.execution.start.task_queue());
     let task_queue = match state.local.sticky.as_ref().filter(|_| task.sticky) {
         Some(sticky) => {
@@ -88,7 +91,10 @@ pub(super) fn scheduled_attributes(state: &MutableState, task: &WorkflowTask) ->
 }
 
 /// The attributes that the started event of a transient task would have.
-pub(super) fn started_attributes(task: &WorkflowTask, start: &WorkflowTaskStart) -> WorkflowTaskStartedEventAttributes {
+pub(in crate::workflow) fn started_attributes(
+    task: &WorkflowTask,
+    start: &WorkflowTaskStart,
+) -> WorkflowTaskStartedEventAttributes {
     WorkflowTaskStartedEventAttributes {
         scheduled_event_id: task.scheduled.0,
         identity: start.identity.clone(),

@@ -2,9 +2,10 @@
 //!
 //! Each kind of item has its own file, which defines how its items are stored, what they contribute to the run's
 //! digest, their estimated size, when they are due, and what happens to them when the run closes. The `list` macro
-//! below is the only list of kinds.
+//! in `mutable_state.rs` is the only list of kinds.
 
 use alloc::vec::Vec;
+use core::any::Any;
 
 use bytes::Bytes;
 
@@ -15,25 +16,7 @@ use super::{
 use crate::{
     history::event::Attributes,
     io::{ItemKey, ItemKind},
-    workflow::MutableState,
 };
-
-/// A run's item collections, in the order in which they are stored and digested. Add new ones at the end.
-macro_rules! list {
-    ($state:expr $(, $mut:tt)?) => {
-        [
-            & $($mut)? $state.activities,
-            & $($mut)? $state.timers,
-            & $($mut)? $state.signals,
-            & $($mut)? $state.reapplied,
-            & $($mut)? $state.local.input_outcomes,
-            & $($mut)? $state.pending_externals,
-            & $($mut)? $state.updates,
-            & $($mut)? $state.operations,
-            & $($mut)? $state.callbacks,
-        ]
-    };
-}
 
 /// A run's items of one kind.
 pub trait ItemCollection {
@@ -46,9 +29,6 @@ pub trait ItemCollection {
     const ITEM_KIND: ItemKind;
     /// Whether the items are part of the digest that clusters compare.
     const DIGEST_POLICY: DigestPolicy;
-
-    /// Returns this collection from a run's state.
-    fn from_state(state: &MutableState) -> &Self;
 
     /// The table of items.
     fn table(&self) -> &Table<Self::Key, Self::Item>;
@@ -101,14 +81,14 @@ pub enum DigestPolicy {
     Never,
 }
 
-/// The object-safe interface to a [`ItemCollection`].
-pub(in crate::workflow) trait AnyItemCollection {
+/// The object-safe interface to an [`ItemCollection`].
+pub(in crate::workflow) trait AnyItemCollection: Any {
     fn item_kind(&self) -> ItemKind;
     /// The rows changed since the last call. A row without a value must be deleted.
     fn take_changed(&mut self) -> Vec<(ItemKey, Option<Bytes>)>;
     fn load_row(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun>;
     /// Recompute the changed rows, given that the store holds the rows of `stored`.
-    fn diff_against_stored(&mut self, stored: &MutableState);
+    fn diff_against_stored(&mut self, stored: &dyn AnyItemCollection);
     fn digest(&self) -> Option<u64>;
     fn estimated_size(&self) -> usize;
     fn set_end_buffered(&mut self, event: &Attributes, is_buffered: bool);
@@ -116,7 +96,7 @@ pub(in crate::workflow) trait AnyItemCollection {
     fn on_run_closed(&mut self);
 }
 
-impl<K: ItemCollection> AnyItemCollection for K {
+impl<K: ItemCollection + Any> AnyItemCollection for K {
     fn item_kind(&self) -> ItemKind {
         K::ITEM_KIND
     }
@@ -134,8 +114,10 @@ impl<K: ItemCollection> AnyItemCollection for K {
         Ok(())
     }
 
-    fn diff_against_stored(&mut self, stored: &MutableState) {
-        self.table_mut().diff_against_stored(K::from_state(stored).table());
+    fn diff_against_stored(&mut self, stored: &dyn AnyItemCollection) {
+        let stored: &K =
+            (stored as &dyn Any).downcast_ref().expect("all runs list their collections in the same order");
+        self.table_mut().diff_against_stored(stored.table());
     }
 
     fn digest(&self) -> Option<u64> {
@@ -161,19 +143,5 @@ impl<K: ItemCollection> AnyItemCollection for K {
 
     fn on_run_closed(&mut self) {
         ItemCollection::on_run_closed(self);
-    }
-}
-
-impl MutableState {
-    /// All item collections of the run.
-    pub(in crate::workflow) fn collections(&self) -> impl Iterator<Item = &dyn AnyItemCollection> {
-        let collections: [&dyn AnyItemCollection; _] = list!(self);
-        collections.into_iter()
-    }
-
-    /// All item collections of the run, mutably.
-    pub(in crate::workflow) fn collections_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyItemCollection> {
-        let collections: [&mut dyn AnyItemCollection; _] = list!(self, mut);
-        collections.into_iter()
     }
 }

@@ -6,7 +6,7 @@
 
 use alloc::{string::String, vec::Vec};
 
-use super::{execution::Execution, table::Table};
+use super::{execution::Execution, items::AnyItemCollection, table::Table};
 use crate::{
     divergence::{InputResolution, Origin, Suppression},
     history::event::HistoryEvent,
@@ -117,6 +117,23 @@ pub struct Sticky {
     pub schedule_to_start: core::time::Duration,
 }
 
+/// A run's item collections, in the order in which they are stored and digested. Add new ones at the end.
+macro_rules! list {
+    ($state:expr $(, $mut:tt)?) => {
+        [
+            & $($mut)? $state.activities,
+            & $($mut)? $state.timers,
+            & $($mut)? $state.signals,
+            & $($mut)? $state.reapplied,
+            & $($mut)? $state.local.input_outcomes,
+            & $($mut)? $state.pending_externals,
+            & $($mut)? $state.updates,
+            & $($mut)? $state.operations,
+            & $($mut)? $state.callbacks,
+        ]
+    };
+}
+
 impl MutableState {
     /// Id that the next event will get.
     #[must_use]
@@ -142,5 +159,25 @@ impl MutableState {
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.execution.is_open()
+    }
+
+    /// Version and task id of the event that created the run: its first event, or its reset.
+    #[must_use]
+    pub fn start_clock(&self) -> (FailoverVersion, TaskId) {
+        let start = &self.execution.start;
+        let reset = self.lineage.reset_that_created(self.run.run);
+        reset.map_or((start.version, start.task_id), |reset| (reset.version, reset.task_id))
+    }
+
+    /// All item collections of the run.
+    pub(in crate::workflow) fn collections(&self) -> impl Iterator<Item = &dyn AnyItemCollection> {
+        let collections: [&dyn AnyItemCollection; _] = list!(self);
+        collections.into_iter()
+    }
+
+    /// All item collections of the run, mutably.
+    pub(in crate::workflow) fn collections_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyItemCollection> {
+        let collections: [&mut dyn AnyItemCollection; _] = list!(self, mut);
+        collections.into_iter()
     }
 }

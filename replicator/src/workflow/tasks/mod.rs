@@ -5,3 +5,4 @@ pub mod due;
 pub mod outstanding;
 pub mod task_generation;
 pub mod timer;
+mod tracking;

@@ -6,9 +6,8 @@
 
 use crate::{
     ids::EventId,
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{Category, TaskKey},
     version::FailoverVersion,
-    workflow::MutableState,
 };
 
 /// A run's outstanding tasks, except for per-activity tasks, which are tracked in the activities' entries.
@@ -80,58 +79,4 @@ impl OutstandingTasks {
         let diverged = self.diverged.map(|key| (Category::Divergence, key));
         transfer.chain(timers.into_iter().flatten().map(|key| (Category::Timer, key))).chain(diverged)
     }
-}
-
-impl MutableState {
-    /// All tasks of the run in the shard's queues.
-    pub fn outstanding(&self) -> impl Iterator<Item = (Category, TaskKey)> {
-        let category = |is_retry| if is_retry { Category::Timer } else { Category::Transfer };
-        let activities = self.activities.table.iter().filter_map(|(_, activity)| activity.task);
-        self.local.outstanding.all().chain(activities.map(move |task| (category(task.is_retry), task.key)))
-    }
-
-    /// Stop tracking a queued task that has fired or is obsolete. If the state still needs such a task, a new one is
-    /// generated when the draft is closed. Returns whether the task was outstanding.
-    pub fn forget_task(&mut self, task: &HistoryTask) -> bool {
-        let outstanding = &mut self.local.outstanding;
-        match &task.kind {
-            TaskKind::Transfer(TransferTask::Workflow { .. }) => forget_ref(&mut outstanding.workflow_task, task.key),
-            TaskKind::Transfer(TransferTask::Reapply) => forget(&mut outstanding.reapply, task.key),
-            TaskKind::Transfer(TransferTask::Delete) => forget(&mut outstanding.deletion, task.key),
-            TaskKind::Transfer(TransferTask::Call) => forget(&mut outstanding.call, task.key),
-            TaskKind::Transfer(TransferTask::Activity { scheduled, .. })
-            | TaskKind::Timer(TimerTask::ActivityRetry { scheduled, .. }) => {
-                self.activities.forget_task(*scheduled, task.key)
-            }
-            TaskKind::Timer(timer) => match timer {
-                TimerTask::WorkflowTaskStartToClose { .. } => {
-                    forget_ref(&mut outstanding.workflow_task_start_to_close, task.key)
-                }
-                TimerTask::WorkflowTaskScheduleToStart { .. } => {
-                    forget_ref(&mut outstanding.workflow_task_schedule_to_start, task.key)
-                }
-                TimerTask::ActivityTimeout => forget(&mut outstanding.activity_timeout, task.key),
-                TimerTask::UserTimer => forget(&mut outstanding.user_timer, task.key),
-                TimerTask::WorkflowBackoff => forget(&mut outstanding.backoff, task.key),
-                TimerTask::RunTimeout => forget(&mut outstanding.run_timeout, task.key),
-                TimerTask::ExecutionTimeout => forget(&mut outstanding.execution_timeout, task.key),
-                TimerTask::Retention => forget(&mut outstanding.retention, task.key),
-                TimerTask::Archive => forget(&mut outstanding.archive, task.key),
-                TimerTask::ActivityRetry { .. } => unreachable!("matched above"),
-            },
-            TaskKind::Replication(_)
-            | TaskKind::Quarantined(_)
-            | TaskKind::Diverged
-            | TaskKind::Tombstone(_)
-            | TaskKind::Visibility(_) => false,
-        }
-    }
-}
-
-fn forget(slot: &mut Option<TaskKey>, key: TaskKey) -> bool {
-    slot.take_if(|known| *known == key).is_some()
-}
-
-fn forget_ref(slot: &mut Option<WorkflowTaskRef>, key: TaskKey) -> bool {
-    slot.take_if(|known| known.key == key).is_some()
 }

@@ -14,7 +14,6 @@ use crate::{
     time::{Timestamp, duration},
     version::FailoverVersion,
     workflow::{
-        MutableState,
         comparison::digest::Digest,
         state::{
             encoding::{self, MalformedRun},
@@ -100,10 +99,6 @@ impl ItemCollection for Timers {
 
     const ITEM_KIND: ItemKind = ItemKind::Timer;
     const DIGEST_POLICY: DigestPolicy = DigestPolicy::Always;
-
-    fn from_state(state: &MutableState) -> &Self {
-        &state.timers
-    }
 
     fn table(&self) -> &Table<EventId, Timer> {
         &self.table

@@ -2,4 +2,5 @@
 
 pub(crate) mod speculative;
 pub(crate) mod task_failure;
+pub(crate) mod transient;
 pub mod workflow_task;

@@ -11,11 +11,14 @@ use proto::temporal::api::{
     protocol::v1::Message, update::v1::Rejection, workflowservice::v1::RespondWorkflowTaskCompletedRequest,
 };
 
-use super::workflow_task::{WorkflowTask, WorkflowTasks, attempt_timeout};
+use super::{
+    transient::record_transient,
+    workflow_task::{WorkflowTask, WorkflowTasks, attempt_timeout},
+};
 use crate::{
     ids::EventId,
     workflow::{
-        request::{self, record_transient},
+        request,
         transaction::draft::{Run, Transition},
     },
 };
