@@ -35,9 +35,9 @@ fn a_run_reports_to_people_and_to_ci() {
     let output = simulate(&["run", "--scenario", "conflict", "--junit", path(&junit), "--json", path(&json)]);
     let text = passed(&output);
     assert!(text.starts_with("conflict: "), "{text}");
-    assert!(text.contains("1 worlds in ") && text.contains("every promise kept"), "{text}");
+    assert!(text.contains("1 worlds in ") && text.contains("no invariant violated"), "{text}");
     assert!(text.contains("fault: link cut"), "{text}");
-    assert!(text.contains("never happened, and must"), "one story does not do everything: {text}");
+    assert!(text.contains("required but never exercised"), "one scenario does not cover everything: {text}");
     let junit = fs::read_to_string(junit).unwrap();
     assert!(junit.contains(r#"<testcase classname="simulate.scenario" name="--scenario conflict""#), "{junit}");
     let json: Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
@@ -61,7 +61,7 @@ fn a_replay_prints_a_line_of_fixed_columns_for_every_event() {
         assert_eq!(line.find('.'), Some(4), "{line:?}");
         assert_eq!(line.as_bytes()[11], b' ', "{line:?}");
     }
-    assert!(text.trim_end().lines().last().unwrap().starts_with("7 kept every promise"), "{text}");
+    assert!(text.trim_end().lines().last().unwrap().starts_with("7: no invariant violated"), "{text}");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_kept_plan_runs_the_worlds_of_its_seed() {
     let file = folder.path().join("kept.json");
     let keep = ["keep", with_quorum, "--note", "it broke", "--out", path(&file)];
     passed(&simulate(&keep));
-    refused(&keep, "is there already");
+    refused(&keep, "already exists");
     let run = |which: &[&str]| {
         let result: Value =
             serde_json::from_str(&passed(&simulate(&[&["run", "--format=json"], which].concat()))).unwrap();
@@ -114,7 +114,7 @@ fn usage_errors_are_reported_and_exit_with_2() {
     );
     refused(&["replay"], "required");
     refused(&["replay", "--plan", "/no/such/file"], "cannot read /no/such/file");
-    refused(&["replay", "--plan", path(&plan)], "is no plan: missing field");
+    refused(&["replay", "--plan", path(&plan)], "is not a valid plan: missing field");
 }
 
 #[track_caller]

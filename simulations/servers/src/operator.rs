@@ -109,7 +109,7 @@ async fn force(callers: &Callers, to: usize) {
             callers.ledger.note(format!("{} is active under {}", name(to), response.into_inner().failover_version));
         }
         Ok(Err(status)) => record_refusal(callers, "UpdateNamespace", &status),
-        Err(_) => callers.ledger.count("operator: no response"),
+        Err(_) => callers.ledger.count("operator: no answer"),
     }
 }
 
@@ -126,21 +126,21 @@ async fn hand_over(callers: &Callers, via: usize, to: usize) {
     let mut stages = match timeout(CALL_TIMEOUT, client.hand_over(request)).await {
         Ok(Ok(stages)) => stages.into_inner(),
         Ok(Err(status)) => return record_refusal(callers, "HandOver", &status),
-        Err(_) => return callers.ledger.count("operator: no response"),
+        Err(_) => return callers.ledger.count("operator: no answer"),
     };
     loop {
         let stage = match timeout(CALL_TIMEOUT, stages.message()).await {
             Ok(Ok(Some(progress))) => progress.stage,
-            Ok(Ok(None) | Err(_)) => return callers.ledger.count("operator: handover interrupted"),
-            Err(_) => return callers.ledger.count("operator: no response"),
+            Ok(Ok(None) | Err(_)) => return callers.ledger.count("operator: handover broke off"),
+            Err(_) => return callers.ledger.count("operator: no answer"),
         };
         let Some(Stage::Ended(ended)) = stage else { continue };
         callers.ledger.note(format!("the handover ended: {ended:?}"));
         return callers.ledger.count(match ended.result() {
             HandoverResult::Moved => "operator: handed over",
-            HandoverResult::Kept => "operator: handover abandoned",
+            HandoverResult::Kept => "operator: handover kept",
             HandoverResult::TakenBack => "operator: handover taken back",
-            HandoverResult::Overtaken => "operator: handover superseded",
+            HandoverResult::Overtaken => "operator: handover overtaken",
             HandoverResult::Unspecified => "operator: handover without a result",
         });
     }

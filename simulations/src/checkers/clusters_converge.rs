@@ -166,7 +166,7 @@ fn is_transient(reason: &str) -> bool {
         "the events before it cannot be fetched",
         "the branch that it belongs to cannot be read",
         "it would end a run that has tasks in quarantine",
-        "it waits behind",
+        "blocked behind an earlier task",
         PEER_LACKS_RUN,
     ];
     begins.iter().any(|begin| reason.starts_with(begin))

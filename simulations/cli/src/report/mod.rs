@@ -59,8 +59,8 @@ mod tests {
         assert_eq!(document["fresh"], serde_json::json!({"first": "8", "last": "8"}));
 
         let text = written(&|out| text::summary(&tally, out).unwrap());
-        assert!(text.starts_with("2 worlds in 0.0 s, 1 broke a promise"), "{text}");
-        assert!(text.contains("never happened, and must\n  fault: clock drifts\n"), "{text}");
+        assert!(text.starts_with("2 worlds in 0.0 s, 1 violated an invariant"), "{text}");
+        assert!(text.contains("required but never exercised\n  fault: clock drifts\n"), "{text}");
     }
 
     /// A corpus seed that passed and a fresh one that violated an invariant.

@@ -104,7 +104,7 @@ impl Model {
             now: BEGIN,
             behind: SHARDS.into(),
             undrained: SHARDS.into(),
-            missing: Some("the new side does not answer".into()),
+            missing: Some("the target cluster does not respond".into()),
             paused_at: None,
             writing: None,
             retry_at: None,

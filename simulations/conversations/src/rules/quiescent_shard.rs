@@ -71,9 +71,12 @@ fn may_retain(context: Context<'_>, name: &str) -> bool {
 /// For each field name, how many fields of that name are an empty collection or `None`.
 fn empty_fields(context: Context<'_>) -> BTreeMap<String, usize> {
     let (text, mut counts) = (format!("{:?}", context.here().shard), BTreeMap::new());
+    let outbound = text.find("outbound: Outbound {").expect("a shard has the field `outbound`");
     for empty in ["{}", "[]", "None"] {
         for (at, _) in text.match_indices(empty) {
             let name = text[..at].trim_end_matches([':', ' ', '(']).rsplit([' ', '(']).next().unwrap_or_default();
+            // The workflow cache, which is printed earlier, has a field of the same name that must not be retained.
+            let name = if name == "retries" && outbound < at { "outbound.retries" } else { name };
             *counts.entry(name.to_owned()).or_default() += 1;
         }
     }
@@ -86,6 +89,18 @@ const RETAINED_AFTER_NAMESPACE_CHANGE: [&str; 2] = ["rows", "timers"];
 
 /// Fields that are filled only in a shard that has done work. None of them grows with that work.
 const RETAINED_FIELDS: [&str; 14] = [
-    "back", "before", "by_use", "done", "finished", "last", "life", "limit", "looked", "newest", "reminded", "resting",
-    "runs", "slots",
+    "announced_rejoins",
+    "initial_backlog",
+    "last_poll_watermarks",
+    "last_served",
+    "limit",
+    "lru",
+    "newest_task_time",
+    "outbound.retries",
+    "quiesced",
+    "recently_closed",
+    "rejoined",
+    "runs",
+    "slots",
+    "store_incarnation",
 ];

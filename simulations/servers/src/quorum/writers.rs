@@ -83,7 +83,7 @@ impl Writers {
         }
         if state.newest.is_none_or(|(newest, _)| newest < version) {
             if state.newest.is_some_and(|(_, other)| other != cluster) {
-                self.ledger.count("client: another cluster acknowledges");
+                self.ledger.count("client: another cluster answers");
             }
             self.ledger.note(format!("{name} acknowledges writes under version {version}"));
             state.newest = Some((version, cluster));

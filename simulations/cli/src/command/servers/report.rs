@@ -118,11 +118,12 @@ mod tests {
         summary(&[result], Duration::from_secs(1), &mut output).unwrap();
         let output = String::from_utf8(output).unwrap();
         for part in [
-            "7 broke a promise after 12.500 s\n",
+            "7 violated an invariant after 12.500 s\n",
             "promise: histories are the same everywhere\n",
             "about:   order-3\n",
             " --log --seed 7\n",
-            "1 worlds in 1.0 s, 1 broke a promise\n60 seeds/min; 20 simulated s, 20 a second; 2,000 bytes on the wire",
+            "1 worlds in 1.0 s, 1 violated an invariant\n\
+             60 seeds/min; 20 simulated s, 20 a second; 2,000 bytes on the wire",
         ] {
             assert!(output.contains(part), "{part}: {output}");
         }
