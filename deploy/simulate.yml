@@ -1,8 +1,8 @@
 # An example of a pipeline that runs the simulator, as GitHub and compatible services read it (.github/workflows/simulate.yml).
 #
-# On every change: the plans that once failed, then 300 that nobody has seen. At night: as many as an hour allows.
-# A broken promise fails the job, is shown beside the change with the command that replays it, and leaves what is needed to
-# look at it behind: the report of every seed, a small plan that breaks the same promise, and its page.
+# On every change: the plans that once failed, then 300 fresh seeds. At night: as many as an hour allows.
+# An invariant violation fails the job, and is annotated with the command that replays it. The job uploads the report of
+# every seed, a minimal plan that violates the same invariant, and its HTML page.
 name: simulate
 
 on:
@@ -28,7 +28,7 @@ jobs:
           target/release/simulate run
           ${{ github.event_name == 'schedule' && '--for 1h --keep-going' || '--seeds 300' }}
           --annotations --junit junit.xml --json result.json
-      - name: Make the first failure small, and show it
+      - name: Shrink and render the first failure
         if: failure()
         run: |
           first=$(jq -r '.broken[0].name // empty' result.json)

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/alerts.md says for each what it means and what to do.
+# Alert rules for Prometheus. docs/alerts.md has a runbook for each.
 groups:
   - name: meridian-failover
     rules:
@@ -12,13 +12,13 @@ groups:
         expr: max by (cluster, to_cluster) (replication_gap) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.to_cluster }} was away for too long and needs everything from {{ $labels.cluster }} again"
+          summary: "{{ $labels.to_cluster }} needs a resync from {{ $labels.cluster }}: its outage outlasted the replication backlog"
       - alert: MeridianHeldBack
         expr: max by (cluster, to_cluster, limit) (replication_held_back_seconds) > 30
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }} has more for {{ $labels.to_cluster }} than may be on its way ({{ $labels.limit }})"
+          summary: "Flow control throttles replication from {{ $labels.cluster }} to {{ $labels.to_cluster }} ({{ $labels.limit }})"
       - alert: MeridianQuarantine
         expr: sum by (cluster, namespace, from_cluster) (replication_quarantined) > 0
         for: 1m
@@ -29,14 +29,14 @@ groups:
         expr: sum by (cluster, from_cluster) (replication_digest_mismatches) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.cluster }} and {{ $labels.from_cluster }} made different things of the same events"
+          summary: "{{ $labels.cluster }} and {{ $labels.from_cluster }} derived different state from the same events"
       - alert: MeridianNameCollision
         expr: max by (namespace, from_cluster, to_cluster) (namespace_name_collisions) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.namespace }} is one namespace in {{ $labels.from_cluster }} and another one in {{ $labels.to_cluster }}"
-      # Counters appear when they first count, so each of these compares with what was there before, or with nothing.
+          summary: "{{ $labels.from_cluster }} and {{ $labels.to_cluster }} have different namespaces named {{ $labels.namespace }}"
+      # A counter is absent until its first increment, so these rules compare it with its earlier value, or else with zero.
       - alert: MeridianFailoverFailed
         expr: |
           sum by (namespace, to_cluster, outcome) (handovers{outcome!="moved"})
@@ -44,7 +44,7 @@ groups:
               or 0 * sum by (namespace, to_cluster, outcome) (handovers{outcome!="moved"}))
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.namespace }} did not move to {{ $labels.to_cluster }}: {{ $labels.outcome }}"
+          summary: "The failover of {{ $labels.namespace }} to {{ $labels.to_cluster }} failed: {{ $labels.outcome }}"
       - alert: MeridianLongPause
         expr: |
           sum by (namespace, to_cluster) (handover_pause_seconds_count)
@@ -54,7 +54,7 @@ groups:
               or 0 * sum by (namespace, to_cluster) (handover_pause_seconds_count))
         labels: {severity: info}
         annotations:
-          summary: "Writes of {{ $labels.namespace }} waited for more than a second when it moved to {{ $labels.to_cluster }}"
+          summary: "The failover of {{ $labels.namespace }} to {{ $labels.to_cluster }} paused writes for more than a second"
       - alert: MeridianEventsLost
         expr: |
           sum by (cluster, namespace) (replication_lost_events)
@@ -62,28 +62,28 @@ groups:
               or 0 * sum by (cluster, namespace) (replication_lost_events))
         labels: {severity: critical}
         annotations:
-          summary: "Events of {{ $labels.namespace }} gave way to those of another cluster, after a forced failover"
+          summary: "Events of {{ $labels.namespace }} lost a conflict after a forced failover"
   - name: meridian-quorum
     rules:
-      # A cluster that never was in a quorum has neither a leader nor a lease.
+      # A cluster that was never in a quorum has neither a leader nor a lease.
       - alert: MeridianNoQuorum
         expr: max by (cluster) (quorum_leader) == 0 and max by (cluster) (max_over_time(quorum_leader[1d])) == 1
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.cluster }} reaches no majority of the quorum"
+          summary: "{{ $labels.cluster }} cannot reach a majority of the quorum"
       - alert: MeridianNoLease
         expr: max by (cluster) (quorum_lease_seconds) == 0 and max by (cluster) (max_over_time(quorum_lease_seconds[1d])) > 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.cluster }} may not answer for namespaces in mode automatic"
+          summary: "{{ $labels.cluster }} has no lease and cannot serve namespaces in mode automatic"
       - alert: MeridianQuorumFragile
         expr: max by (cluster) (quorum_leader) == 1 and min by (cluster) (quorum_spare_members) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "If the quorum loses one more member, namespaces in mode automatic stop (seen by {{ $labels.cluster }})"
+          summary: "The quorum cannot tolerate another member failure (seen by {{ $labels.cluster }})"
   - name: meridian-server
     rules:
       - alert: MeridianDown
@@ -91,13 +91,13 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
       - alert: MeridianShardFailing
         expr: shards_failing > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "A shard of {{ $labels.instance }} panics again and again"
+          summary: "A shard of {{ $labels.instance }} panics repeatedly"
       - alert: MeridianErrors
         expr: |
           sum by (cluster) (rate(service_errors{service_name="frontend"}[5m]))
@@ -105,47 +105,47 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "More than one call in a hundred fails in {{ $labels.cluster }}"
+          summary: "More than 1% of calls fail in {{ $labels.cluster }}"
       - alert: MeridianDatabaseFails
         expr: sum by (cluster) (rate(persistence_errors[1m])) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The database of {{ $labels.cluster }} answers with errors"
+          summary: "The database of {{ $labels.cluster }} returns errors"
       - alert: MeridianDatabaseSlow
         expr: |
           histogram_quantile(0.99, sum by (cluster, le) (rate(persistence_latency_bucket{operation=~"Create.*|Update.*"}[5m]))) > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Writes to the database of {{ $labels.cluster }} take up to {{ $value | humanizeDuration }}"
+          summary: "The p99 latency of database writes in {{ $labels.cluster }} is {{ $value | humanizeDuration }}"
       - alert: MeridianOverloaded
         expr: sum by (cluster, instance) (increase(history_requests_refused[5m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses requests, because too many wait for its shards"
+          summary: "{{ $labels.instance }} rejects requests because too many are queued for its shards"
       - alert: MeridianNoWorkers
         expr: sum by (cluster) (approximate_backlog_count) > 0 and sum by (cluster) (pending_polls) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} tasks wait in {{ $labels.cluster }}, and no worker polls"
+          summary: "{{ $value }} tasks are queued in {{ $labels.cluster }}, and no worker is polling"
       - alert: MeridianListsBehind
         expr: max by (cluster, index) (visibility_lag_seconds) > 60
         labels: {severity: warning}
         annotations:
-          summary: "The index {{ $labels.index }} of {{ $labels.cluster }} is more than a minute behind"
+          summary: "The visibility index {{ $labels.index }} of {{ $labels.cluster }} lags by more than a minute"
       - alert: MeridianArchivalBehind
         expr: max by (cluster, namespace) (archival_lag_seconds) > 900
         labels: {severity: warning}
         annotations:
-          summary: "Runs of {{ $labels.namespace }} wait for the archive in {{ $labels.cluster }}"
+          summary: "Archival of {{ $labels.namespace }} in {{ $labels.cluster }} lags by more than 15 minutes"
       - alert: MeridianDynamicConfigWrong
         expr: max by (cluster, instance) (dynamic_config_update_failure) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot use its dynamic configuration"
+          summary: "The dynamic configuration of {{ $labels.instance }} is invalid"
       - alert: MeridianCertificateExpires
         expr: max by (cluster, instance) (certificates_expiring) > 0
         labels: {severity: warning}

@@ -1,12 +1,12 @@
-# Layout and names are those of Temporal's chart, where both have the same thing.
+# Layout and names follow Temporal's chart wherever both have the same setting.
 
-# All clusters that replicate with each other: the same list in every installation, new ones at its end. The place in the list
+# All clusters that replicate with each other: use the same list in every installation, and append new ones. The position
 # is the cluster's initial failover version, so two clusters never have the same one.
 clusters:
   - name: active
-    # Where the others reach its frontend, as host:port. Empty: inside this Kubernetes cluster alone.
+    # Where the others reach its frontend, as host:port. Empty: only within this Kubernetes cluster.
     address: ""
-# Which of them this installation is.
+# The entry of `clusters` that is this installation.
 currentCluster: active
 # Connects this cluster to the others in the list, after each installation and upgrade.
 connect:
@@ -20,7 +20,7 @@ server:
   imagePullSecrets: []
   config:
     logLevel: info
-    # It can never change in the life of a database.
+    # Cannot be changed after the database is created.
     numHistoryShards: 512
     persistence:
       default:
@@ -42,20 +42,20 @@ server:
     dcRedirectionPolicy: all-apis-forwarding
   # frontend.rps: [{value: 5000}]
   dynamicConfig: {}
-  # Secrets with tls.crt, tls.key and ca.crt, as cert-manager makes them.
+  # Secrets with tls.crt, tls.key and ca.crt, as cert-manager creates them.
   tls:
-    # Callers of the frontend, and the other clusters. Other clusters take its certificate for this cluster's if it has its name.
+    # For clients and peers. Peers identify this cluster by its name in the certificate.
     frontend: {secret: "", requireClientAuth: true}
-    # The processes of this cluster among themselves. The secret has one more entry, gossip.key: see docs/tls.md.
+    # For traffic between this cluster's processes. The secret has one more entry, gossip.key: see docs/tls.md.
     internode: {secret: "", serverName: ""}
   metrics:
     annotations: {enabled: true}
-    # For the Prometheus operator: what is read, and the alerts.
+    # For the Prometheus operator: the scrape targets and the alerting rules.
     podMonitor: {enabled: false, interval: 15s}
     prometheusRule: {enabled: false}
   # Only processes of this cluster reach each other's ports. Without `tls.internode`, nothing else keeps others out.
   networkPolicy: {enabled: true}
-  # Each service takes these, if it says nothing else.
+  # Defaults for every service.
   replicaCount: 2
   resources: {}
   nodeSelector: {}
@@ -73,10 +73,10 @@ server:
   matching: {}
   worker: {}
 
-# Makes the tables before the server is installed.
+# Creates the schema before the server is installed.
 schema:
   enabled: true
-  # Upgrades older tables, too. No server may run on them then: docs/upgrading.md says how.
+  # Also upgrades an older schema. All servers must be stopped first: see docs/upgrading.md.
   update: false
   backoffLimit: 20
 

@@ -3,11 +3,11 @@ FROM rust:1.94-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .
-# The same package as everywhere. It bears no date, because the history of the repository is not here.
+# The regular Debian package. It has no date, because the build context has no Git history.
 RUN SOURCE_DATE_EPOCH=0 deploy/package --to /package
 
 FROM debian:bookworm-slim
-# The package takes the user that is there. Its number is one that volumes and policies can name.
+# The package reuses an existing user. A fixed UID lets volumes and policies refer to it.
 RUN useradd --system --user-group --uid 999 --home-dir /var/lib/meridian --shell /usr/sbin/nologin meridian
 COPY --from=build /package/*.deb /tmp/
 RUN apt-get update \
@@ -18,7 +18,7 @@ COPY deploy/container/entrypoint /usr/local/bin/entrypoint
 USER meridian
 WORKDIR /var/lib/meridian
 VOLUME /var/lib/meridian
-# gRPC, the API over HTTP with health checks, metrics
+# gRPC, the HTTP API and health checks, metrics
 EXPOSE 7233 7243 9090
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --start-period=60s CMD ["entrypoint", "ready"]

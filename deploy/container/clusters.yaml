@@ -55,7 +55,7 @@ services:
     healthcheck: {disable: true}
     restart: unless-stopped
 
-  # These two end when they have done their work, and do no harm when they run again.
+  # These two are one-off jobs, and are idempotent.
   pair:
     image: temporalio/admin-tools:1.29.1-tctl-1.18.4-cli-1.5.0
     entrypoint: [sh, /pair.sh]

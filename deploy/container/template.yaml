@@ -1,6 +1,6 @@
-# The configuration of the container. `entrypoint` puts in what the environment says: ${NAME}, or ${NAME:-this} without it.
+# The configuration of the container. `entrypoint` substitutes environment variables: ${NAME}, or ${NAME:-this} with a default.
 # A line that names a variable without a value is left out, with all that is indented below it. Temporal's images know the same
-# names, but for MERIDIAN_... and those that `entrypoint` derives.
+# names, except for MERIDIAN_... and those that `entrypoint` derives.
 log:
   stdout: true
   level: "${LOG_LEVEL:-info}"

@@ -1,16 +1,16 @@
 #!/bin/sh
-# Makes certificates to try TLS with: somebody who vouches, one for each of the clusters a and b, one for their clients, and
-# a key for gossip. For a year, and for this machine alone. Needs openssl 3. Usage: certificates.sh FOLDER
+# Creates test certificates: a CA, one for each of the clusters a and b, one for their clients, and
+# a key for gossip. Valid for a year, and only for localhost. Needs openssl 3. Usage: certificates.sh FOLDER
 set -eu
 cd "${1:?certificates.sh FOLDER}"
 
-# Who vouches stays the same, so that one certificate can be replaced after the other.
+# An existing CA is kept, so that certificates can be rotated one at a time.
 if [ ! -e ca.pem ]; then
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout ca.key -out ca.pem -days 365 \
         -subj "/CN=meridian example" -addext basicConstraints=critical,CA:TRUE -addext keyUsage=critical,keyCertSign 2>/dev/null
 fi
 
-# One name of a cluster's certificate is the cluster's: that is how other clusters know it.
+# A cluster's certificate contains the cluster's name, by which peers identify it.
 vouch() {
     openssl req -x509 -CA ca.pem -CAkey ca.key -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 365 \
         -keyout "$1.key.new" -out "$1.pem.new" -subj "/CN=$1" -addext "subjectAltName=$2" \

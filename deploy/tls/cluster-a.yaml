@@ -1,5 +1,5 @@
-# As cluster-a.yaml, and every connection goes by TLS: clients, the other cluster and operators show certificates.
-# Make some first: certificates.sh . (in this folder)
+# As cluster-a.yaml, with mTLS on every connection: clients, the peer and operators present certificates.
+# Create the certificates first: certificates.sh . (in this folder)
 # Then start with: meridian server --config cluster-a.yaml
 log: {stdout: true, level: info}
 persistence:
@@ -15,7 +15,7 @@ global:
     frontend:
       server: {certFile: a.pem, keyFile: a.key, clientCaFiles: [ca.pem], requireClientAuth: true}
     remoteClusters:
-      "127.0.0.1:8233": # who is dialled there must be b, and is shown who calls
+      "127.0.0.1:8233": # the server there must be b, and is presented this cluster's certificate
         server: {certFile: a.pem, keyFile: a.key}
         client: {rootCaFiles: [ca.pem], serverName: b}
     refreshInterval: 10s # new files are used without a restart

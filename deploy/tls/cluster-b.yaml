@@ -1,5 +1,5 @@
-# As cluster-b.yaml, and every connection goes by TLS: clients, the other cluster and operators show certificates.
-# Make some first: certificates.sh . (in this folder)
+# As cluster-b.yaml, with mTLS on every connection: clients, the peer and operators present certificates.
+# Create the certificates first: certificates.sh . (in this folder)
 # Then start with: meridian server --config cluster-b.yaml
 log: {stdout: true, level: info}
 persistence:
@@ -15,7 +15,7 @@ global:
     frontend:
       server: {certFile: b.pem, keyFile: b.key, clientCaFiles: [ca.pem], requireClientAuth: true}
     remoteClusters:
-      "127.0.0.1:7233": # who is dialled there must be a, and is shown who calls
+      "127.0.0.1:7233": # the server there must be a, and is presented this cluster's certificate
         server: {certFile: b.pem, keyFile: b.key}
         client: {rootCaFiles: [ca.pem], serverName: a}
     refreshInterval: 10s # new files are used without a restart

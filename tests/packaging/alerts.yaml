@@ -21,7 +21,7 @@ tests:
         alertname: MeridianFullResend
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, to_cluster: b}
-            exp_annotations: {summary: "b was away for too long and needs everything from a again"}
+            exp_annotations: {summary: "b needs a resync from a: its outage outlasted the replication backlog"}
   - interval: 1m
     input_series:
       - {series: 'replication_held_back_seconds{cluster="a", to_cluster="b", limit="bytes-in-flight"}', values: 0 40 100}
@@ -31,7 +31,7 @@ tests:
         alertname: MeridianHeldBack
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, to_cluster: b, limit: bytes-in-flight}
-            exp_annotations: {summary: "a has more for b than may be on its way (bytes-in-flight)"}
+            exp_annotations: {summary: "Flow control throttles replication from a to b (bytes-in-flight)"}
   - interval: 1m
     input_series:
       - {series: 'replication_quarantined{cluster="b", namespace="shop", from_cluster="a"}', values: 0 2 2}
@@ -51,7 +51,7 @@ tests:
         alertname: MeridianClustersDiffer
         exp_alerts:
           - exp_labels: {severity: critical, cluster: b, from_cluster: a}
-            exp_annotations: {summary: "b and a made different things of the same events"}
+            exp_annotations: {summary: "b and a derived different state from the same events"}
   - interval: 1m
     input_series:
       - {series: 'namespace_name_collisions{cluster="a", namespace="shop", from_cluster="a", to_cluster="b"}', values: 0 1 1}
@@ -61,7 +61,7 @@ tests:
         alertname: MeridianNameCollision
         exp_alerts:
           - exp_labels: {severity: critical, namespace: shop, from_cluster: a, to_cluster: b}
-            exp_annotations: {summary: "shop is one namespace in a and another one in b"}
+            exp_annotations: {summary: "a and b have different namespaces named shop"}
   - interval: 1m # the counter appears with the first failure, and the alert ends by itself
     input_series:
       - {series: 'handovers{cluster="a", namespace="shop", to_cluster="b", outcome="kept"}', values: _ 1x20}
@@ -72,7 +72,7 @@ tests:
         alertname: MeridianFailoverFailed
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop, to_cluster: b, outcome: kept}
-            exp_annotations: {summary: "shop did not move to b: kept"}
+            exp_annotations: {summary: "The failover of shop to b failed: kept"}
   - interval: 1m # one of two pauses was longer than a second
     input_series:
       - {series: 'handover_pause_seconds_count{cluster="a", namespace="shop", to_cluster="b"}', values: 1 2x20}
@@ -83,7 +83,7 @@ tests:
         alertname: MeridianLongPause
         exp_alerts:
           - exp_labels: {severity: info, namespace: shop, to_cluster: b}
-            exp_annotations: {summary: "Writes of shop waited for more than a second when it moved to b"}
+            exp_annotations: {summary: "The failover of shop to b paused writes for more than a second"}
   - interval: 1m
     input_series:
       - {series: 'replication_lost_events{cluster="b", namespace="shop"}', values: _ _ 3x100}
@@ -93,7 +93,7 @@ tests:
         alertname: MeridianEventsLost
         exp_alerts:
           - exp_labels: {severity: critical, cluster: b, namespace: shop}
-            exp_annotations: {summary: "Events of shop gave way to those of another cluster, after a forced failover"}
+            exp_annotations: {summary: "Events of shop lost a conflict after a forced failover"}
   - interval: 1m # a had a quorum, c never
     input_series:
       - {series: 'quorum_leader{cluster="a"}', values: 1 1 0 0 0}
@@ -104,7 +104,7 @@ tests:
         alertname: MeridianNoQuorum
         exp_alerts:
           - exp_labels: {severity: critical, cluster: a}
-            exp_annotations: {summary: "a reaches no majority of the quorum"}
+            exp_annotations: {summary: "a cannot reach a majority of the quorum"}
   - interval: 1m
     input_series:
       - {series: 'quorum_lease_seconds{cluster="a"}', values: 2.5 2.8 0 0 0}
@@ -115,7 +115,7 @@ tests:
         alertname: MeridianNoLease
         exp_alerts:
           - exp_labels: {severity: critical, cluster: a}
-            exp_annotations: {summary: "a may not answer for namespaces in mode automatic"}
+            exp_annotations: {summary: "a has no lease and cannot serve namespaces in mode automatic"}
   - interval: 1m
     input_series:
       - {series: 'quorum_leader{cluster="a"}', values: 1x5}
@@ -126,7 +126,7 @@ tests:
         alertname: MeridianQuorumFragile
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a}
-            exp_annotations: {summary: "If the quorum loses one more member, namespaces in mode automatic stop (seen by a)"}
+            exp_annotations: {summary: "The quorum cannot tolerate another member failure (seen by a)"}
   - interval: 1m
     input_series:
       - {series: 'up{job="meridian", instance="a:9090"}', values: 1 0 0}
@@ -136,7 +136,7 @@ tests:
         alertname: MeridianDown
         exp_alerts:
           - exp_labels: {severity: critical, job: meridian, instance: "a:9090"}
-            exp_annotations: {summary: "a:9090 does not answer"}
+            exp_annotations: {summary: "Prometheus cannot scrape a:9090"}
   - interval: 1m # two of a hundred calls fail
     input_series:
       - {series: 'service_requests{cluster="a", service_name="frontend"}', values: 0+100x20}
@@ -147,7 +147,7 @@ tests:
         alertname: MeridianErrors
         exp_alerts:
           - exp_labels: {severity: critical, cluster: a}
-            exp_annotations: {summary: "More than one call in a hundred fails in a"}
+            exp_annotations: {summary: "More than 1% of calls fail in a"}
   - interval: 30s
     input_series:
       - {series: 'persistence_errors{cluster="a", operation="UpdateShard"}', values: 0+10x20}
@@ -157,7 +157,7 @@ tests:
         alertname: MeridianDatabaseFails
         exp_alerts:
           - exp_labels: {severity: critical, cluster: a}
-            exp_annotations: {summary: "The database of a answers with errors"}
+            exp_annotations: {summary: "The database of a returns errors"}
   - interval: 1m # all writes take between half a second and one
     input_series:
       - {series: 'persistence_latency_bucket{cluster="a", operation="UpdateWorkflowExecution", le="0.5"}', values: 0x20}
@@ -169,7 +169,7 @@ tests:
         alertname: MeridianDatabaseSlow
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a}
-            exp_annotations: {summary: "Writes to the database of a take up to 995ms"}
+            exp_annotations: {summary: "The p99 latency of database writes in a is 995ms"}
   - interval: 1m
     input_series:
       - {series: 'history_requests_refused{cluster="a", instance="a:9090"}', values: 0 0 5 5}
@@ -179,7 +179,7 @@ tests:
         alertname: MeridianOverloaded
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, instance: "a:9090"}
-            exp_annotations: {summary: "a:9090 refuses requests, because too many wait for its shards"}
+            exp_annotations: {summary: "a:9090 rejects requests because too many are queued for its shards"}
   - interval: 1m
     input_series:
       - {series: 'approximate_backlog_count{cluster="a"}', values: 3x20}
@@ -190,7 +190,7 @@ tests:
         alertname: MeridianNoWorkers
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a}
-            exp_annotations: {summary: "3 tasks wait in a, and no worker polls"}
+            exp_annotations: {summary: "3 tasks are queued in a, and no worker is polling"}
   - interval: 1m
     input_series:
       - {series: 'dynamic_config_update_failure{cluster="a", instance="a:9090"}', values: 0 1 1}
@@ -200,7 +200,7 @@ tests:
         alertname: MeridianDynamicConfigWrong
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, instance: "a:9090"}
-            exp_annotations: {summary: "a:9090 cannot use its dynamic configuration"}
+            exp_annotations: {summary: "The dynamic configuration of a:9090 is invalid"}
   - interval: 1m
     input_series:
       - {series: 'certificates_expiring{cluster="a", instance="a:9090"}', values: 0 1}
@@ -240,7 +240,7 @@ tests:
         alertname: MeridianListsBehind
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, index: search}
-            exp_annotations: {summary: "The index search of a is more than a minute behind"}
+            exp_annotations: {summary: "The visibility index search of a lags by more than a minute"}
   - interval: 1m
     input_series:
       - {series: 'archival_lag_seconds{cluster="a", namespace="shop"}', values: 1 1000}
@@ -250,7 +250,7 @@ tests:
         alertname: MeridianArchivalBehind
         exp_alerts:
           - exp_labels: {severity: warning, cluster: a, namespace: shop}
-            exp_annotations: {summary: "Runs of shop wait for the archive in a"}
+            exp_annotations: {summary: "Archival of shop in a lags by more than 15 minutes"}
   - interval: 10s
     input_series:
       - series: shards_failing{instance="a:9090"}
@@ -261,4 +261,4 @@ tests:
         alertname: MeridianShardFailing
         exp_alerts:
           - exp_labels: {severity: critical, instance: "a:9090"}
-            exp_annotations: {summary: "A shard of a:9090 panics again and again"}
+            exp_annotations: {summary: "A shard of a:9090 panics repeatedly"}

@@ -19,7 +19,7 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{ .Values.server.image.repository }}:{{ .Values.server.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
-{{/* Where the frontend of this installation is, for others in this Kubernetes cluster. */}}
+{{/* The address of this installation's frontend within the Kubernetes cluster. */}}
 {{- define "meridian.frontend" -}}
 {{ include "meridian.name" . }}-frontend.{{ .Release.Namespace }}.svc:{{ .Values.server.frontend.service.port }}
 {{- end }}
@@ -39,7 +39,7 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{- toYaml $found }}
 {{- end }}
 
-{{/* What the container's entry point reads. */}}
+{{/* The environment variables for the container's entry point. */}}
 {{- define "meridian.databaseEnv" -}}
 {{- $sql := .Values.server.config.persistence.default.sql }}
 {{- $kind := ternary "MYSQL" "POSTGRES" (eq $sql.driver "mysql8") }}

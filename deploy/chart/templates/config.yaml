@@ -11,7 +11,7 @@ metadata:
 data:
   dynamic.yaml: |
     {{- toYaml .Values.server.dynamicConfig | nindent 4 }}
-  # The container's entry point puts in what only the pod knows.
+  # The container's entry point substitutes the values that only the pod knows.
   template.yaml: |
     log: {stdout: true, level: {{ $config.logLevel | quote }}}
     persistence:

@@ -10,7 +10,7 @@ metadata:
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  # The other clusters may still be on their way.
+  # The other clusters may still be starting.
   backoffLimit: 100
   template:
     metadata:

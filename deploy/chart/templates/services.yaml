@@ -18,7 +18,7 @@ metadata:
   labels: {{- include "meridian.labels" $about | nindent 4 }}
 spec:
   replicas: {{ $own.replicaCount }}
-  # One process after the other: each gives its part to those that stay.
+  # Replace one process at a time: each hands its shards and task queues to the others.
   strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
   selector:
     matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
@@ -39,7 +39,7 @@ spec:
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       automountServiceAccountToken: false
-      # The process drains itself when it is asked to stop.
+      # The process drains on shutdown.
       terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true

@@ -1,10 +1,10 @@
 # One cluster in one process, with its data in a SQLite file. `systemctl start meridian` runs it.
-# It listens on this machine alone: for others, set `bindOnIP` instead of `bindOnLocalHost`, and the addresses below.
-# Each cluster that replicates with this one needs another name and another `initialFailoverVersion`.
+# It listens only on localhost. For remote access, set `bindOnIP` instead of `bindOnLocalHost`, and the addresses below.
+# Each cluster that replicates with this one needs a different name and `initialFailoverVersion`.
 log: {stdout: true, level: info}
 persistence:
   defaultStore: default
-  numHistoryShards: 4 # never changes in the life of a database
+  numHistoryShards: 4 # cannot be changed after the database is created
   datastores:
     default:
       sql: {pluginName: sqlite, databaseName: /var/lib/meridian/cluster.db, connectAttributes: {mode: rwc}}
@@ -14,7 +14,7 @@ services:
   frontend: {rpc: {grpcPort: 7233, httpPort: 7243, bindOnLocalHost: true}}
 clusterMetadata:
   enableGlobalNamespace: true
-  failoverVersionIncrement: 100 # the same in all clusters that meet
+  failoverVersionIncrement: 100 # must be the same in all connected clusters
   masterClusterName: a
   currentClusterName: a
   clusterInformation:

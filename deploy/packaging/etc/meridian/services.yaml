@@ -1,10 +1,10 @@
 # One cluster of several processes that share a database. `systemctl start meridian@history` runs one of them; there are
 # frontend, history, matching and worker. Prepare the database first: `meridian schema setup --store URL`.
-# Processes on several machines have the same file, but for `broadcastAddress`.
+# Processes on several machines have the same file, except for `broadcastAddress`.
 log: {stdout: true, level: info}
 persistence:
   defaultStore: default
-  numHistoryShards: 16 # never changes in the life of a database
+  numHistoryShards: 16 # cannot be changed after the database is created
   datastores:
     default:
       sql: {pluginName: postgres12, databaseName: meridian, connectAddr: "127.0.0.1:5432", user: meridian, password: PASSWORD}
@@ -19,7 +19,7 @@ services:
   worker: {rpc: {grpcPort: 7239, membershipPort: 6939, httpPort: 7249, bindOnLocalHost: true}}
 clusterMetadata:
   enableGlobalNamespace: true
-  failoverVersionIncrement: 100 # the same in all clusters that meet
+  failoverVersionIncrement: 100 # must be the same in all connected clusters
   masterClusterName: a
   currentClusterName: a
   clusterInformation:
