@@ -5,7 +5,7 @@ use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 use clap::{Parser, Subcommand, ValueEnum};
 use simulations::written;
 
-/// Many clusters, one seed, every promise checked.
+/// Deterministic simulation of many clusters from one seed, with every invariant checked.
 #[derive(Debug, Parser)]
 #[command(name = "simulate", version)]
 pub(crate) struct Args {
@@ -19,25 +19,26 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run seeds. Without more: the corpus of plans that once failed, then fresh ones. Exits with 1 if a promise breaks.
+    /// Run seeds: by default the regression corpus, then fresh seeds. Exits with 1 if an invariant is violated.
     Run(Run),
-    /// Run one world again and tell what happens.
+    /// Replay one world and print what happens.
     Replay(Replay),
-    /// Make a failing world small: fewer steps, clusters and faults, as long as the same promise breaks.
+    /// Shrink a failing world to fewer steps, clusters and faults that still violate the same invariant.
     Shrink(Shrink),
     /// Add a world to the corpus, as a plan.
     Keep(Keep),
-    /// Play only the conversations of seeds, or record what is seen in them. Exits with 1 if one goes otherwise.
+    /// Run only the conversations of seeds, or record their output. Exits with 1 if one fails.
     Conversations(Conversations),
-    /// List the stories that can be played.
+    /// List the scenarios.
     Scenarios,
-    /// Run whole servers: real clusters over a simulated network. Exits with 1 if a promise breaks.
+    /// Run whole servers: real clusters over a simulated network. Exits with 1 if an invariant is violated.
     #[cfg(feature = "servers")]
     Servers(Servers),
-    /// Put small mistakes into a copy of the core, one at a time, and see who finds them.
+    /// Mutation testing: mutate a copy of the core, one change at a time, and report what detects each mutant.
     #[cfg(feature = "mutants")]
     Mutants(Mutants),
-    /// Plant known defects one at a time, or the one that was named, and see how many seeds each takes to be found. Exits with 1 if one survives.
+    /// Plant each known defect, or only the named one, and count the seeds needed to find it. Exits with 1 if one
+    /// survives.
     #[cfg(feature = "defects")]
     Power(Power),
 }
@@ -45,62 +46,62 @@ pub(crate) enum Command {
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("recorded").args(["files", "costs"]))]
 pub(crate) struct Conversations {
-    /// Files of conversations. Without any: those that came with the program.
+    /// Conversation files. Default: the built-in conversations.
     #[arg(value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
-    /// Count the writes, reads and messages of those that came with the program, and compare them with this table.
+    /// Count the writes, reads and messages of the built-in conversations, and compare them with this table.
     #[arg(long, value_name = "FILE")]
     pub(crate) costs: Option<PathBuf>,
-    /// Play them without faults, and write what is seen into their files. With --costs: write the table.
+    /// Run the conversations without faults, and write the output into their files. With --costs: write the table.
     #[arg(long, requires = "recorded")]
     pub(crate) record: bool,
-    /// Play conversations that seeds draw, in the place of written ones.
+    /// Run conversations generated from seeds instead of written ones.
     #[arg(long, conflicts_with = "recorded")]
     pub(crate) drawn: bool,
-    /// So many seeds.
+    /// Number of seeds.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub(crate) seeds: u64,
     /// The first seed.
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     pub(crate) from: u64,
-    /// Seeds of drawn conversations that are not played.
+    /// Seeds of generated conversations to skip.
     #[arg(long, value_name = "SEED", value_delimiter = ',', requires = "drawn", hide = true)]
     pub(crate) except: Vec<u64>,
-    /// Go on after a conversation went otherwise.
+    /// Continue after a conversation fails.
     #[arg(long)]
     pub(crate) keep_going: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Run {
-    /// So many fresh seeds.
+    /// Number of fresh seeds.
     #[arg(long, value_name = "N", default_value_t = DEFAULT_SEEDS, conflicts_with = "time")]
     pub(crate) seeds: u64,
-    /// This seed alone.
+    /// Run only this seed.
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "from", "time"])]
     pub(crate) seed: Option<u64>,
-    /// Fresh seeds for so long: 90s, 10m, 8h.
+    /// Run fresh seeds for this long: 90s, 10m, 8h.
     #[arg(long = "for", value_name = "TIME", value_parser = time)]
     pub(crate) time: Option<Duration>,
-    /// The first of the fresh seeds, instead of one drawn from the clock. The corpus is not run.
+    /// The first fresh seed, instead of one derived from the clock. The corpus is not run.
     #[arg(long, value_name = "SEED")]
     pub(crate) from: Option<u64>,
-    /// This story alone.
+    /// Run only this scenario.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "seed", "from", "time"])]
     pub(crate) scenario: Option<String>,
-    /// Play only the world of each seed. Its conversations take longer than its world.
+    /// Run only the world of each seed, and skip its conversations, which take longer.
     #[arg(long)]
     pub(crate) no_conversations: bool,
-    /// Worlds at the same time; one for each core if not said.
+    /// Number of worlds to run in parallel. Default: one per core.
     #[arg(long, value_name = "J")]
     pub(crate) jobs: Option<NonZeroUsize>,
-    /// Go on after a broken promise.
+    /// Continue after an invariant is violated.
     #[arg(long)]
     pub(crate) keep_going: bool,
-    /// Fail, too, if something that must be exercised never happened.
+    /// Also fail if a required fault or code path was never exercised.
     #[arg(long)]
     pub(crate) all_covered: bool,
-    /// What is printed.
+    /// Output format.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: Format,
     /// Write a report of every seed as JUnit XML.
@@ -109,25 +110,25 @@ pub(crate) struct Run {
     /// Write the whole result as JSON.
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
-    /// Print broken promises as annotations that GitHub, and what understands the same, shows beside a change.
+    /// Print violations as annotations, which GitHub and compatible CI systems show beside a change.
     #[arg(long)]
     pub(crate) annotations: bool,
-    /// Another corpus than the one that this program was built with: a folder of plans, or a file of seeds.
+    /// Use this corpus instead of the built-in one: a folder of plans, or a file of seeds.
     #[arg(long, value_name = "PATH")]
     pub(crate) corpus: Option<PathBuf>,
 }
 
-/// Which world.
+/// Selects a world.
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct WorldSelector {
-    /// That of a seed.
+    /// The world of this seed.
     #[arg(value_name = "SEED")]
     pub(crate) seed: Option<u64>,
-    /// That of a plan that was written down.
+    /// The world of this plan file.
     #[arg(long, value_name = "FILE")]
     pub(crate) plan: Option<PathBuf>,
-    /// That of a story.
+    /// The world of this scenario.
     #[arg(long, value_name = "NAME")]
     pub(crate) scenario: Option<String>,
 }
@@ -136,10 +137,10 @@ pub(crate) struct WorldSelector {
 pub(crate) struct Keep {
     #[command(flatten)]
     pub(crate) which: WorldSelector,
-    /// What it showed.
+    /// What the world revealed.
     #[arg(long, value_name = "TEXT")]
     pub(crate) note: String,
-    /// The file; one in simulations/corpus if not said.
+    /// The file to write. Default: a file in simulations/corpus.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
 }
@@ -148,13 +149,13 @@ pub(crate) struct Keep {
 pub(crate) struct Replay {
     #[command(flatten)]
     pub(crate) which: WorldSelector,
-    /// Stop after so much simulated time: 12.5s, 800ms.
+    /// Stop after this much simulated time: 12.5s, 800ms.
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) until: Option<Duration>,
-    /// Print every happening, and not only the story.
+    /// Print every event, not only the relevant ones.
     #[arg(long)]
     pub(crate) log: bool,
-    /// Write a page that a browser shows: a lane for each cluster, messages, faults, failovers and branches.
+    /// Write an HTML page with a lane for each cluster, and messages, faults, failovers and branches.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
 }
@@ -163,41 +164,41 @@ pub(crate) struct Replay {
 pub(crate) struct Shrink {
     #[command(flatten)]
     pub(crate) which: WorldSelector,
-    /// Where to write what is left.
+    /// Where to write the shrunk plan.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
-    /// Stop after this long: 2m if not said.
+    /// Stop after this long. Default: 2m.
     #[arg(long = "for", value_name = "TIME", value_parser = time)]
     pub(crate) time: Option<Duration>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Servers {
-    /// So many seeds.
+    /// Number of seeds.
     #[arg(long, value_name = "N", default_value_t = DEFAULT_SERVER_SEEDS)]
     pub(crate) seeds: u64,
-    /// Fresh seeds for so long: 90s, 10m, 8h.
+    /// Run fresh seeds for this long: 90s, 10m, 8h.
     #[arg(long = "for", value_name = "TIME", value_parser = time, conflicts_with = "seeds")]
     pub(crate) time: Option<Duration>,
-    /// Worlds with a quorum, restored backups, and members that come and go.
+    /// Run worlds with a quorum, restores from backups, and members that join and leave.
     #[arg(long)]
     pub(crate) quorum: bool,
-    /// This seed alone, in this process.
+    /// Run only this seed, in this process.
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "time", "from", "jobs", "keep_going"])]
     pub(crate) seed: Option<u64>,
-    /// The first of the seeds, instead of one drawn from the clock.
+    /// The first seed, instead of one derived from the clock.
     #[arg(long, value_name = "SEED")]
     pub(crate) from: Option<u64>,
-    /// Worlds at the same time; one for each core if not said.
+    /// Number of worlds to run in parallel. Default: one per core.
     #[arg(long, value_name = "J")]
     pub(crate) jobs: Option<NonZeroUsize>,
-    /// Go on after a broken promise.
+    /// Continue after an invariant is violated.
     #[arg(long)]
     pub(crate) keep_going: bool,
-    /// Print what happened.
+    /// Print the event log.
     #[arg(long, requires = "seed")]
     pub(crate) log: bool,
-    /// Print the outcome for the process that asked for it.
+    /// Print the result as JSON, for the parent process.
     #[arg(long, requires = "seed", hide = true)]
     pub(crate) told_as_json: bool,
 }
@@ -205,25 +206,25 @@ pub(crate) struct Servers {
 #[cfg(feature = "mutants")]
 #[derive(Debug, clap::Args)]
 pub(crate) struct Mutants {
-    /// Do not ask the unit tests about the mistakes that worlds miss.
+    /// Do not run the unit tests on the mutants that the simulator misses.
     #[arg(long)]
     pub(crate) worlds_only: bool,
-    /// So many mistakes.
+    /// Number of mutants.
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) sample: usize,
-    /// The seed that draws them, and the worlds; taken from the clock if not said.
+    /// The seed that selects the mutants and the worlds. Default: derived from the clock.
     #[arg(long, value_name = "SEED")]
     pub(crate) draw: Option<u64>,
-    /// Worlds that look for each.
+    /// Number of worlds to run for each mutant.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub(crate) seeds: u64,
-    /// Only in lines that differ from this commit.
+    /// Mutate only lines that differ from this commit.
     #[arg(long, value_name = "COMMIT")]
     pub(crate) changed: Option<String>,
-    /// Mistakes that are tried at the same time; one for each core if not said.
+    /// Number of mutants to test in parallel. Default: one per core.
     #[arg(long, value_name = "J")]
     pub(crate) jobs: Option<NonZeroUsize>,
-    /// Folders of the core; those that decide something if not said.
+    /// Folders of the core to mutate. Default: those with decision logic.
     #[arg(value_name = "FOLDER")]
     pub(crate) folders: Vec<PathBuf>,
 }
@@ -234,20 +235,20 @@ pub(crate) struct Power {
     /// The first seed.
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     pub(crate) from: u64,
-    /// Seeds until a defect counts as one that survives.
+    /// Maximum number of seeds before a defect counts as a survivor.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub(crate) most: u64,
-    /// Worlds at the same time; one for each core if not said.
+    /// Number of worlds to run in parallel. Default: one per core.
     #[arg(long, value_name = "J")]
     pub(crate) jobs: Option<NonZeroUsize>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// For programs: one JSON document.
+    /// One JSON document.
     Json,
 }
 

@@ -123,7 +123,7 @@ pub(crate) async fn check_results(callers: &Callers, plan: &Plan) {
         let expected = client.signals.len().to_string();
         let result = result(&seen[0]);
         if result != expected {
-            let text = format!("{workflow} says that it had {result:?} signals, of {expected}");
+            let text = format!("{workflow} completed with {result:?} signals, of {expected}");
             return callers.ledger.report_violation("every workflow finishes with the right result", text);
         }
         if number % QUERY_EVERY == 0 {

@@ -228,7 +228,7 @@ fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
     Config { host, ..configuration::single_process(name(cluster), cluster, plan.shards[cluster], socket(7233)) }
 }
 
-const QUIESCENCE_INVARIANT: &str = "everything comes to rest when faults end";
+const QUIESCENCE_INVARIANT: &str = "the world becomes quiescent after the faults end";
 
 /// Timeout for the clusters to learn of each other and of the namespace. That normally takes moments.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,7 +13,7 @@ use proto::temporal::{
 };
 use replicator::{
     ids::{ClusterId, NamespaceId, RunKey},
-    io::{self, Call as What, CallOutcome, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
+    io::{self, CallOutcome, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
     stream::outgoing::versions_to_wire,
     version::{VersionHistoryItem, histories::BranchHistory},
 };
@@ -131,7 +131,7 @@ impl World {
 
     /// Notifies the checkers if an external request is a signal.
     pub(super) fn note_signal(&mut self, request: &Request) {
-        let What::ExternalRequest(external) = &request.call else { return };
+        let io::Call::ExternalRequest(external) = &request.call else { return };
         if let Some(errand::What::Signal(Signal { request: Some(signal), .. })) = &external.what {
             self.observe(&Observation::SignalSent { workflow: &request.workflow, request_id: &signal.request_id });
         }
@@ -205,7 +205,7 @@ impl World {
         if self.are_disconnected(cluster, number_of(from)) {
             return self.after(Duration::ZERO, Event::Loaded(node, load, Loaded::Failed("disconnected".into()).into()));
         }
-        let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call: What::View };
+        let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call: io::Call::View };
         let fetch = PeerHistory { node, load, after, before, found: None };
         self.call(cluster, number_of(from), request, Purpose::PeerHistory(Box::new(fetch)));
     }

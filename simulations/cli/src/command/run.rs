@@ -75,7 +75,7 @@ fn print_violations(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     let others: Vec<String> =
         violations.map(|(world, violation)| world_line(&world.case, violation.invariant)).collect();
     if !others.is_empty() {
-        writeln!(out, "broken, too:")?;
+        writeln!(out, "other violations:")?;
         others.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         writeln!(out)?;
     }

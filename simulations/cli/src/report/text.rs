@@ -46,10 +46,10 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
 /// Prints a violation. The name of the world is both the first and the last word.
 pub(crate) fn violation(name: &str, violation: &Violation, outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{name} violated an invariant after {:.6} s", violation.at.as_secs_f64())?;
-    writeln!(out, "  promise: {}", violation.invariant)?;
-    writeln!(out, "  found:   {}", violation.finding.text)?;
+    writeln!(out, "  invariant: {}", violation.invariant)?;
+    writeln!(out, "  found:     {}", violation.finding.text)?;
     if let Some(subject) = &violation.finding.subject {
-        writeln!(out, "  about:   {subject}")?;
+        writeln!(out, "  about:     {subject}")?;
     }
     let story = Excerpt::of(outcome);
     let shown = story.beginning.len() + story.end.len();

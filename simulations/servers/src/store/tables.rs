@@ -70,7 +70,7 @@ impl Tables {
                         batches: page.batches.into_iter().map(|batch| batch.events).collect(),
                         next: page.next,
                     },
-                    Err(HistoryError::NotFound) => Loaded::Failed("there is no such event range".into()),
+                    Err(HistoryError::NotFound) => Loaded::Failed("there is no such range of history events".into()),
                     Err(HistoryError::DataLoss(text)) => Loaded::Failed(text),
                     Err(HistoryError::Unavailable(cause)) => Loaded::Failed(cause.0),
                 }

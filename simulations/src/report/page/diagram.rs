@@ -136,7 +136,7 @@ fn label_of(line: &Line) -> String {
             let mut words = text.split(' ');
             let (direction, peer) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
             let tasks = words.take_while(|word| *word != "below").filter(|word| *word != "settled").count();
-            let verb = if direction == "to" { "tells" } else { "receives from" };
+            let verb = if direction == "to" { "sends to" } else { "receives from" };
             format!("{verb} {peer}: {tasks} task{}", if tasks == 1 { "" } else { "s" })
         }
         "VIOLATION" => format!("✕ {text}"),

@@ -24,7 +24,7 @@ pub fn page(title: &str, command: &str, plan: &Plan, outcome: &Outcome) -> Strin
 
 fn write(to: &mut String, title: &str, command: &str, plan: &Plan, outcome: &Outcome) -> fmt::Result {
     let subject = subject(outcome);
-    let verdict = if outcome.violation.is_some() { "violated an invariant" } else { "upheld every invariant" };
+    let verdict = if outcome.violation.is_some() { "violated an invariant" } else { "violated no invariant" };
     writeln!(to, "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">")?;
     writeln!(to, "<title>{} {verdict}</title>\n<style>\n{STYLE}</style></head><body>", Escaped(title))?;
     head(to, title, verdict, plan, outcome, subject.as_ref())?;
@@ -53,7 +53,7 @@ fn head(
     let class = if outcome.violation.is_some() { "broken" } else { "kept" };
     writeln!(to, "<header class=\"{class}\"><h1>{} {verdict}</h1>", Escaped(title))?;
     if let Some(violation) = &outcome.violation {
-        writeln!(to, "<div id=\"violation\"><p class=\"promise\">{}</p>", Escaped(violation.invariant))?;
+        writeln!(to, "<div id=\"violation\"><p class=\"invariant\">{}</p>", Escaped(violation.invariant))?;
         let at = violation.at.as_secs_f64();
         writeln!(to, "<p class=\"found\">{} <span>after {at:.6} s</span></p></div>", Escaped(&violation.finding.text))?;
     }
@@ -63,7 +63,7 @@ fn head(
     writeln!(to, "<dl><div><dt>shown here</dt><dd>what happened to <b>{}</b></dd></div>", Escaped(&about))?;
     writeln!(to, "<div><dt>clusters and their shards</dt><dd>{}</dd></div>", shards.join(", "))?;
     writeln!(to, "<div><dt>simulated</dt><dd>{:.1} s</dd></div>", outcome.elapsed.as_secs_f64())?;
-    writeln!(to, "<div><dt>happenings</dt><dd>{}</dd></div>", outcome.event_count)?;
+    writeln!(to, "<div><dt>events</dt><dd>{}</dd></div>", outcome.event_count)?;
     writeln!(to, "<div><dt>trace</dt><dd><code>{:016x}</code></dd></div></dl>", outcome.hash)?;
     writeln!(
         to,
@@ -123,7 +123,7 @@ mod tests {
         for cluster in 0..plan.clusters() {
             assert!(page.contains(&format!("data-cluster=\"{}\"", name(cluster))));
         }
-        assert!(page.contains("class=\"message"), "clusters told each other something");
+        assert!(page.contains("class=\"message"), "clusters exchanged messages");
         assert!(!page.contains("http") && !page.contains("<link") && !page.contains("@import"));
     }
 

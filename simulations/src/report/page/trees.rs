@@ -14,7 +14,7 @@ use crate::{
 pub(super) fn write(to: &mut String, clusters: usize, outcome: &Outcome, subject: &WorkflowId) -> fmt::Result {
     writeln!(
         to,
-        "<section class=\"trees\"><h2>What each cluster holds of {} at the end</h2>",
+        "<section class=\"trees\"><h2>The final branches of {} in each cluster</h2>",
         Escaped(subject.as_str())
     )?;
     for cluster in 0..clusters {

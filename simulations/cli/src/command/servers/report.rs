@@ -64,10 +64,10 @@ pub(super) fn one(result: &WorldResult, out: &mut impl Write) -> io::Result<()> 
 pub(super) fn violation(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
     let Some(broken) = &result.broken else { return Ok(()) };
     writeln!(out, "{} violated an invariant after {:.3} s", result.seed, broken.at.as_secs_f64())?;
-    writeln!(out, "  promise: {}", broken.promise)?;
-    writeln!(out, "  found:   {}", broken.text)?;
+    writeln!(out, "  invariant: {}", broken.promise)?;
+    writeln!(out, "  found:     {}", broken.text)?;
     if let Some(subject) = &broken.subject {
-        writeln!(out, "  about:   {subject}")?;
+        writeln!(out, "  about:     {subject}")?;
     }
     let kind = if result.has_quorum { " --quorum" } else { "" };
     writeln!(out, "\nReplay it: simulate servers{kind}{} --log --seed {}\n", planted(), result.seed)
@@ -119,8 +119,8 @@ mod tests {
         let output = String::from_utf8(output).unwrap();
         for part in [
             "7 violated an invariant after 12.500 s\n",
-            "promise: histories are the same everywhere\n",
-            "about:   order-3\n",
+            "invariant: histories are the same everywhere\n",
+            "about:     order-3\n",
             " --log --seed 7\n",
             "1 worlds in 1.0 s, 1 violated an invariant\n\
              60 seeds/min; 20 simulated s, 20 a second; 2,000 bytes on the wire",
