@@ -153,9 +153,9 @@ mod tests {
     #[test]
     fn invalid_plans_are_rejected() {
         let refusal = |clusters, port| Plan::new(clusters, port, None, Level::Info).unwrap_err().to_string();
-        assert_eq!(refusal(0, 7233), "1 to 9 clusters can be run, and not 0");
-        assert_eq!(refusal(10, 7233), "1 to 9 clusters can be run, and not 10");
-        let expected = "9 clusters from port 65000 on need ports up to 65820, and there are none above 65535";
+        assert_eq!(refusal(0, 7233), "expected 1 to 9 clusters, got 0");
+        assert_eq!(refusal(10, 7233), "expected 1 to 9 clusters, got 10");
+        let expected = "9 clusters starting at port 65000 need ports up to 65820, but the maximum is 65535";
         assert_eq!(refusal(9, 65000), expected);
         assert!(Plan::new(9, 65535 - 820, None, Level::Info).is_ok());
     }

@@ -137,7 +137,7 @@ fn clusters_to_develop_with() {
     assert_eq!((&namespace["name"], &namespace["failover_version"]), (&"default".into(), &1.into()));
 
     let taken = refusal(&["dev", "--port", &dev.port.to_string()]);
-    let expected = "for gRPC of cluster a: the port is taken; try another --port";
+    let expected = "for gRPC of cluster a: the port is in use; try another --port";
     assert_eq!(taken, format!("meridian: cannot listen on {} {expected}", dev.address(0)));
     dev.stop();
 }
@@ -234,9 +234,9 @@ fn a_namespace_fails_over_from_either_cluster() {
 
     let address = dev.address(0);
     let line = refusal(&["failover", "default", "--to", "z", "--address", &address]);
-    assert_eq!(line, "meridian: namespace default is not in cluster z; it is in: a, b");
+    assert_eq!(line, "meridian: namespace default is not replicated to z; its clusters are: a, b");
     let line = refusal(&["failover", "none", "--to", "b", "--address", &address]);
-    assert_eq!(line, "meridian: cannot move namespace none to b: Namespace none is not found.");
+    assert_eq!(line, "meridian: cannot fail over namespace none to b: Namespace none is not found.");
     dev.stop();
 }
 
@@ -246,7 +246,7 @@ fn a_single_process_cannot_be_drained_or_resumed() {
     let address = dev.address(0);
     let members = json_output(&["cluster", "members", "--address", &address]);
     let process = members["members"][0]["id"].as_str().unwrap();
-    for (doing, why) in [("drain", "nobody could take what it has"), ("resume", "it has everything")] {
+    for (doing, why) in [("drain", "no other could take over its work"), ("resume", "it already does all the work")] {
         let line = refusal(&["cluster", doing, process, "--address", &address]);
         assert_eq!(line, format!("meridian: cannot {doing} {process}: the cluster has one process, and {why}"));
     }
@@ -287,9 +287,9 @@ fn state_in_files_survives_a_restart() {
 #[test]
 fn errors_are_reported_in_one_line() {
     let line = refusal(&["status", "--address", "127.0.0.1:1"]);
-    assert!(line.starts_with("meridian: nobody answers at 127.0.0.1:1 (Connection refused"), "{line}");
+    assert!(line.starts_with("meridian: cannot connect to 127.0.0.1:1 (Connection refused"), "{line}");
     let line = refusal(&["dev", "--port", "65530"]);
-    assert!(line.ends_with("there are none above 65535"), "{line}");
+    assert!(line.ends_with("but the maximum is 65535"), "{line}");
     let line = refusal(&["dev", "--port", &free_port(2).to_string(), "--db-dir", "/dev/null/folder"]);
     assert!(line.starts_with("meridian: cannot write to /dev/null/folder ("), "{line}");
     let line = refusal(&["validate-config", "/nowhere.yaml"]);
@@ -308,7 +308,7 @@ fn empty_variables_count_as_not_set() {
     let variables: Vec<_> = names.iter().map(|name| (name.as_str(), "")).chain([("TEMPORAL_TLS", "")]).collect();
     let output = meridian_in(&variables, &["status", "--address", "127.0.0.1:1"]);
     let line = String::from_utf8(output.stderr).unwrap();
-    assert!(line.starts_with("meridian: nobody answers at 127.0.0.1:1 (Connection refused"), "{line}");
+    assert!(line.starts_with("meridian: cannot connect to 127.0.0.1:1 (Connection refused"), "{line}");
     let output = meridian_in(&[("TEMPORAL_SERVER_CONFIG_FILE_PATH", "")], &["server"]);
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(text.contains("required arguments were not provided:\n  --config <FILE>"), "{text}");
@@ -343,12 +343,11 @@ fn a_tls_mismatch_is_reported_however_the_server_disconnects() {
     const REFUSED: &[u8] = &[21, 3, 3, 0, 2, 2, 10];
     const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
     for server in [canned_server(|_| REFUSED), canned_server(|said| if said == HELLO { REFUSED } else { b"" })] {
-        let expected =
-            "is reached by TLS; give --tls, and --tls-ca-path FILE if this machine does not trust its certificate";
+        let expected = "requires TLS; use --tls, and --tls-ca-path FILE if this machine does not trust its certificate";
         assert_eq!(refusal(&["status", "--address", &server]), format!("meridian: {server} {expected}"));
     }
     for server in [canned_server(|_| SETTINGS), canned_server(|said| if said == HELLO { b"" } else { SETTINGS })] {
-        let expected = "is reached without TLS; leave out all --tls options, and unset the variables TEMPORAL_TLS*";
+        let expected = "does not use TLS; remove all --tls options, and unset the TEMPORAL_TLS* variables";
         let line = refusal(&["status", "--address", &server, "--tls-disable-host-verification"]);
         assert_eq!(line, format!("meridian: {server} {expected}"));
     }

@@ -59,7 +59,7 @@ class Container(unittest.TestCase):
         postgres(self, self.folder, port, password)
         database = {"DB": "postgres12", "POSTGRES_SEEDS": "127.0.0.1", "DB_PORT": str(port), "POSTGRES_PWD": password}
         database |= {"POSTGRES_USER": "postgres", "DBNAME": "postgres"}
-        self.assertIn("was prepared: schema version", self.enter("schema", **database))
+        self.assertIn("was set up with schema version", self.enter("schema", **database))
         for update in ["true", "false"]:
             self.assertIn("has schema version", self.enter("schema", MERIDIAN_SCHEMA_UPDATE=update, **database))
         cluster = {"MERIDIAN_CLUSTER": "east", "MERIDIAN_INITIAL_FAILOVER_VERSION": "7"}
@@ -100,7 +100,7 @@ class Container(unittest.TestCase):
         start(self, self.folder, CONTAINER / "entrypoint", env=environment)
         ready = [CONTAINER / "entrypoint", "ready"]
         until("the container", lambda: subprocess.call(ready, env=environment, stderr=subprocess.DEVNULL) == 0)
-        self.assertIn("is reached by TLS", self.enter("status", "--address", f"127.0.0.1:{self.grpc}", fails=True))
+        self.assertIn("requires TLS", self.enter("status", "--address", f"127.0.0.1:{self.grpc}", fails=True))
 
     def test_cassandra_and_a_search_engine_are_prepared_and_configured(self):
         (self.folder / "meridian").unlink()
@@ -144,7 +144,7 @@ class Compose(unittest.TestCase):
         """
         said = composed(root, read("clusters.yaml"), look)
         self.assertRegex(said, r"w +witness +witness:7300")
-        self.assertIn("Namespace default moved from a to b", said)
+        self.assertIn("Namespace default failed over from a to b", said)
 
     def test_variables_are_those_of_the_entry_point(self):
         known = set(

@@ -84,7 +84,7 @@ class Package(unittest.TestCase):
         shutil.copy(HERE / "fresh.sh", fresh / "fresh.sh")
         # The examples can have the ports that they name.
         said = apart("chroot", fresh, "/bin/bash", "/fresh.sh")
-        self.assertIn("Namespace shop moved from a to b", said)
+        self.assertIn("Namespace shop failed over from a to b", said)
         self.assertIn("/var/lib/meridian", said)
 
 

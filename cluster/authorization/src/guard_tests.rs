@@ -198,7 +198,8 @@ fn a_permission_of_a_certificate_that_cannot_be_read() {
     };
     assert_eq!(
         Guard::new(&config).unwrap_err().to_string(),
-        "global.authorization.certificatePermissions.ops: \"orders:owner\" is no permission; write one as orders:read"
+        "global.authorization.certificatePermissions.ops: \"orders:owner\" is not a permission; write one as \
+         orders:read"
     );
 }
 

@@ -98,6 +98,6 @@ mod tests {
 
     #[test]
     fn invalid_input_is_reported() {
-        assert!(Keys::parse(b"<html>").unwrap_err().starts_with("is no set of keys (JWKS): "));
+        assert!(Keys::parse(b"<html>").unwrap_err().starts_with("is not a key set (JWKS): "));
     }
 }

@@ -139,7 +139,7 @@ mod tests {
     async fn unreachable_server() {
         let nobody = Address::from("127.0.0.1:1");
         let failed = nobody.connect().await.unwrap_err().to_string();
-        assert!(failed.starts_with("nobody answers at 127.0.0.1:1 (Connection refused"), "{failed}");
+        assert!(failed.starts_with("cannot connect to 127.0.0.1:1 (Connection refused"), "{failed}");
         for address in
             ["not an address", "127.0.0.1:notaport", "127.0.0.1:65536", "127.0.0.1:0", "127.0.0.1", "::1:7233"]
         {
@@ -155,8 +155,8 @@ mod tests {
         assert_eq!(line(Status::not_found("Namespace x is not found.")), "cannot look: Namespace x is not found.");
         assert_eq!(
             line(Status::unknown("transport error")),
-            "cannot look: h:1 breaks off; if it is reached by TLS, say so with --tls-ca-path"
+            "cannot look: the connection to h:1 was closed; if the server requires TLS, use --tls-ca-path"
         );
-        assert_eq!(line(Status::unavailable("full")), "cannot look: h:1 cannot answer now (full); try again");
+        assert_eq!(line(Status::unavailable("full")), "cannot look: h:1 is unavailable (full); try again");
     }
 }

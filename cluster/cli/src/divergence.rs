@@ -315,7 +315,7 @@ mod tests {
         let expected = "\
 Workflow order-7, run r: [3@1 6@2] is current.
 
-[5@1] lost to version 2; up to 3@1 both are the same.
+[5@1] lost to version 2; both branches are identical up to 3@1.
 2 events of 210 bytes: 1 reapplied, 0 known to the winner, 1 discarded, 0 pending.
 
 EVENT  TYPE                         FATE       WHY
@@ -325,6 +325,6 @@ EVENT  TYPE                         FATE       WHY
         assert_eq!(divergences().render(Output::Text), expected);
         let value: serde_json::Value = serde_json::from_str(&divergences().render(Output::Json)).unwrap();
         assert_eq!(value["runs"][0]["conflicts"][0]["listed"][1]["fate"], "discarded");
-        assert_eq!(Divergences { runs: Vec::new() }.render(Output::Text), "Nothing diverged.\n");
+        assert_eq!(Divergences { runs: Vec::new() }.render(Output::Text), "No conflicts: no history diverged.\n");
     }
 }

@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn text() {
-        check(true, &[], "h1:7234 (h1) drains: the others have what it had");
-        check(true, &[1, 2, 3, 7], "h1:7234 (h1) drains, and still has shards 1-3,7");
-        check(false, &[1], "h1:7234 (h1) takes its part again");
+        check(true, &[], "h1:7234 (h1) is drained: other processes have taken over its work");
+        check(true, &[1, 2, 3, 7], "h1:7234 (h1) is draining and still owns shards 1-3,7");
+        check(false, &[1], "h1:7234 (h1) is back in service");
     }
 }

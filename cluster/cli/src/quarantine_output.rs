@@ -189,7 +189,7 @@ mod tests {
         let expected = "\
 TASK  NAMESPACE  WORKFLOW  RUN  FROM  SINCE                 TRIES  CAUSE
 1-70  shop       order-7   r    b     2023-11-14T22:13:20Z  3      events are missing
-1-71  shop       order-7   r    b     2023-11-14T22:13:20Z  3      waits behind 1-70
+1-71  shop       order-7   r    b     2023-11-14T22:13:20Z  3      queued behind 1-70
 ";
         assert_eq!(listing(false).render(Output::Text), expected);
         let value: serde_json::Value = serde_json::from_str(&listing(false).render(Output::Json)).unwrap();
@@ -227,11 +227,11 @@ Task 1-70, HISTORY_TASK of 120 bytes
         let outcomes = vec![outcome("1-70", "skipped"), outcome("1-9", "not-there")];
         let text = ActionResult { dry_run: true, outcomes }.render(Output::Text);
         let expected = "\
-Nothing was done. This is what would be; name the tasks, or add --yes:
+Dry run: nothing was done. To apply these actions, name the tasks or add --yes:
 
 TASK  WHAT
 1-70  skipped
-1-9   is not there: it was applied or skipped, or never was
+1-9   not found: already applied or skipped, or never quarantined
 ";
         assert_eq!(text, expected);
     }

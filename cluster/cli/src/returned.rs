@@ -364,11 +364,11 @@ mod tests {
     #[test]
     fn text_and_json() {
         let expected = "\
-WORKFLOW  RUN  STARTED               STOOD STILL FROM      UNTIL                 OWED
+WORKFLOW  RUN  STARTED               STALLED FROM          UNTIL                 OWED
 order-7   r    1970-01-02T00:00:00Z  1970-01-03T00:00:00Z  1970-01-09T00:00:00Z  workflow task
 order-8   r    1970-01-02T00:00:00Z  1970-01-03T00:00:00Z  now                   activity charge
 
-Nothing happened in these runs for more than 72h although something was due: they may have been over, and have come back.
+These runs stalled for more than 72h although work was due: they may be stale copies of closed runs.
 A healthy run looks the same after a long outage without a failover, after a long time without workers, or when an activity takes that long.
 ";
         let mut found = found();
@@ -386,9 +386,9 @@ A healthy run looks the same after a long outage without a failover, after a lon
         assert_eq!((&value["runs"][1], &value["gap_seconds"]), (&expected, &serde_json::json!(259_200.0)));
         found.runs[0].closed = true;
         assert_eq!(close_summary(1, 1), "1 run closed.\n");
-        assert_eq!(close_summary(closed(&found.runs), 2), "1 of 2 runs closed. The others were over by then.\n");
+        assert_eq!(close_summary(closed(&found.runs), 2), "1 of 2 runs closed. The others had already ended.\n");
         found.runs.clear();
-        let nothing = "In namespace shop no open run stood still for more than 72h while something was due.\n";
+        let nothing = "No open run in namespace shop stalled for more than 72h while work was due.\n";
         assert_eq!(found.render(Output::Text), nothing);
     }
 
@@ -414,7 +414,8 @@ A healthy run looks the same after a long outage without a failover, after a lon
         let details = rpc::Status { details: vec![Any::from_msg(&elsewhere).unwrap()], ..Default::default() };
         assert_eq!(
             line(Status::with_details(tonic::Code::FailedPrecondition, "", details.encode_to_vec().into())),
-            "namespace shop is active in cluster b, and h:1 does not pass calls on: ask cluster b itself (--address)"
+            "namespace shop is active in cluster b, and h:1 does not forward calls: send the command to cluster b \
+             (--address)"
         );
         assert_eq!(line(Status::invalid_argument("no")), "cannot close runs of namespace shop: no");
     }

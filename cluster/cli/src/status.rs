@@ -471,7 +471,7 @@ mod tests {
     #[test]
     fn text() {
         let expected = "\
-As cluster a knows them:
+Status as seen by cluster a:
 
 CLUSTER  VERSION  ADDRESS         LINK         LAG (EVENTS)  LAG (BYTES)  LAG (TIME)
 a        1        127.0.0.1:7233  itself       -             -            -
@@ -523,8 +523,8 @@ orders     b       b a       12       registered
             line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).skip(3).collect::<Vec<_>>().join("|")
         };
         assert_eq!(line(true, 0, Some(0)), "connected|0|0|0 ms");
-        assert_eq!(line(false, 0, Some(42)), "unreachable|unknown|unknown|unknown, last heard 42.0 s ago");
-        assert_eq!(line(false, 7, None), "unreachable|7+|unknown|unknown, not heard since the start");
+        assert_eq!(line(false, 0, Some(42)), "unreachable|unknown|unknown|unknown, last contact 42.0 s ago");
+        assert_eq!(line(false, 7, None), "unreachable|7+|unknown|unknown, no contact since startup");
     }
 
     #[test]
@@ -533,7 +533,7 @@ orders     b       b a       12       registered
         let response = wire::GetReplicationStatusResponse { catching_up: vec![suspended], ..Default::default() };
         let known = ClusterStatus::of("a".into(), response);
         let text = known.render(Output::Text);
-        assert!(text.contains("\nCatching up after a restore: namespace orders, waits for b, c.\n"), "{text}");
+        assert!(text.contains("\nResyncing after a restore: namespace orders, waiting for b, c.\n"), "{text}");
     }
 
     #[test]

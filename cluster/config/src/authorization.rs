@@ -227,14 +227,14 @@ mod tests {
             );
             check(&text, expected);
         };
-        check("", "! global.authorization.external.url: is missing; the URL of the service that decides is required");
+        check("", "! global.authorization.external.url: is missing; the URL of the external authorizer is required");
         check(
             "{url: opa}",
             "! global.authorization.external.url: is \"opa\"; a URL that begins with http:// or https:// is required",
         );
         super::tests::check(
             "{external: {url: 'http://a'}}",
-            "~ global.authorization.external: has no effect: only authorizer: external asks it",
+            "~ global.authorization.external: has no effect: it is only used with authorizer: external",
         );
     }
 

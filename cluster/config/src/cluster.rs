@@ -307,7 +307,7 @@ mod tests {
     fn keys_without_effect() {
         check_entry(
             "enabled: false, rpcName: frontend, initialFailoverVersion: 1, rpcAddress: 'a:1', colour: red",
-            "~ clusterMetadata.clusterInformation.a.rpcName: has no effect: the service that answers is always the \
+            "~ clusterMetadata.clusterInformation.a.rpcName: has no effect: the service that is called is always the \
              frontend\n\
              ~ clusterMetadata.clusterInformation.a.enabled: has no effect: a cluster is always enabled for itself\n\
              ~ clusterMetadata.clusterInformation.a.colour: is not a known key and is ignored",

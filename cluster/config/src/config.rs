@@ -228,7 +228,8 @@ clusterMetadata:
     fn parts_without_effect() {
         check(
             &format!("{MINIMAL}\notel: {{exporters: [a]}}\narchival:\npublicclient: {{}}\n"),
-            "~ otel: has no effect: spans go where OTEL_EXPORTER_OTLP_ENDPOINT says, if the program was built with otel; metrics are served to Prometheus\n\
+            "~ otel: has no effect: spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT if the binary was built with \
+             otel; metrics are served to Prometheus\n\
              ~ publicclient: is not a known key and is ignored; is publicClient meant?",
         );
     }
@@ -294,8 +295,9 @@ clusterMetadata:
         check(&unmarked, &format!("! {}", template::unrendered(3)));
         check(
             &format!("{MINIMAL}log: {{level: info}} # {{{{ .Env.LEVEL }}}}\notel: {{a: '{{{{ .Env.A }}}}'}}"),
-            "~ otel.a: holds {{ ... }}, and templates are not rendered: it is taken as it stands\n\
-             ~ otel: has no effect: spans go where OTEL_EXPORTER_OTLP_ENDPOINT says, if the program was built with otel; metrics are served to Prometheus",
+            "~ otel.a: contains {{ ... }}, and templates are not rendered: it is used literally\n\
+             ~ otel: has no effect: spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT if the binary was built with \
+             otel; metrics are served to Prometheus",
         );
     }
 

@@ -284,7 +284,7 @@ mod tests {
         );
         check(
             &with("connectAttributes: {sslmode: require}"),
-            "! sql.connectAttributes.sslmode: is not read here; say it in tls",
+            "! sql.connectAttributes.sslmode: is not read here; set it in tls",
         );
     }
 
@@ -293,7 +293,7 @@ mod tests {
         let text = format!("{{{WHOLE}, maxIdleConns: 20, connectAttributes: {{tx_isolation: x}}, journal: off}}");
         assert_eq!(
             read("sql", &text, postgres).1.join("\n"),
-            "~ sql.maxIdleConns: has no effect: a connection that nobody uses is closed after a minute\n\
+            "~ sql.maxIdleConns: has no effect: idle connections are closed after a minute\n\
              ~ sql.connectAttributes.tx_isolation: has no effect: the server chooses how it uses PostgreSQL\n\
              ~ sql.journal: is not a known key and is ignored",
         );

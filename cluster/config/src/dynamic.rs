@@ -583,7 +583,7 @@ limit.historyCount.error: [{value: 9}, {value: 7, constraints: {namespace: small
     #[test]
     fn too_long_ids_are_cut() {
         let text = "limit.maxIDLength: [{value: 1001}]";
-        check(text, "~ limit.maxIDLength[0].value: is 1001 and counts as 1000, the most that there can be");
+        check(text, "~ limit.maxIDLength[0].value: is 1001 and is clamped to the maximum, 1000");
         assert_eq!(Dynamic::parse(text).expect("it reads").0.get(Setting::IdLength, ""), Some(1000));
         check("limit.maxIDLength: [{value: 1000}]", "");
     }

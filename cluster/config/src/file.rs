@@ -123,7 +123,7 @@ mod tests {
         check(b"log: \xff", "is not UTF-8 text: byte 6 is wrong");
         check(b"\xff\xfel\0o\0g\0", "is UTF-16 text; save it as UTF-8");
         check(b"\xef\xbb\xbflog: 1", "line 1: log: is a whole number; a section of keys is required");
-        check(&[b'#'; MAX_FILE_BYTES + 1], "is longer than 1048576 bytes, the most that a configuration may be");
+        check(&[b'#'; MAX_FILE_BYTES + 1], "is longer than 1048576 bytes, the maximum size of a configuration");
         // At the size limit: refused only for its missing keys.
         check(&[b'#'; MAX_FILE_BYTES], "persistence.numHistoryShards: is missing");
     }

@@ -197,8 +197,8 @@ mod tests {
         assert_eq!((headers, lines), (Some(vec!["X-Own".to_owned(), "x-team-*".to_owned()]), vec![]));
         check_frontend(
             &format!("{rpc}: ['x-*-own']"),
-            "! services.frontend.rpc.httpAdditionalForwardedHeaders[0]: is \"x-*-own\"; the name of a header is \
-             required, or its beginning and *",
+            "! services.frontend.rpc.httpAdditionalForwardedHeaders[0]: is \"x-*-own\"; a header name is required, or \
+             a prefix followed by *",
         );
     }
 

@@ -276,8 +276,8 @@ services:
         check(
             "frontend",
             &global(""),
-            "! global.membership.gossipKeyFile: is missing; with global.tls.internode a file with a key is required, or \
-             whoever reaches the port of gossip is heard",
+            "! global.membership.gossipKeyFile: is missing; with global.tls.internode a key file is required, or \
+             anyone who can reach the gossip port can send gossip",
         );
     }
 
@@ -320,8 +320,8 @@ services:
         check(
             "pluginName: postgres12, databaseName: m, connectAddr: 'db:5432', user: m",
             "pluginName: sqlite, databaseName: a.db",
-            "persistence.defaultStore: is SQLite, which one process has for itself; several share a database of \
-             PostgreSQL (pluginName: postgres12) or MariaDB (pluginName: mysql8)",
+            "persistence.defaultStore: is SQLite, which only one process can use; several processes need a shared \
+             PostgreSQL (pluginName: postgres12) or MariaDB (pluginName: mysql8) database",
         );
     }
 

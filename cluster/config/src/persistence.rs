@@ -349,7 +349,8 @@ mod tests {
         };
         check(
             "default: {cassandra: {hosts: a, keyspace: k}}",
-            "! persistence.visibilityStore: must name a datastore with sql or elasticsearch: Cassandra holds no lists",
+            "! persistence.visibilityStore: must name a datastore with sql or elasticsearch: Cassandra cannot hold \
+             visibility records",
         );
         check(
             "other: {sql: {pluginName: sqlite}}",
@@ -359,7 +360,7 @@ mod tests {
         check("", "! persistence.datastores.default: is missing, and defaultStore names it");
         check(
             "default: {faultInjection: {rate: 0.1}, sql: {pluginName: sqlite, databaseName: a.db}}",
-            "~ persistence.datastores.default.faultInjection: has no effect: a server does not contain its own faults",
+            "~ persistence.datastores.default.faultInjection: has no effect: the server has no fault injection",
         );
         check("default: 1", "! persistence.datastores.default: is a whole number; a section of keys is required");
     }

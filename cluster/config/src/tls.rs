@@ -466,11 +466,13 @@ mod tests {
         );
         check(
             "{frontend: {server: {requireClientAuth: true}}}",
-            "! tls.frontend.server.certFile: is missing; without a certificate of its own a server asks nobody for one",
+            "! tls.frontend.server.certFile: is missing; a server needs a certificate of its own to request client \
+             certificates",
         );
         check(
             &format!("{{frontend: {{server: {{{IDENTITY}, requireClientAuth: true}}}}}}"),
-            "! tls.frontend.server.clientCaFiles: is missing; with requireClientAuth somebody has to vouch for callers",
+            "! tls.frontend.server.clientCaFiles: is missing; requireClientAuth needs a CA to verify client \
+             certificates",
         );
         check(
             "{internode: {client: {rootCaFiles: [a.pem]}}}",
@@ -482,7 +484,7 @@ mod tests {
         );
         check(
             "{remoteClusters: {'b:x': {client: {forceTLS: true}}}}",
-            "! tls.remoteClusters.b:x: is no host:port, host or *.domain",
+            "! tls.remoteClusters.b:x: is not host:port, host or *.domain",
         );
         check("{refreshInterval: 1ms}", "! tls.refreshInterval: is less than 100ms");
         check(
@@ -498,12 +500,12 @@ mod tests {
     fn missing_client_auth_gets_a_notice() {
         check(
             &format!("{{internode: {{server: {{{IDENTITY}}}}}}}"),
-            "~ tls.internode.server.requireClientAuth: is not set: whoever reaches the port for the other processes is \
-             taken for one of them",
+            "~ tls.internode.server.requireClientAuth: is not set: anyone who can reach the internode port is treated \
+             as a process of this cluster",
         );
         check(
             &format!("{{frontend: {{server: {{{IDENTITY}, clientCaFiles: [a.pem]}}}}}}"),
-            "~ tls.frontend.server.requireClientAuth: is not set: callers who show no certificate are answered as well",
+            "~ tls.frontend.server.requireClientAuth: is not set: clients without a certificate are accepted as well",
         );
     }
 

@@ -100,7 +100,7 @@ mod tests {
              ! witness.bindOnIP: is missing; the IP address to listen on is required, or bindOnLocalHost: true\n\
              ! witness.grpcPort: is missing; a whole number from 1 to 65535 is required\n\
              ! witness.rpcAddress: is missing; the address as clusters reach it is required\n\
-             ! witness.file: is missing; the path of the file in which it remembers is required",
+             ! witness.file: is missing; the path of the state file is required",
         );
         check(&MINIMAL.replace("'w:7300'", "w"), "! witness.rpcAddress: is \"w\"; host:port is required");
         check(&format!("{MINIMAL}persistence: {{}}"), "~ persistence: is not a known key and is ignored");

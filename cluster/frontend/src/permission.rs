@@ -235,7 +235,7 @@ mod tests {
             assert_eq!(ask("orders.example", namespace).await, Ok(()));
         }
         assert_eq!(ask("ops.example", "bills").await, Ok(()));
-        let refusal = "Request unauthorized: StartWorkflowExecution takes the role write in namespace \"bills\".";
+        let refusal = "Request unauthorized: StartWorkflowExecution requires the role write in namespace \"bills\".";
         assert_eq!(ask("orders.example", "bills").await, Err(refusal.to_owned()));
     }
 
@@ -308,7 +308,7 @@ mod tests {
             (recorded.method.as_str(), recorded.role.as_str(), recorded.allowed_by_roles),
             (method, "write", true)
         );
-        let error = "the service that decides who may do what cannot be asked: no answer";
+        let error = "the external authorizer is unavailable: no answer";
         let expected = [
             "ops.example TerminateWorkflowExecution orders w: allowed".to_owned(),
             "ops.example TerminateWorkflowExecution bills w: not at night".to_owned(),

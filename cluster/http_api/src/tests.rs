@@ -179,9 +179,9 @@ async fn mistakes_are_named_before_any_method_is_called() {
     check("[]", "the request: is a list, and an object is required").await;
     check(r#"{"workflowTipe": {}}"#, "workflowTipe: is not a field of StartWorkflowExecutionRequest").await;
     check(r#"{"workflowType": {"nam": ""}}"#, "workflowType.nam: is not a field of WorkflowType").await;
-    check(r#"{"workflowType": "Greet"}"#, "workflowType: is a text, and an object is required").await;
+    check(r#"{"workflowType": "Greet"}"#, "workflowType: is a string, and an object is required").await;
     check(r#"{"workflowType": {"name": 5}}"#, "workflowType.name: invalid type: integer `5`, expected a string").await;
-    check(r#"{"requestId": "a", "request_id": "b"}"#, "request_id: is there twice, in two spellings").await;
+    check(r#"{"requestId": "a", "request_id": "b"}"#, "request_id: is given twice, in two spellings").await;
     check(r#"{"links": [{}, {"batchJob": []}]}"#, "links.1.batchJob: is a list, and an object is required").await;
     let many = format!(r#"{{"input": [{}0]}}"#, "0,".repeat(1_000_000));
     check(&many, "input.9998: is one object too many: a request may have 10000").await;

@@ -104,7 +104,7 @@ mod tests {
         let check = |text: &str, expected: &str| assert_eq!(parse(text.as_bytes()).unwrap_err().to_string(), expected);
         check("", "EOF while parsing a value at line 1 column 0");
         check("{} {}", "trailing characters at line 1 column 4");
-        check("{\"a\": 1,\n \"a\": 2}", "field \"a\" is there twice at line 2 column 4");
+        check("{\"a\": 1,\n \"a\": 2}", "field \"a\" is given twice at line 2 column 4");
         check(&"[".repeat(1_000_000), "recursion limit exceeded at line 1 column 128");
     }
 }

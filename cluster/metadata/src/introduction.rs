@@ -201,7 +201,7 @@ mod tests {
         request.metadata_mut().insert(INCREMENT, "ten".parse().unwrap());
         assert_eq!(
             Introduction::from_metadata(request.metadata()).unwrap_err().message(),
-            format!("{INCREMENT} is no number")
+            format!("{INCREMENT} is not a number")
         );
     }
 }

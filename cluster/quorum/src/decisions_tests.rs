@@ -81,7 +81,7 @@ fn a_namespace_is_taken_over_only_from_a_cluster_that_needs_a_lease() {
     log.policy(Mode::Automatic).unwrap();
     assert_eq!(log.place(), ("a", 1, Ownership::Unleased));
     let refused = log.fail_over("b", true).unwrap_err();
-    assert_eq!(refused, "the cluster that has the namespace may answer without a lease");
+    assert_eq!(refused, "the active cluster may be serving the namespace without a lease");
     let revision = log.shop().revision;
     log.accept("a", revision, 1).unwrap();
     assert_eq!(log.place(), ("a", 1, Ownership::Held(5)));
@@ -89,7 +89,7 @@ fn a_namespace_is_taken_over_only_from_a_cluster_that_needs_a_lease() {
     assert_eq!(log.place(), ("b", 2, Ownership::Vacant));
     assert_eq!(log.decisions.last_takeover[&"a".into()], log.index);
     let late = log.accept("a", revision, 1).unwrap_err();
-    assert_eq!(late, "there was another decision about the namespace meanwhile");
+    assert_eq!(late, "another decision about the namespace was made in the meantime");
 }
 
 #[test]
@@ -132,9 +132,9 @@ fn only_the_cluster_that_has_everything_may_take_a_namespace() {
     let revision = log.shop().revision;
     log.set_sync_replica(revision, Some("c")).unwrap();
     let refused = log.fail_over("b", true).unwrap_err();
-    assert_eq!(refused, "cluster c has everything that was acknowledged, and b may not: move it to c");
+    assert_eq!(refused, "cluster c has every acknowledged write, and b may not: fail over to c");
     let late = log.set_sync_replica(revision, None).unwrap_err();
-    assert_eq!(late, "there was another decision about the namespace meanwhile");
+    assert_eq!(late, "another decision about the namespace was made in the meantime");
     log.set_sync_replica(log.shop().revision, None).unwrap();
     log.fail_over("b", true).unwrap();
     assert_eq!(log.place(), ("b", 2, Ownership::Vacant));

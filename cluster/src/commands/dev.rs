@@ -188,15 +188,15 @@ CLUSTER  VERSION  GRPC            HEALTH                         METRICS        
 a        1        127.0.0.1:7233  http://127.0.0.1:7243/healthz  http://127.0.0.1:7253/metrics  memory
 b        2        127.0.0.1:7333  http://127.0.0.1:7343/healthz  http://127.0.0.1:7353/metrics  memory
 
-Operators look at http://127.0.0.1:7243/console
+Operator console: http://127.0.0.1:7243/console
 
-Namespace default is in all of them and active in a. SDKs connect to any; for example:
+Namespace default exists in every cluster and is active in a. SDKs can connect to any:
 
   temporal workflow list --address 127.0.0.1:7233
   meridian status --address 127.0.0.1:7233
   meridian failover default --to b --address 127.0.0.1:7233
 
-Ctrl-C stops.
+Press Ctrl-C to stop.
 ";
         assert_eq!(running(2, None).render(Output::Text), expected);
     }

@@ -199,7 +199,7 @@ impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { store, version, before, known } = self;
         match (version, before) {
-            (None, _) => write!(f, "{store} has no schema yet"),
+            (None, _) => write!(f, "{store} has no tables yet"),
             (Some(version), None) => write!(f, "{store} was set up with schema version {version}"),
             (Some(version), Some(before)) if version > before => {
                 write!(f, "{store} was migrated from schema version {before} to {version}")
@@ -223,10 +223,10 @@ mod tests {
             assert_eq!(versions.render(Output::Text), format!("database m at db:5432 {expected}\n"));
         };
         check(None, None, "has no tables yet");
-        check(Some(1), None, "was prepared: schema version 1");
+        check(Some(1), None, "was set up with schema version 1");
         check(Some(1), Some(1), "has schema version 1");
-        check(Some(2), Some(1), "was brought from schema version 1 to 2");
-        check(Some(7), Some(7), "has schema version 7, newer than this program, which knows 1");
+        check(Some(2), Some(1), "was migrated from schema version 1 to 2");
+        check(Some(7), Some(7), "has schema version 7, newer than this binary supports (1)");
     }
 
     #[test]

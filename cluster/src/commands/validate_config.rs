@@ -210,7 +210,7 @@ mod tests {
         check(
             "limit.maxIDLength: [{value: 2000}]",
             true,
-            "  notice   FILE: line 1: limit.maxIDLength[0].value: is 2000 and counts as 1000, ",
+            "  notice   FILE: line 1: limit.maxIDLength[0].value: is 2000 and is clamped to the maximum, 1000",
         );
     }
 }

@@ -113,8 +113,8 @@ mod tests {
         let readiness = Readiness { quarantined_tasks: 2, ..Readiness::default() };
         let plan = plan(&namespace, &"b".into(), &readiness, Outage::default());
         let expected = [
-            "cluster a, where orders is active, does not answer",
-            "cluster b keeps 2 tasks of it in quarantine, which it could not apply",
+            "cluster a, where orders is active, does not respond",
+            "cluster b has 2 quarantined tasks of the namespace",
         ];
         assert_eq!(plan.blockers, expected);
         assert!(plan.exposure.is_some_and(|exposure| exposure.at_least), "it is not nothing");

@@ -151,10 +151,10 @@ mod tests {
             assert_eq!(stream_blockers(&shards, &"b".into()), expected);
         };
         check([shard(true, 0, false), shard(true, 1024, false)], &[]);
-        check([shard(false, 0, false), None], &["no stream to b from shards 1, 2"]);
+        check([shard(false, 0, false), None], &["no replication stream to b from shards 1, 2"]);
         check([shard(true, 1025, false), shard(true, 0, false)], &["b is 1025 tasks behind in shard 1"]);
         check([shard(true, 0, false), shard(true, 7, true)], &["b is more than 7 tasks behind in shard 2"]);
         let lost = shard(true, 0, false).map(|lag| PeerReplicationStatus { next_task_id: TaskId(0), ..lag });
-        check([shard(true, 0, false), lost], &["the database has not answered shard 2, so b may lack more"]);
+        check([shard(true, 0, false), lost], &["the database has not responded to shard 2, so b may lack more"]);
     }
 }

@@ -144,18 +144,18 @@ mod tests {
             assert_eq!(found(Ok(readiness)).as_deref(), expected);
         };
         check(|_| {}, None);
-        check(|told| told.failover_version = 2, Some("cluster b has not heard of failover version 3"));
-        let tasks = "cluster b keeps 2 tasks of it in quarantine, which it could not apply";
+        check(|told| told.failover_version = 2, Some("cluster b has not received failover version 3"));
+        let tasks = "cluster b has 2 quarantined tasks of the namespace";
         check(|told| told.quarantined_tasks = 2, Some(tasks));
-        let needs_resync = "cluster b is still to be told of earlier runs in shards 1, 3";
+        let needs_resync = "cluster b still needs a resync of the namespace in shards 1, 3";
         check(|told| told.untold_shards = vec![1, 3], Some(needs_resync));
-        let unresponsive = "no host of cluster b answers for shards 2, 4 at the moment";
+        let unresponsive = "no host of cluster b is currently serving shards 2, 4";
         check(|told| told.silent_shards = vec![2, 4], Some(unresponsive));
-        let missing_writes = "cluster b has not heard all that c wrote (--without names clusters that are gone)";
+        let missing_writes = "cluster b may lack writes from c (exclude lost clusters with --without)";
         check(|told| told.unheard_clusters = vec!["c".into(), "d".into()], Some(missing_writes));
         check(|told| told.unheard_clusters = vec!["d".into()], None);
         let refused = |status| found(Err(status));
-        assert_eq!(refused(Status::not_found("default")).as_deref(), Some("cluster b does not know it yet"));
-        assert_eq!(refused(Status::unavailable("gone")).as_deref(), Some("cluster b cannot be asked: gone"));
+        assert_eq!(refused(Status::not_found("default")).as_deref(), Some("cluster b does not know the namespace yet"));
+        assert_eq!(refused(Status::unavailable("gone")).as_deref(), Some("cannot query cluster b: gone"));
     }
 }

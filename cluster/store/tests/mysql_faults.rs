@@ -261,15 +261,15 @@ async fn databases_of_others_are_refused_and_left_alone() {
 
     let begun = database().await;
     server.query(begun.database(), "DROP TABLE identity; UPDATE meridian_schema SET version = 0");
-    let text = "is prepared in part, because somebody was interrupted: run meridian schema setup --store URL again";
+    let text = "has an incomplete schema, because setup was interrupted: run meridian schema setup --store URL again";
     check(&begun, text).await;
     assert_eq!(schema::setup(&begun).await, Ok(schema::VERSION));
     owner(&begun).await;
 
     let newer = database().await;
     server.query(newer.database(), "UPDATE meridian_schema SET version = 7");
-    let text = "has schema version 7 and this program knows versions up to 4: it was prepared by a newer release, use \
-                that one or a newer";
+    let text = "has schema version 7 and this binary supports versions up to 4: it was prepared by a newer release, \
+        use that release or a later one";
     check(&newer, text).await;
     assert_eq!(schema::setup(&newer).await.expect_err("newer").0, format!("{newer} {text}"));
 
@@ -285,8 +285,8 @@ async fn databases_of_others_are_refused_and_left_alone() {
     let forgetful = Server::start(&["innodb-flush-log-at-trx-commit=2"]);
     let forgetful = Options::from_url(&forgetful.database()).expect("a URL");
     schema::setup(&forgetful).await.expect("prepared");
-    let text = "cannot be opened: its server may forget what it has committed; set innodb_flush_log_at_trx_commit = 1, and \
-                sync_binlog = 1 where there is a binary log";
+    let text = "cannot be opened: its server may lose committed transactions; set innodb_flush_log_at_trx_commit = 1, \
+        and sync_binlog = 1 if the binary log is enabled";
     check(&forgetful, text).await;
 }
 

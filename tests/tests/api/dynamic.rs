@@ -54,9 +54,11 @@ async fn limits_follow_their_file() {
 
     write("frontend.namespaceRPS: [{value: several}]");
     let log = || fs::read_to_string(server.folder().join("log")).unwrap_or_default();
-    wait::until("a line about the file", || match log().contains("cannot be used, and the old one is kept") {
-        true => Ok(()),
-        false => Err(server.process().log_tail()),
+    wait::until("a line about the file", || {
+        match log().contains("invalid dynamic configuration; keeping the previous one") {
+            true => Ok(()),
+            false => Err(server.process().log_tail()),
+        }
     });
     assert!(refused("slow").await.is_some(), "what was said before counts");
 

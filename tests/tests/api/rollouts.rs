@@ -187,7 +187,7 @@ fn the_commands_for_workers_and_task_queues() {
         let lambda =
             "--aws-lambda-function-arn f --aws-lambda-assume-role-arn r --aws-lambda-assume-role-external-id e";
         let refusal = on_build(address, "spare", &format!("{command} {lambda}")).refused();
-        assert!(refusal.contains("this server has none"), "{refusal}");
+        assert!(refusal.contains("this server supports none"), "{refusal}");
     }
     let _ = on_build(address, "spare", "delete-version --skip-drainage").ok();
     says("worker deployment delete --name shop", "");

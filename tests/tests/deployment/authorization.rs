@@ -29,11 +29,11 @@ fn callers_may_do_what_their_tokens_allow() {
         |who: &Environment, id| ask(&a, who, &format!("workflow start --type T --task-queue q --workflow-id {id}"));
     let _ = start(&writer, "one").ok();
     let refusal = start(&reader, "two").refused();
-    assert!(refusal.contains("StartWorkflowExecution takes the role write in namespace \"default\""), "{refusal}");
+    assert!(refusal.contains("StartWorkflowExecution requires the role write in namespace \"default\""), "{refusal}");
     assert!(start(&nobody, "three").refused().contains("the call has no token"));
     assert!(ask(&a, &reader, "workflow describe --workflow-id one").success);
     let other = ask(&a, &reader, "workflow describe --workflow-id one --namespace other").refused();
-    assert!(other.contains("takes the role read in namespace"), "whether it exists stays unknown: {other}");
+    assert!(other.contains("requires the role read in namespace"), "whether it exists stays unknown: {other}");
     let _ = ask(&a, &writer, "operator namespace update --namespace default --description x").refused();
     let _ = ask(&a, &reader, "operator cluster list").refused();
 
@@ -99,7 +99,7 @@ fn certificates_have_permissions_in_every_cluster_and_the_audit_log_says_who_did
         let _ = ask(server, &billing, &start).ok();
     }
     let refusal = ask(&a, &billing, "operator cluster list").refused();
-    assert!(refusal.contains("ListClusters takes the role admin in the whole cluster"), "{refusal}");
+    assert!(refusal.contains("ListClusters requires the role admin in the whole cluster"), "{refusal}");
 
     let text = fs::read_to_string(&log).expect("the audit log");
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -112,7 +112,7 @@ fn certificates_have_permissions_in_every_cluster_and_the_audit_log_says_who_did
     }
     assert_eq!(
         (&list["allowed"], &list["reason"]),
-        (&json!(false), &json!("ListClusters takes the role admin in the whole cluster"))
+        (&json!(false), &json!("ListClusters requires the role admin in the whole cluster"))
     );
     assert!(!of("ops.example").is_empty(), "{text}");
 }
@@ -140,7 +140,7 @@ fn clusters_without_certificates_know_each_other_by_secrets() {
 
     // A new secret is valid alongside the old one until both clusters have it.
     fs::write(&file, "the-next-secret-of-both-clusters\nthe-secret-of-both-clusters\n").expect("write secrets");
-    [&a, &b].iter().for_each(|server| server.until_logged("new secrets of the cluster are used"));
+    [&a, &b].iter().for_each(|server| server.until_logged("reloaded the cluster's secrets"));
     let _ = cli::meridian_with(&admin, &["failover", "default", "--to=a", "--address", a.address()]).ok();
 }
 
@@ -157,7 +157,9 @@ fn a_cluster_with_another_secret_is_refused() {
     let plain = Environment::default().and("TEMPORAL_TLS", "false");
     let admin = plain.and("TEMPORAL_API_KEY", &issuer.token(&["temporal-system:admin"]));
     secured::join(&a, &b, &admin);
-    a.until_logged("the caller shows a secret that this cluster shares with no connected cluster of that name");
+    a.until_logged(
+        "the caller presented a secret that this cluster does not share with a connected cluster of that name",
+    );
 }
 
 /// Responds like Open Policy Agent, with a policy that forbids all terminations.

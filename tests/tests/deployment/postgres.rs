@@ -28,7 +28,10 @@ fn a_database_is_prepared_by_command() {
     assert_eq!(schema("version").json(), expected(Some(6), Some(6)));
     for verb in ["setup", "update"] {
         let refused = schema(verb);
-        assert!(!refused.success && refused.err.contains("has schema version 6 and this program knows"), "{refused:?}");
+        assert!(
+            !refused.success && refused.err.contains("has schema version 6 and this binary supports"),
+            "{refused:?}"
+        );
     }
 }
 

@@ -45,35 +45,36 @@ fn a_party_with_the_wrong_identity_is_refused() {
         a.until_logged(logged);
     };
     let not_believed =
-        |why: &str| format!("is not reached by TLS: it does not accept the certificate that it is shown ({why})");
-    let missing = "requires a certificate; give one with --tls-cert-path and --tls-key-path";
-    check(&ca, None, None, missing, "it shows no certificate, and one is required");
+        |why: &str| format!("failed the TLS handshake: it does not accept the certificate presented to it ({why})");
+    let missing = "requires a client certificate (mTLS); use --tls-cert-path and --tls-key-path";
+    check(&ca, None, None, missing, "it presented no certificate, and one is required");
     check(
         &ca,
         Some("unknown"),
         None,
         &not_believed("unknown CA"),
-        "unknown CA: nobody who is trusted here vouches for its certificate",
+        "unknown CA: its certificate is not signed by a CA that is trusted here",
     );
     check(&ca, Some("old"), None, &not_believed("expired"), "its certificate has expired or is not valid yet");
-    let stranger_says = "is not reached by TLS: unknown CA: nobody who is trusted here vouches for its certificate; give \
-                         that CA with --tls-ca-path";
+    let stranger_says = "failed the TLS handshake: unknown CA: its certificate is not signed by a CA that is trusted \
+        here; specify the CA with --tls-ca-path";
     check(
         &stranger,
         Some("known"),
         None,
         stranger_says,
-        "it does not accept the certificate that it is shown (unknown CA)",
+        "it does not accept the certificate presented to it (unknown CA)",
     );
     check(
         &ca,
         Some("known"),
         Some("elsewhere"),
-        "is not reached by TLS: wrong name: its certificate is for another one; give that name with --tls-server-name",
-        "it does not accept the certificate that it is shown (bad certificate)",
+        "failed the TLS handshake: wrong name: its certificate is for another name; specify the certificate's name \
+         with --tls-server-name",
+        "it does not accept the certificate presented to it (bad certificate)",
     );
     let [ours, _theirs] = connect(&Environment::default()).map(cli::Outcome::refused);
-    assert!(ours.contains(" is reached by TLS; give --tls, "), "{ours}");
+    assert!(ours.contains(" requires TLS; use --tls, "), "{ours}");
     a.until_logged("it does not speak TLS");
 }
 
@@ -109,8 +110,8 @@ fn a_peer_is_the_cluster_that_its_certificate_names() {
     secured::join(&a, &b, &client);
     ca.issue("b", "x");
     b.restart();
-    a.until_logged("a caller speaks for another cluster than it has shown to be");
-    a.until_logged("wrong name: its certificate is for another one");
+    a.until_logged("a caller claims to be a different cluster than it authenticated as");
+    a.until_logged("wrong name: its certificate is for another name");
 }
 
 #[test]
@@ -120,7 +121,7 @@ fn an_expired_certificate_is_reported_and_a_bad_one_changes_nothing() {
     ca.issue("client", "client.example");
     let client = ca.environment(Some("client"), None);
     fs::write(ca.folder().join("a.key"), "no key").expect("write a file");
-    a.until_logged("new certificates cannot be used, and the old ones are kept");
+    a.until_logged("cannot reload certificates; keeping the old ones");
     let _ = cli::meridian_with(&client, &["status", "--address", a.address()]).ok();
     assert!(a.metric("certificate_refresh_failures") > 0.0);
 
@@ -130,7 +131,7 @@ fn an_expired_certificate_is_reported_and_a_bad_one_changes_nothing() {
     // One for the listener, and one for calls to the other cluster.
     wait::until_eq(&2.0, || b.metric("certificates_expired"));
     let _ = cli::meridian_with(&client, &["status", "--address", b.address()]).refused();
-    b.until_logged("it does not accept the certificate that it is shown (expired)");
+    b.until_logged("it does not accept the certificate presented to it (expired)");
 }
 
 /// All certificates are replaced by those of another CA while workflows run on one cluster and replicate to the other.
@@ -193,9 +194,11 @@ async fn hosts_reach_each_other_by_tls_alone() {
     let port: u16 = addresses[0].rsplit_once(':').expect("a port").1.parse().expect("a number");
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.send_to(b"I am a host", ("127.0.0.1", port + 20)).expect("sent");
-    wait::until("a line about gossip", || match log(&cluster.hosts[0].1).contains("gossip is not heard") {
-        true => Ok(()),
-        false => Err(cluster.hosts[0].1.process().log_tail()),
+    wait::until("a line about gossip", || {
+        match log(&cluster.hosts[0].1).contains("ignoring gossip that is not signed") {
+            true => Ok(()),
+            false => Err(cluster.hosts[0].1.process().log_tail()),
+        }
     });
     let inside = format!("127.0.0.1:{}", port + 110);
     let _ = cli::meridian(&["cluster", "members", "--address", &inside]).refused();
@@ -300,7 +303,7 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     for cluster in &clusters {
         for host in 0..cluster.hosts.len() {
             let log = log(&cluster.hosts[host].1);
-            let reasons: Vec<_> = log.lines().filter(|line| line.contains("a caller is refused")).collect();
+            let reasons: Vec<_> = log.lines().filter(|line| line.contains("TLS handshake failed")).collect();
             assert_eq!(cluster.metrics(host).sum("tls_handshakes_refused", &[]), 0.0, "{reasons:#?}");
         }
     }

@@ -211,7 +211,7 @@ fn a_name_of_two_namespaces_is_not_shared() {
         check(&cli::meridian(&[&command[..], how].concat()).refused());
     }
     let asked = cli::meridian(&["failover", "default", "--to", "b", "--force", "--address", a.address(0)]).refused();
-    assert!(!asked.contains("all the same?"), "nobody is asked about what is refused anyway: {asked}");
+    assert!(!asked.contains("Force a failover"), "nobody is asked about what is refused anyway: {asked}");
     check(&asked);
     let _ = on(&a, &["update", "--active-cluster", "b"]).refused();
 

@@ -30,14 +30,14 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     let (at_a, at_b) =
         (format!("http://{}/console", http(a.address(0))), format!("http://{}/console", http(b.address(0))));
     browser.open(&at_a);
-    browser.reads(&["Namespaces", "shop", "active", "standby", "has everything"]);
+    browser.reads(&["Namespaces", "shop", "active", "standby", "up to date"]);
     browser.click_id("shop");
     browser.reads(&["Active in a at failover version 1."]);
     browser.click_id("to-b");
-    browser.reads(&["Nothing stands in the way", "b has everything"]);
+    browser.reads(&["Nothing stands in the way", "b has all data (RPO 0)"]);
     browser.click("Move without losing anything");
     // The page refreshes by itself.
-    browser.reads(&["shop moves to b", "It is active in b. Writes paused for"]);
+    browser.reads(&["Failover of shop to b", "The namespace is active in b. Writes paused for"]);
     browser.click_id("back");
     browser.reads(&["Active in b at failover version 2."]);
 
@@ -132,11 +132,11 @@ fn only_pages_of_the_console_change_anything() {
         pages::ask(&address, "POST", "/console/namespaces/default/move", headers, "to=b&how=forced")
     };
     let (code, text) = post(&[("sec-fetch-site", "cross-site")]);
-    assert_eq!((code, text.contains("only pages of the console may change anything")), (403, true), "{text}");
+    assert_eq!((code, text.contains("changes are accepted only from the console")), (403, true), "{text}");
     assert_eq!(post(&[("origin", "http://elsewhere.example")]).0, 403);
     assert_eq!(post(&[]).0, 403);
     let (code, text) = post(&[("sec-fetch-site", "same-origin")]);
-    assert_eq!((code, text.contains("a forced failover has to be confirmed")), (409, true), "{text}");
+    assert_eq!((code, text.contains("a forced failover must be confirmed")), (409, true), "{text}");
     assert_eq!(pages::page(&address, "/console/nothing").0, 404);
 }
 

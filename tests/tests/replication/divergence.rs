@@ -141,7 +141,10 @@ impl World {
         let listed = console("diverged");
         assert!(ids.iter().all(|id| listed.contains(id)), "{listed}");
         let run = console(&format!("workflows?id={}", ids[0]));
-        assert!(["└─", "What lost to version 2", "given to the winner"].iter().all(|part| run.contains(part)), "{run}");
+        assert!(
+            ["└─", "What lost to version 2", "reapplied to the winner"].iter().all(|part| run.contains(part)),
+            "{run}"
+        );
     }
 
     /// Waits until `meridian replication verify` finds no difference; replication may still be in progress.
@@ -271,7 +274,7 @@ fn what_is_behind_is_named() {
     world.here(&ids[1]).signal("add", json!([10]));
     let command = ["replication", "verify", "default", "--patience=0", "-o", "json", "--address", world.a.address(0)];
     let outcome = cli::meridian(&command);
-    assert!(!outcome.success && outcome.err.contains("has not been acknowledged"), "{outcome:?}");
+    assert!(!outcome.success && outcome.err.contains("replication has not caught up"), "{outcome:?}");
     let response: Value = serde_json::from_str(&outcome.out).expect("an answer in JSON");
     assert_eq!((&response["different"], &response["moving"], &response["same"]), (&json!(1), &json!(1), &json!(false)));
     let difference = &response["differences"][0];

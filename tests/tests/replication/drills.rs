@@ -84,7 +84,7 @@ fn a_drill_that_is_aborted_leaves_everything_where_it_was() {
     let ended = wait::until("the command to end", || drill.ended().ok_or("it runs"));
     assert!(!ended.success(), "it did not pass");
     let again = ask(&b, &format!("drill abort {}", id())).refused();
-    assert!(again.contains("is over"), "{again}");
+    assert!(again.contains("has already ended"), "{again}");
 
     // The process that runs the drill is gone, so the abort command finishes the job.
     let mut killed = begin("killed-drill-log");

@@ -106,7 +106,7 @@ async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
     };
     let (waited, ()) = tokio::join!(start("meanwhile"), failover);
     let refusal = waited.expect_err("a does not answer").to_string();
-    assert!(refusal.contains("cluster a does not answer, and the namespace has left it"), "{refusal}");
+    assert!(refusal.contains("cluster a does not respond, and the namespace has failed over from it"), "{refusal}");
     start("meanwhile").await.expect("b answers itself");
 }
 

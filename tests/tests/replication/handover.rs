@@ -301,12 +301,12 @@ async fn plan_says_what_would_be_lost() {
         (&plan["safe"], &plan["would_lose"]["events"], &plan["would_lose"]["workflows"]),
         (&json!(false), &json!(3), &json!(1))
     );
-    assert!(plan["blockers"].to_string().contains("no stream to b"), "{plan}");
+    assert!(plan["blockers"].to_string().contains("no replication stream to b"), "{plan}");
     let status = cli::meridian(&["status", "--address", world.address(0), "--output", "json"]).json();
     assert_eq!(status["clusters"][1]["lag"]["events"], 3, "{status}");
 
     let stays = world.failover(0, &["--to", "b", "--catch-up", "500ms"]).refused();
-    assert!(stays.contains("stays in a: the new side was too far behind, or not connected"), "{stays}");
+    assert!(stays.contains("stays in a: the target cluster was too far behind, or not connected"), "{stays}");
     let asks = world.failover(0, &["--to", "b", "--force", "--output", "json"]).refused();
     assert!(asks.contains("b would lack 3 events of 1 workflows") && asks.contains("--yes"), "{asks}");
     signal(&client, "run", "four").await.expect("served where it was");
@@ -317,7 +317,7 @@ async fn plan_says_what_would_be_lost() {
     let unknown = world.failover(1, &["--to", "b", "--plan"]);
     assert_eq!(unknown.code, Some(3), "{}", unknown.out);
     let gone = world.failover(1, &["--to", "b"]).refused();
-    assert!(gone.contains("--force moves it without asking a"), "{gone}");
+    assert!(gone.contains("use --force to fail over without coordinating with a"), "{gone}");
     let forced = world.failover(1, &["--to", "b", "--force", "--yes", "--output", "json"]).json();
     assert_eq!((&forced["forced"], &forced["new_version"]), (&json!(true), &json!(2)));
     let (found, _) = stored(&connect(world.address(1)).await, "run").await;

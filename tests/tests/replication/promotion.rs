@@ -40,7 +40,7 @@ fn a_promoted_replica_of_mariadb_counts_as_a_restored_backup() {
     // The old primary stays up, and keeps its connections.
     primary.query("mysql", "SET GLOBAL read_only = 1");
     link.redirect_to(replica.folder());
-    a.until_logged("another server has become the database's primary");
+    a.until_logged("the database has a new primary");
     check_nothing_is_lost(&a, &b);
 }
 

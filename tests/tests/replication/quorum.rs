@@ -123,8 +123,8 @@ fn while_it_is_paused_a_cluster_needs_no_majority() {
     assert_eq!(would, "Namespace shop: automatic, would change.\n");
     assert_eq!(quorum.at_a(&apply).ok(), "Namespace shop: automatic, changed.\n");
     // The majority that decided need not include `b`.
-    wait::until_eq(&true, || quorum.at_b(&[&apply[..], &["--dry-run"]].concat()).ok().contains("as before"));
-    assert_eq!(quorum.at_b(&apply).ok(), "Namespace shop: automatic, as before.\n");
+    wait::until_eq(&true, || quorum.at_b(&[&apply[..], &["--dry-run"]].concat()).ok().contains("unchanged"));
+    assert_eq!(quorum.at_b(&apply).ok(), "Namespace shop: automatic, unchanged.\n");
     let _ = quorum.at_a(&["quorum", "pause", "--reason", "maintenance"]).ok();
     quorum.b.kill();
     quorum.witness.kill();
@@ -174,7 +174,7 @@ fn a_policy_that_cannot_be_kept_is_refused() {
     let policy = at_a(&["policy", "shop", "--mode", "recommend", "-o", "json"]).json();
     assert_eq!(policy["policies"][0]["order"], json!(["a", "b"]));
     let refused = at_a(&["quorum", "remove", "b"]).refused();
-    assert!(refused.contains("the policy of namespace shop needs it"), "{refused}");
+    assert!(refused.contains("the policy of namespace shop needs this member"), "{refused}");
     let refused = at_a(&["quorum", "add", "c"]).refused();
     assert!(refused.contains("cluster c is not connected here"), "{refused}");
 }
@@ -209,7 +209,7 @@ fn a_witness_that_requires_a_secret_joins_clusters_that_share_it() {
     let stranger = witness("quorum-secrets-stranger", &other);
     wait::until("a refusal", || {
         let said = quorum(&["add", "--witness", stranger.address()]).refused();
-        said.contains("does not show a secret that it shares with witness w").then_some(()).ok_or(said)
+        said.contains("did not present a secret that it shares with witness w").then_some(()).ok_or(said)
     });
     let known = witness("quorum-secrets-witness", &secret);
     wait::until("it to join", || quorum(&["add", "--witness", known.address()]).success.then_some(()).ok_or("refused"));
@@ -230,7 +230,7 @@ fn every_failover_is_in_the_log_of_every_member() {
     let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
     let failovers = journal["deeds"].as_array().expect("deeds").iter().filter(|entry| entry["deed"] == "moved").count();
     assert!(2 <= failovers, "{journal}");
-    wait::until_eq(&failovers, || quorum.witness.log().lines().filter(|line| line.contains("Moved {")).count());
+    wait::until_eq(&failovers, || quorum.witness.log().lines().filter(|line| line.contains("FailedOver {")).count());
 }
 
 #[test]

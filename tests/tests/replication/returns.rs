@@ -115,7 +115,7 @@ async fn an_operator_finds_and_closes_what_came_back() {
     assert_eq!(found(&["--workflow-id", "timer"]), json!([]));
     assert_eq!(found(&["--gap", "96h"]), json!([]));
     let unasked = returned(&["--close"]).refused();
-    assert!(unasked.contains("say --yes to close runs of default"), "{unasked}");
+    assert!(unasked.contains("use --yes to close runs of default"), "{unasked}");
     assert_eq!(found(&["--close", "--yes"]), json!([["order", "workflow task", true]]));
     until_open(&[&a, &b], &["signal", "timer"]);
     assert_eq!(found(&[]), json!([]));

@@ -256,7 +256,8 @@ pub(crate) mod tests {
     fn text_output() {
         let text = evidence().to_string();
         assert!(text.starts_with("Drill 1 passed: 1 namespace to b and back.\n"), "{text}");
-        assert!(text.contains("30 ms   200 ms      30 ms        200 ms           90       0     0        0"), "{text}");
+        let row = "30 ms   200 ms      30 ms            200 ms               90       0     0        0";
+        assert!(text.contains(row), "{text}");
     }
 
     #[test]

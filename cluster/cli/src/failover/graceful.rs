@@ -163,9 +163,9 @@ mod tests {
     fn progress_messages() {
         let waiting = |shards: &[u32]| Waiting { shards: shards.into(), reason: String::new() };
         let check = |stage, expected| assert_eq!(progress(&stage, "b"), expected);
-        check(Stage::CatchingUp(waiting(&[3])), "waiting for b to come near in shard 3; everything is served");
+        check(Stage::CatchingUp(waiting(&[3])), "waiting for b to catch up in shard 3; all requests are served");
         let lacking = Waiting { reason: "b has not heard c".into(), ..Waiting::default() };
-        check(Stage::CatchingUp(lacking), "waiting: b has not heard c; everything is served");
-        check(Stage::Draining(waiting(&[1, 2])), "writes wait; b does not have everything yet of 2 shards");
+        check(Stage::CatchingUp(lacking), "waiting: b has not heard c; all requests are served");
+        check(Stage::Draining(waiting(&[1, 2])), "writes are paused; waiting for 2 shards to replicate fully to b");
     }
 }

@@ -274,9 +274,9 @@ mod tests {
     fn impossible_failovers_are_rejected_before_any_request() {
         assert_eq!(command("b").check("b", &namespace(true)), Ok("a"));
         let refusal = command("c").check("c", &namespace(true)).unwrap_err().to_string();
-        assert_eq!(refusal, "namespace orders is not in cluster c; it is in: a, b");
+        assert_eq!(refusal, "namespace orders is not replicated to c; its clusters are: a, b");
         let refusal = command("b").check("b", &namespace(false)).unwrap_err().to_string();
-        assert_eq!(refusal, "namespace orders is local to its cluster and cannot be moved");
+        assert_eq!(refusal, "namespace orders is a local namespace and cannot fail over");
     }
 
     #[test]
@@ -296,14 +296,14 @@ mod tests {
     #[test]
     fn text_and_json() {
         let unchanged = command("a").unchanged("a".into(), &namespace(true));
-        let text = "Namespace orders is active in a already, at failover version 1.\n";
+        let text = "Namespace orders is already active in a, at failover version 1.\n";
         assert_eq!(unchanged.render(Output::Text), text);
         let outcome =
             FailoverResult { to: "b".into(), new_version: 2, writes_paused_seconds: Some(0.0434), ..unchanged };
-        let text = "Namespace orders moved from a to b: failover version 1 -> 2. Writes paused for 43 ms.\n";
+        let text = "Namespace orders failed over from a to b: failover version 1 -> 2. Writes paused for 43 ms.\n";
         assert_eq!(outcome.render(Output::Text), text);
         let forced = FailoverResult { forced: true, writes_paused_seconds: None, ..outcome };
-        let text = "Namespace orders moved from a to b: failover version 1 -> 2, forced.\n";
+        let text = "Namespace orders failed over from a to b: failover version 1 -> 2, forced.\n";
         assert_eq!(forced.render(Output::Text), text);
         let value: serde_json::Value = serde_json::from_str(&forced.render(Output::Json)).unwrap();
         let expected = serde_json::json!({

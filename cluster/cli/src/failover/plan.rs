@@ -241,7 +241,7 @@ mod tests {
             let plan = Plan::of(wire::FailoverPlan {
                 from_cluster: "a".into(),
                 to_cluster: "b".into(),
-                blockers: vec!["cluster a does not answer".into()],
+                blockers: vec!["cluster a does not respond".into()],
                 outage: Some(wire::Outage { last_heard, newest_write }),
                 ..wire::FailoverPlan::default()
             });
@@ -249,26 +249,27 @@ mod tests {
             let text = plan.render(Output::Text);
             assert!(text.contains(expected), "{text}");
         };
-        let heard = "b last heard a 42.0 s ago, and the newest write that it was told of is from 2023-11-14T22:13:20Z.";
+        let heard =
+            "b last had contact with a 42.0 s ago, and the newest write it received is from 2023-11-14T22:13:20Z.";
         check(Some(42), Some(1_700_000_000), heard);
-        check(None, None, "b has not heard a since it was started.");
+        check(None, None, "b has had no contact with a since it started.");
     }
 
     #[test]
     fn text() {
         let expected = "\
-Namespace orders from a to b, at failover version 1.
+Failover of namespace orders from a to b, at failover version 1.
 
-Graceful: safe. Nothing stands in the way, and nothing would be lost.
-Forced, without a: b would lack nothing.
+Graceful failover: safe. No blockers, and no data loss (RPO 0).
+Data loss (RPO) of a forced failover without a: b would lack nothing.
 ";
         assert_eq!(plan(&[], 0).render(Output::Text), expected);
         let expected = "\
-Namespace orders from a to b, at failover version 1.
+Failover of namespace orders from a to b, at failover version 1.
 
-Graceful: not now.
+Graceful failover: blocked.
   - b is not connected
-Forced, without a: b would lack 3 events of 2 workflows, 300 bytes, the oldest 250 ms old.
+Data loss (RPO) of a forced failover without a: b would lack 3 events of 2 workflows, 300 bytes, the oldest 250 ms old.
 
 SHARD  STREAM  ACKNOWLEDGED  NEXT  EVENTS  WORKFLOWS  BYTES  OLDEST
 1      down    7             9     0       0          0      0 ms

@@ -152,7 +152,10 @@ async fn a_configuration_that_contradicts_the_store_does_not_start() {
         (|own| own.shard_count = 8, "cluster a has the shard count 4, not 8"),
         (|own| own.initial_failover_version = 3, "cluster a has the initial failover version 1, not 3"),
         (|own| own.failover_version_increment = 100, "cluster a has the failover version increment 10, not 100"),
-        (|own| own.global_namespaces = false, "cluster a has global namespaces and cannot be without them again"),
+        (
+            |own| own.global_namespaces = false,
+            "cluster a has global namespaces enabled, and they cannot be disabled again",
+        ),
         (
             |own| own.initial_failover_version = 10,
             "the initial failover version must be positive and below the increment",

@@ -27,7 +27,7 @@ async fn a_namespace_is_not_given_to_a_cluster_that_has_another_one_of_its_name(
     let both = registration("default", &["a", "b"]).clusters;
     promote.replication_config.get_or_insert_default().clusters = both;
     let refused = a.calls.update(promote.clone()).await.map(drop);
-    check(refused, &["\"default\"", &id(&a, "default"), "cluster b", &id(&b, "default"), "leave b out"]);
+    check(refused, &["\"default\"", &id(&a, "default"), "cluster b", &id(&b, "default"), "remove b from its clusters"]);
     promote.replication_config = None;
     a.calls.update(promote).await.expect("it is for this cluster alone");
     check(a.set_clusters("default", &["a", "b"]).await.map(drop), &[&id(&a, "default"), &id(&b, "default")]);
@@ -92,7 +92,7 @@ async fn a_cluster_is_not_connected_while_a_name_stands_for_two_namespaces() {
     a.register("default", &["a", "b"]).await.unwrap();
     b.register("default", &[]).await.unwrap();
     join.connection = true;
-    check(b.metadata.join(join.clone()).await, &[&id(&a, "default"), &id(&b, "default"), "leave b out"]);
+    check(b.metadata.join(join.clone()).await, &[&id(&a, "default"), &id(&b, "default"), "remove b from its clusters"]);
     assert!(b.metadata.clusters().view().peers.is_empty());
     a.set_clusters("default", &["a"]).await.unwrap();
     b.metadata.join(join).await.unwrap();

@@ -103,7 +103,7 @@ mod tests {
         let shell = |script: &str| NotificationTarget::Command(vec!["sh".into(), "-c".into(), script.into()]);
         let deliver_to = async |script| deliver(&shell(script), &notice, Timestamp::ZERO).await;
         assert_eq!(deliver_to("test \"$(cat)\" = {}").await, Ok(()));
-        assert_eq!(deliver_to("echo no >&2; exit 3").await, Err("ends with exit status: 3: no".to_owned()));
+        assert_eq!(deliver_to("echo no >&2; exit 3").await, Err("failed with exit status: 3: no".to_owned()));
         let nothing =
             deliver(&NotificationTarget::Command(vec!["/no/such/program".into()]), &notice, Timestamp::ZERO).await;
         assert!(nothing.is_err_and(|problem| problem.starts_with("cannot be started: ")));

@@ -95,5 +95,5 @@ async fn what_a_bulk_leaves_out_is_sent_again() {
     index.write(&entries).await.expect("written");
     let requests: Vec<_> = requests.try_iter().collect();
     assert!(requests[2].lines().eq(requests[1].lines().take(2)));
-    assert!(index.write(&entries).await.expect_err("one is not answered").0.contains("a part of a bulk"));
+    assert!(index.write(&entries).await.expect_err("one is not answered").0.contains("bulk response is incomplete"));
 }

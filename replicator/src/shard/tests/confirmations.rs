@@ -95,6 +95,7 @@ fn an_unresponsive_sync_replica_causes_an_error_and_can_be_removed() {
     world.set_sync_replica(Some(B));
     let three = signal(&mut world, "three");
     world.tick(5_001);
-    let late = "it is written here, but the other cluster that has to confirm it does not answer; try again";
+    let late =
+        "the write is durable in this cluster, but the synchronous replica did not confirm it in time; try again";
     check(&mut world, three, late);
 }

@@ -290,4 +290,4 @@ fn refusal(world: &mut World) -> String {
 }
 
 /// The error that callers get during recovery.
-const RECOVERING: &str = "the store was brought back from a backup and is catching up";
+const RECOVERING: &str = "the store was restored from a backup and is catching up";

@@ -209,7 +209,7 @@ fn a_schedules_workflow_id_is_reserved() {
         api::StartWorkflowExecutionRequest { workflow_id: "temporal-sys-scheduler:s".into(), ..Default::default() };
     let refused = ask(&mut world, A, key(), Call::Start(request.into()));
     let text = format!("{refused:?}");
-    assert!(text.contains("are those of schedules"), "{text}");
+    assert!(text.contains("are reserved for schedules"), "{text}");
 }
 
 #[test]

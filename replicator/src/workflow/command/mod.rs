@@ -195,7 +195,7 @@ impl<'d> Completion<'_, 'd> {
         match self.transition.cluster_lacking(feature) {
             None => Ok(()),
             Some(cluster) => {
-                let detail = format!("cluster {cluster} of the namespace does not know {feature} yet: upgrade it");
+                let detail = format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it");
                 Err(Refusal::new(cause, detail))
             }
         }

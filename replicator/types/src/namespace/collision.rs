@@ -181,17 +181,16 @@ mod tests {
         assert_eq!(
             message(NameClaim::from_namespace(&global(&["a", "b"], 1), &"a".into())),
             "namespace \"n\" of cluster a, id 00000000-0000-0000-0000-000000000001, cannot be in cluster b too, where \
-             another namespace has this name, id 00000000-0000-0000-0000-000000000002: leave b out of its clusters, and \
-             use another name for what both are to have"
+             another namespace has this name, id 00000000-0000-0000-0000-000000000002: remove b from its clusters, \
+             and use another name for the namespace that both should share"
         );
         let moved = global(&["b", "a"], 2);
         let unregistered = message(NameClaim::after_change(None, &moved, &"a".into()));
         assert!(unregistered.starts_with("namespace \"n\" of cluster a cannot be in cluster b"), "{unregistered}");
-        assert!(
-            unregistered
-                .ends_with("000002: leave b out of its clusters, and use another name for what both are to have")
-        );
-        let by_force = "make a the active cluster of the one in a, by force; then leave b out";
+        assert!(unregistered.ends_with(
+            "000002: remove b from its clusters, and use another name for the namespace that both should share"
+        ));
+        let by_force = "make a the active cluster of the one in a, by force; then remove b from its clusters";
         assert!(message(NameClaim::from_namespace(&moved, &"a".into())).contains(by_force));
         assert!(
             !message(NameClaim::after_change(Some(&global(&["a", "b"], 1)), &moved, &"a".into())).contains(by_force)

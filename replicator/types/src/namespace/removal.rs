@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn where_and_when_it_is_refused() {
         let refusal = removed(&global(&["b", "a"], 2)).unwrap_err();
-        let text = "namespace n is active in cluster b: delete it there, or move it here first";
+        let text = "namespace n is active in cluster b: delete it there, or fail it over to this cluster first";
         assert_eq!(refusal, Refusal::FailedPrecondition(text.into()));
         let mut paused = global(&["a", "b"], 1);
         paused.replication_state = ReplicationState::Handover(Pause { to: None, until: at(10) });

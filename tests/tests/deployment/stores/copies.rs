@@ -85,7 +85,7 @@ async fn a_backup_of_a_running_cluster_is_a_store_that_catches_up_with_its_peer(
         drop(store("backup", &original, &backup).ok());
         load.more(10).await;
         let ledger = load.end().await;
-        assert!(store("backup", &original, &backup).err.contains("is there already"));
+        assert!(store("backup", &original, &backup).err.contains("already exists"));
         ledger.check(&client(&b).await).await;
         a.kill();
         a.configure(|config| stores::with(config, &[&backup]));

@@ -47,11 +47,11 @@ async fn visibility_moves_to_an_index_and_back_without_a_gap() {
     let mut server = pair::on_stores("moved-lists", "a", &[file], "");
     register(server.address(0)).await;
     start(&server, "a").await;
-    assert!(meridian(&server, "visibility rebuild").err.contains("need no rebuild"));
+    assert!(meridian(&server, "visibility rebuild").err.contains("needs no rebuild"));
 
     restart_on(&mut server, &[file, file, index]);
     start(&server, "b").await;
-    assert!(meridian(&server, "visibility rebuild --index third").err.contains("there are: first, second"));
+    assert!(meridian(&server, "visibility rebuild --index third").err.contains("the indexes are: first, second"));
     assert_eq!(meridian(&server, "visibility rebuild --index second").json()["indexes"][0]["written"], 2);
     restart_on(&mut server, &[file, index]);
     start(&server, "c").await;
@@ -95,7 +95,7 @@ async fn workflows_continue_while_their_index_is_read_only_or_gone() {
     start(&server, "b").await;
     until_logged(&server, "it does not exist");
     OPENSEARCH.ask("PUT", &format!("/{}", index.name), r#"{"mappings": {"properties": {"RunId": {"type": "long"}}}}"#);
-    until_logged(&server, "the mapping of another program");
+    until_logged(&server, "the mapping of another application");
     assert!(metric(&server, "visibility_index_failures", &[]) > 0.0);
     OPENSEARCH.ask("DELETE", &format!("/{}", index.name), "");
     drop(index.prepared());

@@ -62,8 +62,8 @@ fn what_is_wrong_is_named() {
         ("WorkflowId IN ()", "malformed SQL query: syntax error at position 16 near ')'"),
         ("WorkflowId IN 'a'", "malformed SQL query: syntax error at position 15 near \"a\""),
         ("WorkflowId NOT = 'a'", "malformed SQL query: syntax error at position 16 near '='"),
-        ("WorkflowId = a", "invalid expression: 'a' stands where a value of WorkflowId should: text goes in quotes"),
-        ("'a' = WorkflowId", "invalid expression: \"a\" stands where a search attribute should"),
+        ("WorkflowId = a", "invalid expression: 'a' is not a valid value for WorkflowId: text must be quoted"),
+        ("'a' = WorkflowId", "invalid expression: expected a search attribute, found \"a\""),
         (
             "WorkflowId = 5",
             "invalid expression: invalid value for search attribute WorkflowId: it takes text in quotes, not '5'",

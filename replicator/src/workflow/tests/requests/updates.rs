@@ -443,7 +443,7 @@ fn an_update_that_a_cluster_of_the_namespace_does_not_know_is_refused() {
     let mut world = idle();
     world.cluster.announced = AnnouncedFeatures::default();
     let (_, reply) = update(&mut world, "u", Stage::Accepted);
-    let text = "cluster b of the namespace does not know updates yet: upgrade it";
+    let text = "cluster b of the namespace does not support updates yet: upgrade it";
     assert_eq!(reply, Some(Err(Failure::FailedPrecondition(text.to_string()))));
     world.check("Started WftScheduled WftStarted WftCompleted");
 }

@@ -203,12 +203,12 @@ mod tests {
     fn what_cannot_be_handed_over() {
         let stop = |old: &Namespace, to: &str| pause_writes(old, &to.into(), V1, at(20), &abc());
         let local = Namespace::local(id(1), "n", "a".into(), core::time::Duration::from_secs(1));
-        check(stop(&local, "b"), Err("namespace n is local to its cluster and cannot be moved"));
+        check(stop(&local, "b"), Err("namespace n is local to its cluster and cannot be failed over"));
         check(stop(&global(&["a", "b"], 1), "a"), Err("namespace n is active in a already"));
         check(stop(&global(&["b", "a"], 2), "c"), Err("namespace n is active in b, which alone can hand it over"));
         check(stop(&global(&["a"], 1), "b"), Err("namespace n is not in cluster b"));
         check(stop(&global(&["a", "c"], 1), "c"), Err("cluster c is not known here, or not connected"));
-        let later = "it was failed over meanwhile, to a under version 11";
+        let later = "the namespace was failed over in the meantime, to a under version 11";
         check(stop(&global(&["a", "b"], 11), "b"), Err(later));
     }
 
