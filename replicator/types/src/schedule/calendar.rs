@@ -172,7 +172,10 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
             }
         };
         if max > field.max && last == max {
-            ranges.push(Range { start: 0, end: 0, step: 1 });
+            // Day 7 is Sunday, unless the step skips it.
+            if (last - first) % step == 0 {
+                ranges.push(Range { start: 0, end: 0, step: 1 });
+            }
             if first < last {
                 ranges.push(Range { start: first, end: last - 1, step });
             }
@@ -185,3 +188,20 @@ fn read(field: Field, text: &str) -> Result<Vec<Range>, String> {
 
 /// In bytes.
 const MAX_COMMENT_LENGTH: usize = 200;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_of_weekdays_has_sunday_only_if_its_step_reaches_day_7() {
+        let days = |text: &str| -> Vec<i32> {
+            let ranges = from_cron(&format!("0 0 * * {text}"), "").unwrap().day_of_week;
+            ranges.iter().flat_map(|range| (range.start..=range.end).step_by(range.step as usize)).collect()
+        };
+        assert_eq!(days("7"), [0]);
+        assert_eq!(days("5-7"), [0, 5, 6]);
+        assert_eq!(days("1-7/2"), [0, 1, 3, 5]);
+        assert_eq!(days("2-7/2"), [2, 4, 6]);
+    }
+}
