@@ -117,7 +117,7 @@ impl Frontend {
         let per_second = per_second(&job.request);
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "between the two bounds")]
         let concurrency = (per_second / STOP_CHECKS_PER_SECOND).clamp(10.0, 100.0) as usize;
-        let pause = Duration::from_secs_f64(concurrency as f64 / per_second);
+        let pause = pause_after(concurrency, per_second);
         for chunk in targets.chunks(concurrency) {
             if self.is_stopping() || self.open_job(key).await?.is_none() {
                 return Ok(Step::Finished);
@@ -222,6 +222,11 @@ fn per_second(request: &StartBatchOperationRequest) -> f64 {
     }
 }
 
+/// The pause after a number of operations. Saturates, because the caller may choose any positive rate.
+fn pause_after(operations: usize, per_second: f64) -> Duration {
+    Duration::try_from_secs_f64(operations as f64 / per_second).unwrap_or(Duration::MAX)
+}
+
 /// Minimum page size: the number of workflows processed between two progress reports.
 const MIN_PAGE_SIZE: usize = 200;
 
@@ -241,3 +246,22 @@ const MAX_NOT_ACTIVE_RETRIES: u32 = 60;
 
 /// Delay before retrying a job that could not proceed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_requested_rate_has_a_pause() {
+        let pause = |max_operations_per_second| {
+            let request = StartBatchOperationRequest { max_operations_per_second, ..Default::default() };
+            pause_after(10, per_second(&request))
+        };
+        assert_eq!(pause(5.0), Duration::from_secs(2));
+        assert_eq!(pause(1e-30), Duration::MAX);
+        assert_eq!(pause(f32::INFINITY), pause_after(10, MAX_RPS));
+        for unset in [0.0, -1.0, f32::NAN] {
+            assert_eq!(pause(unset), pause_after(10, DEFAULT_RPS), "{unset}");
+        }
+    }
+}
