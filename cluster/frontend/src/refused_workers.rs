@@ -7,7 +7,9 @@ use std::{
 };
 
 use prost::Message;
-use proto::temporal::api::workflowservice::v1::{PollActivityTaskQueueRequest, PollWorkflowTaskQueueRequest};
+use proto::temporal::api::workflowservice::v1::{
+    PollActivityTaskQueueRequest, PollNexusTaskQueueRequest, PollWorkflowTaskQueueRequest,
+};
 use tonic::{Code, Status};
 
 use crate::caller::Caller;
@@ -54,6 +56,10 @@ impl Refused {
         let (namespace, queue, worker) = match caller.rpc.name {
             "PollActivityTaskQueue" => {
                 let poll = PollActivityTaskQueueRequest::decode(request).ok()?;
+                (poll.namespace, poll.task_queue, poll.identity)
+            }
+            "PollNexusTaskQueue" => {
+                let poll = PollNexusTaskQueueRequest::decode(request).ok()?;
                 (poll.namespace, poll.task_queue, poll.identity)
             }
             _ => {
@@ -110,6 +116,18 @@ mod tests {
         assert_eq!(count.count(), MAX_LOGGED_WORKERS);
     }
 
+    #[test]
+    fn a_nexus_worker_is_logged() {
+        let poll = PollNexusTaskQueueRequest {
+            namespace: "n".into(),
+            task_queue: Some(TaskQueue { name: "q".into(), ..Default::default() }),
+            identity: "one".into(),
+            ..Default::default()
+        };
+        let line = logged_poll(&RefusedWorkers::default(), "PollNexusTaskQueue", &poll, &Status::unimplemented("no"));
+        assert_eq!(line.as_deref(), Some("n q one: no"));
+    }
+
     fn logged(workers: &RefusedWorkers, worker: &str, status: &Status) -> Option<String> {
         let poll = PollWorkflowTaskQueueRequest {
             namespace: "n".into(),
@@ -117,8 +135,12 @@ mod tests {
             identity: worker.into(),
             ..Default::default()
         };
+        logged_poll(workers, "PollWorkflowTaskQueue", &poll, status)
+    }
+
+    fn logged_poll(workers: &RefusedWorkers, method: &str, poll: &impl Message, status: &Status) -> Option<String> {
         let caller = Caller {
-            rpc: rpcs::WORKFLOW.find("PollWorkflowTaskQueue").expect("it is built"),
+            rpc: rpcs::WORKFLOW.find(method).expect("it is built"),
             request: poll.encode_to_vec().into(),
             headers: MetadataMap::new(),
             origin: Default::default(),
