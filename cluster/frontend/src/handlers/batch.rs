@@ -27,7 +27,7 @@ use replicator::{
 use store::visibility::{Page, filter};
 
 use super::{
-    Call,
+    Call, public_id,
     visibility::{names, visibility_error},
 };
 use crate::{
@@ -176,7 +176,7 @@ pub(crate) async fn list(
     let found = frontend.visibility.list(call.id(), &filter::batches(false), size, &request.next_page_token).await;
     let Page { records, next } = found.map_err(visibility_error)?;
     let operations = records.into_iter().map(|record| BatchOperationInfo {
-        job_id: record.run.workflow.workflow.as_str().trim_start_matches(batch::PREFIX).to_owned(),
+        job_id: public_id(record.run.workflow.workflow.as_str(), batch::PREFIX),
         state: state(Status::try_from(record.status).unwrap_or_default()).into(),
         start_time: Some(record.start_time.into()),
         close_time: record.close_time.map(Into::into),

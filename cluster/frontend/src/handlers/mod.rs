@@ -96,3 +96,20 @@ pub(crate) async fn run(
 pub(crate) fn decode<R: Message + Default>(caller: &Caller) -> Result<R, Error> {
     R::decode(caller.request.clone()).map_err(undecodable)
 }
+
+/// The id that the caller chose for an execution: its workflow id without the prefix of its kind. The chosen id may
+/// itself begin with that prefix.
+fn public_id(workflow_id: &str, prefix: &str) -> String {
+    workflow_id.strip_prefix(prefix).unwrap_or(workflow_id).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::public_id;
+
+    #[test]
+    fn a_public_id_loses_only_one_prefix() {
+        assert_eq!(public_id("kind:one", "kind:"), "one");
+        assert_eq!(public_id("kind:kind:one", "kind:"), "kind:one");
+    }
+}

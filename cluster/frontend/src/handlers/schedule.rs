@@ -35,7 +35,7 @@ use store::visibility::{Page, filter};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Call,
+    Call, public_id,
     visibility::{names, visibility_error},
 };
 use crate::{
@@ -261,7 +261,7 @@ fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleLi
     let recent = info.recent_actions.len().saturating_sub(LISTED_ACTIONS);
     let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
     ScheduleListEntry {
-        schedule_id: record.run.workflow.workflow.as_str().trim_start_matches(schedule::PREFIX).to_owned(),
+        schedule_id: public_id(record.run.workflow.workflow.as_str(), schedule::PREFIX),
         memo: Some(user_memo(memo)),
         search_attributes: Some(user_attributes(visible_attributes(attributes, names(call))))
             .filter(|found| !found.indexed_fields.is_empty()),

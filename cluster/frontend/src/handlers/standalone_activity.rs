@@ -24,7 +24,7 @@ use replicator::{
 use store::visibility::{Page, filter};
 
 use super::{
-    Call,
+    Call, public_id,
     standalone::{self, Described, read_changed, read_when, run_id},
     visibility::names,
 };
@@ -196,7 +196,7 @@ fn entry(record: VisibilityRecord, call: Call<'_>) -> ActivityExecutionListInfo 
         status => ActivityExecutionStatus::try_from(i32::from(status)).unwrap_or_default(),
     };
     ActivityExecutionListInfo {
-        activity_id: record.run.workflow.workflow.as_str().trim_start_matches(activity::PREFIX).to_owned(),
+        activity_id: public_id(record.run.workflow.workflow.as_str(), activity::PREFIX),
         run_id: record.run.run.to_string(),
         activity_type: Some(ActivityType { name: record.workflow_type }),
         schedule_time: Some(record.start_time.into()),
