@@ -115,10 +115,19 @@ impl Guard {
         let keys = state.keys.clone();
         // Release the lock while the signature is verified.
         drop(state);
-        match self.rules.verify(token, &keys, now) {
+        self.verify_and_cache(token, &keys, now)
+    }
+
+    /// Verifies a token with `keys`, and caches it if they are still the current keys.
+    fn verify_and_cache(&self, token: &str, keys: &Arc<Keys>, now: i64) -> Result<Arc<Claims>, Refusal> {
+        match self.rules.verify(token, keys, now) {
             Ok(VerifiedToken { claims, expires_at }) => {
                 let claims = Arc::new(claims);
-                self.lock().cache_token(token, claims.clone(), expires_at, now);
+                let mut state = self.lock();
+                // A fetch may have withdrawn the token's key in the meantime.
+                if Arc::ptr_eq(&state.keys, keys) {
+                    state.cache_token(token, claims.clone(), expires_at, now);
+                }
                 Ok(claims)
             }
             Err(Refusal::UnknownKey) => Err(self.lock().request_refresh(now)),

@@ -150,6 +150,17 @@ fn withdrawing_a_key_invalidates_its_tokens() {
 }
 
 #[test]
+fn a_token_is_not_cached_if_its_key_is_withdrawn_during_verification() {
+    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard(""));
+    publish_keys(&guard, &[&old], NOW);
+    let token = old.sign(&body(&[]));
+    let keys = guard.lock().keys.clone();
+    publish_keys(&guard, &[&new], NOW);
+    assert!(guard.verify_and_cache(&token, &keys, NOW).is_ok(), "the call began before the withdrawal");
+    assert_eq!(verify(&guard, &token, NOW).unwrap_err(), Refusal::UnknownKey);
+}
+
+#[test]
 fn keys_stay_valid_for_a_day_without_their_source() {
     let (signer, guard) = (Signer::ed25519("one"), guard(""));
     publish_keys(&guard, &[&signer], NOW);
