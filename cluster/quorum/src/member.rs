@@ -126,6 +126,8 @@ pub struct Member {
     proposed: BTreeSet<u64>,
     leader_since: Option<MonotonicTime>,
     suggested: BTreeMap<NamespaceId, MonotonicTime>,
+    /// When this member, as leader, last recommended a failover of each namespace.
+    advised: BTreeMap<NamespaceId, MonotonicTime>,
     outbox: Outbox,
 }
 
@@ -194,6 +196,7 @@ impl Member {
             proposed: BTreeSet::new(),
             leader_since: None,
             suggested: BTreeMap::new(),
+            advised: BTreeMap::new(),
             outbox,
         };
         member.set_election_timeout();
@@ -567,6 +570,7 @@ impl Member {
             self.pending_failovers.clear();
             self.proposed.clear();
             self.suggested.clear();
+            self.advised.clear();
         }
     }
 

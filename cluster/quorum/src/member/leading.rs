@@ -155,7 +155,11 @@ impl Member {
                         .find(|journal_entry| journal_entry.subject == governed.name);
                     let is_advised = last.is_some_and(|journal_entry| journal_entry.kind == Kind::Advised(to.clone()));
                     let ticket = namespace_ticket(namespace, governed.revision);
-                    if !is_advised && !self.proposed.contains(&ticket) {
+                    // A recommendation of another target has the same ticket, and must be corrected nevertheless.
+                    let may_correct = last.is_some_and(|journal_entry| matches!(journal_entry.kind, Kind::Advised(_)))
+                        && self.advised.get(&namespace).is_some_and(|at| ADVICE_INTERVAL <= self.now.since(*at));
+                    if !is_advised && (may_correct || !self.proposed.contains(&ticket)) {
+                        self.advised.insert(namespace, self.now);
                         self.propose(&command(Action::Advise { namespace, to }, ticket));
                     }
                 }
@@ -300,5 +304,84 @@ const QUORUM: &str = "the quorum";
 /// How long a cluster has to hand a namespace back before it is asked again.
 const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Minimum time before a recommendation is corrected, so that a flapping target does not flood the journal.
+const ADVICE_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Maximum number of entries by which a learner may lag when it is promoted.
 const MAX_PROMOTION_LAG: u64 = 8;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use replicator_types::{ids::ClusterId, time::Timestamp, version::FailoverVersion};
+
+    use super::*;
+    use crate::{
+        decisions::{Peer, Versions},
+        member::Identity,
+        policy::Policy,
+        reports::{ClusterFault, NamespaceStatus, Report},
+        timing::MonotonicTime,
+    };
+
+    #[test]
+    fn a_recommendation_is_corrected_when_its_target_changes() {
+        let mut leader = leader();
+        assert_eq!(advice(&mut leader, Duration::ZERO, &[1]), ["b"]);
+        assert_eq!(advice(&mut leader, RETRY_INTERVAL, &[1, 2]), ["b"], "it is too early");
+        assert_eq!(advice(&mut leader, ADVICE_INTERVAL, &[1, 2]), ["b", "c"]);
+        assert_eq!(advice(&mut leader, ADVICE_INTERVAL, &[1, 2]), ["b", "c"], "nothing has changed");
+        assert_eq!(advice(&mut leader, ADVICE_INTERVAL, &[1]), ["b", "c", "b"]);
+    }
+
+    fn namespace() -> NamespaceId {
+        NamespaceId::from_bytes([1; 16])
+    }
+
+    /// A witness that is the only voter. Members 1 to 3 are clusters `a` to `c`, and the namespace is active in `a`.
+    fn leader() -> Member {
+        let me = Peer { id: MemberId(9), name: "w".into(), address: "w:1".into(), versions: None, joined: 0 };
+        let identity = Identity { me, store_incarnation: 1, is_restored: false };
+        let mut leader = Member::new(identity, None, 7, MonotonicTime::default()).unwrap();
+        assert!(leader.bootstrap());
+        for (number, name) in [(1, "a"), (2, "b"), (3, "c")] {
+            let versions = Some(Versions { initial: ClusterId(number), increment: 10 });
+            let id = MemberId(u64::from(number.unsigned_abs()));
+            let peer = Peer { id, name: name.into(), address: format!("{name}:1"), versions, joined: 0 };
+            Arc::make_mut(&mut leader.node.mut_store().decisions).members.insert(id, peer);
+        }
+        let order = vec!["a".into(), "b".into(), "c".into()];
+        let action = Action::SetPolicy {
+            namespace: namespace(),
+            name: "shop".into(),
+            policy: Policy { mode: Mode::Recommend, order, ..Policy::default() },
+            active_cluster: "a".into(),
+            version: FailoverVersion(1),
+        };
+        leader.propose(&Command { at: leader.wall, requester: "who".into(), reason: "why".into(), ticket: 2, action });
+        leader.wall = Timestamp::from_millis(3_600_000);
+        leader
+    }
+
+    /// Lets time pass while the members in `down` report a fault. Returns all targets that were recommended so far.
+    fn advice(leader: &mut Member, passed: Duration, down: &[u64]) -> Vec<String> {
+        leader.now = leader.now + passed;
+        for id in 1..=3 {
+            let fault = ClusterFault { text: "it is down".into(), lasted: Duration::from_secs(10), is_down: true };
+            let report = Report {
+                applied: leader.decisions().index,
+                fault: down.contains(&id).then_some(fault),
+                statuses: [(namespace(), NamespaceStatus::default())].into(),
+                ..Report::default()
+            };
+            leader.reports.record(MemberId(id), leader.now, report);
+        }
+        leader.lead();
+        let targets = leader.decisions().journal.iter().filter_map(|journal_entry| match &journal_entry.kind {
+            Kind::Advised(to) => Some(to.to_string()),
+            _ => None,
+        });
+        targets.collect()
+    }
+}
