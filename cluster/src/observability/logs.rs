@@ -62,5 +62,38 @@ fn filter(level: Level) -> EnvFilter {
     EnvFilter::new(format!("{others},{ours},{}=off", hosts::calls::TARGET))
 }
 
-/// The crates that make up a cluster.
-const OURS: [&str; 8] = ["cluster", "meridian", "config", "frontend", "history", "matching", "metadata", "store"];
+/// The crates of a cluster. Every crate that logs must be listed.
+const OURS: [&str; 14] = [
+    "cluster",
+    "meridian",
+    "archive",
+    "authorization",
+    "config",
+    "frontend",
+    "history",
+    "hosts",
+    "matching",
+    "membership",
+    "metadata",
+    "store",
+    "system",
+    "visibility",
+];
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::OURS;
+
+    #[test]
+    fn every_crate_that_logs_is_ours() {
+        for entry in fs::read_dir(env!("CARGO_MANIFEST_DIR")).unwrap() {
+            let entry = entry.unwrap();
+            let Ok(manifest) = fs::read_to_string(entry.path().join("Cargo.toml")) else { continue };
+            let name = entry.file_name().into_string().unwrap();
+            let logs = manifest.lines().any(|line| line.starts_with("tracing"));
+            assert!(!logs || OURS.contains(&name.as_str()), "{name} is missing");
+        }
+    }
+}
