@@ -201,7 +201,8 @@ impl Comparison {
         let mut suspects = Suspects::new();
         loop {
             for side in &mut sides {
-                side.fill(&self.here).await.map_err(|status| self.peer_error(&status))?;
+                let filled = side.fill(&self.here).await;
+                filled.map_err(|status| side.error(&self.names[0], status))?;
             }
             let [here, there] = sides.each_ref().map(|side| side.runs.front().map(sort_key));
             let first = match (here, there) {
@@ -345,8 +346,13 @@ impl Comparison {
     }
 
     fn peer_error(&self, status: &Status) -> Status {
-        Status::new(status.code(), format!("cluster {}: {}", self.names[0], status.message()))
+        error_of(&self.names[0], status)
     }
+}
+
+/// Names the cluster that returned an error.
+fn error_of(cluster: &str, status: &Status) -> Status {
+    Status::new(status.code(), format!("cluster {cluster}: {}", status.message()))
 }
 
 /// A cursor over one side's list of runs.
@@ -375,6 +381,11 @@ impl Side {
             self.runs = page.runs.into();
         }
         Ok(())
+    }
+
+    /// The error to report if this side cannot be read. Only the peer's errors carry its name.
+    fn error(&self, peer: &str, status: Status) -> Status {
+        if self.client.is_some() { error_of(peer, &status) } else { status }
     }
 
     /// Takes the next run if it has this sort key.
@@ -414,3 +425,14 @@ const RUNS_PER_REQUEST: usize = 500;
 const BUFFERED: usize = 100;
 /// The message size limit. A page of digests is well below it.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_error_does_not_name_the_peer() {
+        let here = Side::of(ListRunDigestsRequest::default(), None);
+        assert_eq!(here.error("b", Status::unavailable("the store is down")).message(), "the store is down");
+    }
+}
