@@ -1,4 +1,4 @@
-// Keeps the middle of a page fresh. Without it, a page shows what was so when it was opened.
+// Refreshes the body of a live page. Without this script, a page shows the state at the time it was loaded.
 const part = document.querySelector("[data-live]");
 if (part) {
   const place = new URL(location.href);

@@ -34,8 +34,8 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     browser.click_id("shop");
     browser.reads(&["Active in a at failover version 1."]);
     browser.click_id("to-b");
-    browser.reads(&["Nothing stands in the way", "b has all data (RPO 0)"]);
-    browser.click("Move without losing anything");
+    browser.reads(&["A graceful failover is safe", "b has all data (RPO 0)"]);
+    browser.click("Fail over gracefully");
     // The page refreshes by itself.
     browser.reads(&["Failover of shop to b", "The namespace is active in b. Writes paused for"]);
     browser.click_id("back");
@@ -45,7 +45,7 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     browser.open(&format!("{at_a}/namespaces/shop/workflows?id=order-1"));
     browser.reads(&["T, running", "1@1", "current"]);
     browser.open(&format!("{at_a}/namespaces/shop/diverged"));
-    browser.reads(&["No two clusters wrote"]);
+    browser.reads(&["No conflicts: no history diverged."]);
 
     // Corrupt a row, as a bad disk would: replication tasks for that run are then quarantined.
     let _ = cli::meridian(&["failover", "shop", "--to", "a", "--address", a.address(0)]).ok();
@@ -59,24 +59,24 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     let signal = ["workflow", "signal", "-n", "shop", "-w", "order-1", "--name", "s"];
     let _ = cli::temporal(a.address(0), &signal).ok();
     browser.open(&format!("{at_b}/quarantine"));
-    browser.reads(&["order-1", "Try again", "Skip"]);
+    browser.reads(&["order-1", "Retry", "Skip"]);
 
     // A failover that would lose data is refused.
     browser.open(&format!("{at_a}/namespaces/shop/plan?to=b"));
-    browser.reads(&["This stands in the way"]);
-    browser.click("Move without losing anything");
+    browser.reads(&["A graceful failover is blocked"]);
+    browser.click("Fail over gracefully");
     browser.reads(&["Refused", "quarantine"]);
 
     browser.open(&format!("{at_b}/quarantine"));
-    browser.reads(&["Try again"]);
-    browser.click("Try again");
+    browser.reads(&["Retry"]);
+    browser.click("Retry");
     browser.reads(&["order-1", "Skip"]);
     let listed = cli::meridian(&["replication", "quarantine", "list", "-o", "json", "--address", b.address(0)]).json();
     let task = listed["tasks"][0]["task"].as_str().expect("a task").to_owned();
     browser.click_id(&format!("skip-{task}"));
     browser.reads(&["are lost in this cluster"]);
-    browser.click("Skip it");
-    browser.reads(&["Nothing is in quarantine."]);
+    browser.click("Skip task");
+    browser.reads(&["No tasks are in quarantine."]);
     for (page, name) in [
         ("", "namespaces"),
         ("/namespaces/shop", "namespace"),
@@ -119,9 +119,9 @@ fn many_namespaces_and_strange_names_stay_usable() {
     browser.open(&console);
     browser.reads(&["1001 namespaces.", "<img src=x onerror=document.title='owned'>"]);
     browser.click_id("<img src=x onerror=document.title='owned'>");
-    browser.reads(&["<img src=x onerror=document.title='owned'>", "It is in no other cluster"]);
+    browser.reads(&["<img src=x onerror=document.title='owned'>", "is not replicated to another cluster"]);
     browser.open(&format!("{console}?filter=tenant-07&page=2"));
-    browser.reads(&["100 namespaces.", "tenant-0799", "Earlier ones"]);
+    browser.reads(&["100 namespaces.", "tenant-0799", "Previous page"]);
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl World {
         assert!(ids.iter().all(|id| listed.contains(id)), "{listed}");
         let run = console(&format!("workflows?id={}", ids[0]));
         assert!(
-            ["└─", "What lost to version 2", "reapplied to the winner"].iter().all(|part| run.contains(part)),
+            ["└─", "Events that lost to version 2", "reapplied to the winner"].iter().all(|part| run.contains(part)),
             "{run}"
         );
     }

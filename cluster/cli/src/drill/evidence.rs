@@ -264,7 +264,7 @@ pub(crate) mod tests {
     fn names_are_escaped_in_html() {
         let page = evidence().page();
         assert!(!page.contains("<script>") && page.contains("alert(1)"), "{page}");
-        assert!(page.contains("allowed by lead"), "{page}");
+        assert!(page.contains("approved by lead"), "{page}");
     }
 
     #[test]
