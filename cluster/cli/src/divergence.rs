@@ -243,7 +243,7 @@ impl fmt::Display for Conflict {
             "{events} events of {bytes} bytes: {reapplied} reapplied, {known} known to the winner, {discarded} discarded, \
              {pending} pending.\n"
         )?;
-        let mut table = Table::new(&["EVENT", "TYPE", "FATE", "WHY"]);
+        let mut table = Table::new(&["EVENT", "TYPE", "OUTCOME", "REASON"]);
         for event in &self.listed {
             table.row([event.event.clone(), event.kind.clone(), event.fate.to_owned(), event.explanation()]);
         }
@@ -318,7 +318,7 @@ Workflow order-7, run r: [3@1 6@2] is current.
 [5@1] lost to version 2; both branches are identical up to 3@1.
 2 events of 210 bytes: 1 reapplied, 0 known to the winner, 1 discarded, 0 pending.
 
-EVENT  TYPE                         FATE       WHY
+EVENT  TYPE                         OUTCOME    REASON
 4@1    WORKFLOW_EXECUTION_SIGNALED  reapplied  it was put into the winner (run r)
 5@1    TIMER_FIRED                  discarded  the winner keeps timers of its own
 ";

@@ -112,7 +112,7 @@ impl fmt::Display for MemberList {
                 member.services.join(","),
                 format!("{} s", member.age),
                 if member.draining { "draining" } else { "serving" }.to_owned(),
-                if member.asked { "asked" } else { "" }.to_owned(),
+                if member.asked { "queried" } else { "" }.to_owned(),
             ]);
         }
         table.fmt(f)
@@ -143,7 +143,7 @@ mod tests {
     fn text() {
         let expected = "\
 ADDRESS  HOST  SERVICES          AGE   STATE
-h1:7234  h1    frontend,history  89 s  serving   asked
+h1:7234  h1    frontend,history  89 s  serving   queried
 h2:7234  h2    matching          10 s  draining
 ";
         assert_eq!(listed().render(Output::Text), expected);

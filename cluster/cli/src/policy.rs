@@ -205,8 +205,16 @@ impl fmt::Display for Policies {
         if self.policies.is_empty() {
             return writeln!(f, "No policy is set: failover is manual.");
         }
-        let mut table =
-            Table::new(&["NAMESPACE", "MODE", "ACTIVE", "ORDER", "DETECTION", "MINIMUM STAY", "RETURNS", "DURABILITY"]);
+        let mut table = Table::new(&[
+            "NAMESPACE",
+            "MODE",
+            "ACTIVE",
+            "ORDER",
+            "DETECTION",
+            "MINIMUM STAY",
+            "FAILBACK",
+            "DURABILITY",
+        ]);
         for shown in &self.policies {
             let mode = if shown.paused { format!("{} (paused)", shown.mode) } else { shown.mode.to_owned() };
             table.row([

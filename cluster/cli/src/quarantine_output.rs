@@ -87,7 +87,7 @@ impl fmt::Display for Listing {
         if self.details {
             return self.tasks.iter().try_for_each(|task| write!(f, "{task}"));
         }
-        let mut table = Table::new(&["TASK", "NAMESPACE", "WORKFLOW", "RUN", "FROM", "SINCE", "TRIES", "CAUSE"]);
+        let mut table = Table::new(&["TASK", "NAMESPACE", "WORKFLOW", "RUN", "FROM", "SINCE", "ATTEMPTS", "CAUSE"]);
         for task in &self.tasks {
             table.row([
                 task.task.clone(),
@@ -141,7 +141,7 @@ impl fmt::Display for ActionResult {
         if self.dry_run {
             writeln!(f, "Dry run: nothing was done. To apply these actions, name the tasks or add --yes:\n")?;
         }
-        let mut table = Table::new(&["TASK", "WHAT"]);
+        let mut table = Table::new(&["TASK", "RESULT"]);
         for Outcome { task, action, behind } in &self.outcomes {
             let what = match (*action, behind) {
                 ("waits", Some(behind)) => format!("queued behind {behind}, and retried after it"),
@@ -187,9 +187,9 @@ mod tests {
     #[test]
     fn a_listing_says_why() {
         let expected = "\
-TASK  NAMESPACE  WORKFLOW  RUN  FROM  SINCE                 TRIES  CAUSE
-1-70  shop       order-7   r    b     2023-11-14T22:13:20Z  3      events are missing
-1-71  shop       order-7   r    b     2023-11-14T22:13:20Z  3      queued behind 1-70
+TASK  NAMESPACE  WORKFLOW  RUN  FROM  SINCE                 ATTEMPTS  CAUSE
+1-70  shop       order-7   r    b     2023-11-14T22:13:20Z  3         events are missing
+1-71  shop       order-7   r    b     2023-11-14T22:13:20Z  3         queued behind 1-70
 ";
         assert_eq!(listing(false).render(Output::Text), expected);
         let value: serde_json::Value = serde_json::from_str(&listing(false).render(Output::Json)).unwrap();
@@ -229,7 +229,7 @@ Task 1-70, HISTORY_TASK of 120 bytes
         let expected = "\
 Dry run: nothing was done. To apply these actions, name the tasks or add --yes:
 
-TASK  WHAT
+TASK  RESULT
 1-70  skipped
 1-9   not found: already applied or skipped, or never quarantined
 ";

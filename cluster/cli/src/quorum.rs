@@ -205,7 +205,7 @@ impl fmt::Display for QuorumStatus {
         if self.members.is_empty() {
             return writeln!(f, "No quorum is configured. Create one with `meridian quorum add`.");
         }
-        let mut table = Table::new(&["MEMBER", "KIND", "ADDRESS", "LAST CONTACT", "TROUBLE"]);
+        let mut table = Table::new(&["MEMBER", "KIND", "ADDRESS", "LAST CONTACT", "ERROR"]);
         for member in &self.members {
             let kind = match (member.witness, member.votes) {
                 (_, false) => "joining",
@@ -257,7 +257,7 @@ pub struct Entry {
 impl Entry {
     /// The namespace or member that the entry is about.
     pub fn subject(&self) -> String {
-        if self.what.as_str().is_empty() { "everything".to_owned() } else { self.what.cell() }
+        if self.what.as_str().is_empty() { "all".to_owned() } else { self.what.cell() }
     }
 
     /// What happened to the subject.
@@ -309,7 +309,7 @@ impl Journal {
 
 impl fmt::Display for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new(&["TIME", "WHAT", "DEED", "BY", "WHY"]);
+        let mut table = Table::new(&["TIME", "SUBJECT", "ACTION", "BY", "REASON"]);
         for deed in &self.deeds {
             table.row([deed.time.clone(), deed.subject(), deed.sentence(), deed.who.cell(), deed.why.to_string()]);
         }

@@ -254,7 +254,7 @@ impl fmt::Display for StaleRuns {
         if runs.is_empty() {
             return write!(f, "No open run in namespace {namespace} stalled for more than {gap} while work was due.");
         }
-        let mut table = Table::new(&["WORKFLOW", "RUN", "STARTED", "STALLED FROM", "UNTIL", "OWED"]);
+        let mut table = Table::new(&["WORKFLOW", "RUN", "STARTED", "STALLED FROM", "UNTIL", "DUE"]);
         for run in runs {
             table.row([
                 run.workflow_id.cell(),
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn text_and_json() {
         let expected = "\
-WORKFLOW  RUN  STARTED               STALLED FROM          UNTIL                 OWED
+WORKFLOW  RUN  STARTED               STALLED FROM          UNTIL                 DUE
 order-7   r    1970-01-02T00:00:00Z  1970-01-03T00:00:00Z  1970-01-09T00:00:00Z  workflow task
 order-8   r    1970-01-02T00:00:00Z  1970-01-03T00:00:00Z  now                   activity charge
 

@@ -50,7 +50,7 @@ impl fmt::Display for Owners {
         let mut table = Table::new(&["ADDRESS", "HOST", "COUNT", "SHARDS"]);
         for Owner { address, host, shards } in &self.owners {
             let (address, host) = match address.as_str().is_empty() {
-                true => ("nobody".to_owned(), String::new()),
+                true => ("unowned".to_owned(), String::new()),
                 false => (address.cell(), host.cell()),
             };
             table.row([address, host, shards.len().to_string(), ranges(shards)]);
@@ -91,7 +91,7 @@ mod tests {
     fn text() {
         let expected = "\
 ADDRESS  HOST  COUNT  SHARDS
-nobody         1      6
+unowned        1      6
 h1:7234  h1    1      2
 h2:7234  h2    4      1,3-5
 ";

@@ -355,7 +355,7 @@ impl fmt::Display for ClusterStatus {
                 writeln!(f, "Namespaces with automatic failover: {}.", Text::cells(&automatic, ", "))?;
             }
         }
-        self.collisions.iter().try_for_each(|collision| write!(f, "\nWrong: {}\n", collision.text))
+        self.collisions.iter().try_for_each(|collision| write!(f, "\nName collision: {}\n", collision.text))
     }
 }
 
@@ -491,7 +491,7 @@ orders     b       b a       12       registered
         let mut known = known(Some(&peers()));
         known.collisions.push(Collision::of(NameCollision { text: "one name, two".into(), ..Default::default() }));
         let text = known.render(Output::Text);
-        assert!(text.ends_with("12       registered\n\nWrong: one name, two\n"), "{text}");
+        assert!(text.ends_with("12       registered\n\nName collision: one name, two\n"), "{text}");
     }
 
     #[test]

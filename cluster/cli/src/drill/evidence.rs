@@ -167,14 +167,14 @@ impl fmt::Display for Evidence {
         let mut table = Table::new(&[
             "NAMESPACE",
             "WAVE",
-            "HOME",
+            "ORIGIN",
             "PAUSED",
             "FIRST TASK",
             "FAILBACK PAUSED",
             "FAILBACK FIRST TASK",
             "SIGNALS",
             "LOST",
-            "DOUBLED",
+            "DUPLICATED",
             "DIFFERENT RUNS",
         ]);
         for trial in &self.namespaces {
@@ -256,7 +256,7 @@ pub(crate) mod tests {
     fn text_output() {
         let text = evidence().to_string();
         assert!(text.starts_with("Drill 1 passed: 1 namespace to b and back.\n"), "{text}");
-        let row = "30 ms   200 ms      30 ms            200 ms               90       0     0        0";
+        let row = "30 ms   200 ms      30 ms            200 ms               90       0     0           0";
         assert!(text.contains(row), "{text}");
     }
 

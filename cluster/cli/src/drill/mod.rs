@@ -172,7 +172,7 @@ impl fmt::Display for Drills {
         if self.drills.is_empty() {
             return writeln!(f, "No drills recorded. Start one with `meridian drill run`.");
         }
-        let mut table = Table::new(&["DRILL", "BEGAN", "RESULT", "NAMESPACES", "FINDING"]);
+        let mut table = Table::new(&["DRILL", "STARTED", "RESULT", "NAMESPACES", "FINDING"]);
         for drill in &self.drills {
             table.row([
                 drill.id.cell(),
