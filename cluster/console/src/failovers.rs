@@ -143,10 +143,16 @@ impl Failovers {
     }
 }
 
-/// Abort a handover, so that the namespace stays in its active cluster.
+/// Abort a handover, so that the namespace stays in its active cluster. Fails if the switch has already begun.
 pub(super) async fn abort(channel: UserChannel, name: &str) -> Result<(), Status> {
     let request = AbortHandoverRequest { namespace: name.to_owned() };
-    FailoverServiceClient::new(channel).abort_handover(request).await.map(drop)
+    let response = FailoverServiceClient::new(channel).abort_handover(request).await?.into_inner();
+    if response.in_time {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "too late to abort the failover of namespace {name}: the switch has already happened, or is in progress"
+    )))
 }
 
 #[derive(Template)]

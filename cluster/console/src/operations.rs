@@ -12,8 +12,8 @@ use proto::meridian::{
         ListMembersRequest, ListShardsRequest, MemberInfo, membership_service_client::MembershipServiceClient,
     },
     quarantine::v1::{
-        Action, ListQuarantinedRequest, Outcome, QuarantinedTask, RetryQuarantinedRequest, SkipQuarantinedRequest,
-        TaskName, quarantine_service_client::QuarantineServiceClient,
+        Action, ListQuarantinedRequest, ListQuarantinedResponse, Outcome, QuarantinedTask, RetryQuarantinedRequest,
+        SkipQuarantinedRequest, TaskName, quarantine_service_client::QuarantineServiceClient,
     },
     quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient},
 };
@@ -26,9 +26,15 @@ use super::{channel::UserChannel, view::View};
 #[template(path = "quarantine.html")]
 struct Quarantine {
     tasks: Vec<QuarantinedTask>,
+    /// Whether more tasks are in quarantine than the page shows.
+    has_more: bool,
 }
 
 impl Quarantine {
+    fn of(response: ListQuarantinedResponse) -> Self {
+        Self { tasks: response.tasks, has_more: !response.next_page_token.is_empty() }
+    }
+
     fn id(task: &QuarantinedTask) -> String {
         task.name.as_ref().map(|name| format!("{}-{}", name.shard_id, name.task_id)).unwrap_or_default()
     }
@@ -37,8 +43,8 @@ impl Quarantine {
 /// The page that lists quarantined tasks.
 pub(super) async fn quarantine(channel: UserChannel) -> Result<View, Status> {
     let request = ListQuarantinedRequest { page_size: 200, ..ListQuarantinedRequest::default() };
-    let tasks = QuarantineServiceClient::new(channel).list_quarantined(request).await?.into_inner().tasks;
-    View::live("Quarantine", &Quarantine { tasks })
+    let response = QuarantineServiceClient::new(channel).list_quarantined(request).await?.into_inner();
+    View::live("Quarantine", &Quarantine::of(response))
 }
 
 #[derive(Template)]
@@ -142,4 +148,21 @@ pub(super) async fn hosts(channel: UserChannel) -> Result<View, Status> {
     let members = members.into_iter().map(|member| (count(&member), member)).map(|(count, member)| (member, count));
     let page = Hosts { members: members.collect(), shards: shards.len(), orphans };
     View::live("Hosts", &page)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quarantine_page_says_when_it_omits_tasks() {
+        let page = |token: &'static str| {
+            let tasks = vec![QuarantinedTask::default(); 2];
+            Quarantine::of(ListQuarantinedResponse { tasks, next_page_token: token.into() }).render().unwrap()
+        };
+        let (partial, complete) = (page("next"), page(""));
+        assert!(partial.contains("Only the first 2 tasks are shown."), "{partial}");
+        assert!(partial.contains("meridian replication quarantine list"), "{partial}");
+        assert!(!complete.contains("Only the first"), "{complete}");
+    }
 }
