@@ -2,8 +2,8 @@
 # Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, the published
 # TypeScript SDK in tests/sdk/typescript/node_modules, and a program with the published Go SDK. The test run calls it by
 # itself. Does nothing when nothing changed.
-# PostgreSQL, MariaDB, faketime, Java, Chromium and iproute2 come from the system: where they are missing, root gets them from
-# Debian's packages, and anybody else is told.
+# PostgreSQL, MariaDB, faketime, Java, Chromium and iproute2 come from the system. If they are missing, the script
+# installs Debian's packages when run as root, and reports them otherwise.
 set -eu
 cd "$(dirname "$0")"
 provision=.provision

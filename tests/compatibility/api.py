@@ -1,4 +1,4 @@
-"""The gRPC methods and HTTP routes that a cluster answers. Each is called: being described is not enough."""
+"""The gRPC methods and HTTP routes that a cluster serves. Each is called: being described is not enough."""
 
 import contextlib
 import http.client
@@ -51,7 +51,7 @@ def new_cluster(owner: unittest.TestCase) -> Cluster:
 
 
 def grpc_methods(owner: unittest.TestCase) -> set[str]:
-    """The methods that reflection names and that do not answer an empty request with UNIMPLEMENTED."""
+    """The methods that reflection lists and that do not return UNIMPLEMENTED for an empty request."""
     cluster = new_cluster(owner)
     reflection = ProtoReflectionDescriptorDatabase(cluster.channel)
     pool = DescriptorPool(reflection)
@@ -73,7 +73,7 @@ def grpc_methods(owner: unittest.TestCase) -> set[str]:
 
 
 def http_routes(owner: unittest.TestCase, known: Iterable[str]) -> set[str]:
-    """The routes that are answered otherwise than an unknown path, and not as unimplemented."""
+    """The routes whose response differs from that of an unknown path, and is not "unimplemented"."""
     cluster = new_cluster(owner)
     register("shop", cluster)
 

@@ -1,4 +1,4 @@
-"""The commands of the program: flags, short forms, aliases, variables, defaults and enumerated values."""
+"""The binary's commands: flags, short forms, aliases, variables, defaults and enumerated values."""
 
 import re
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,4 @@
-"""The configuration keys that the program understands: those of the samples about which it has nothing to say.
+"""The configuration keys that the binary supports: the keys of the samples that it reports nothing about.
 
 Each sample is laid over a valid file. A release that refuses a sample understands none of its keys, so the keys of a
 new release go into samples of their own. Never take a key out: a recorded list names it.
@@ -218,7 +218,7 @@ def witness_keys(owner: unittest.TestCase, folder: Path) -> set[str]:
 
 
 def validate(folder: Path, sample: Json) -> tuple[Json, list[str]]:
-    """All keys of the file with this sample, and those that the program names. An empty one stands for a refusal."""
+    """All keys of the file with this sample, and those that the binary reports. An empty key means a rejection."""
     keys = BASE | sample
     services = ["--services", keys.pop("--services")] if "--services" in keys else []
     if not any(key.startswith(STORE) for key in keys):

@@ -32,7 +32,7 @@ def kinds_of(release: str) -> list[str]:
 class Deployment:
     """Cluster `a` on a store of some kind, cluster `b` on SQLite and, from release 0.2 on, a witness. All are stopped.
 
-    From 0.2 on, `a` has an archive, and `b` has its lists in a second file. With Cassandra, `a` has them in OpenSearch.
+    From 0.2 on, `a` has an archive, and `b` keeps visibility in a second file. With Cassandra, `a` uses OpenSearch.
     """
 
     def __init__(self, owner: unittest.TestCase, release: str, kind: str, *, any_ports: bool = False) -> None:
@@ -94,7 +94,7 @@ def pack(folder: Path, fixture: Path) -> None:
 
 
 def unpack(fixture: Path, folder: Path) -> Json:
-    """The reverse of `pack`. Answers what the stores must contain."""
+    """The reverse of `pack`. Returns what the stores must contain."""
     with tarfile.open(fixture) as tar:
         for entry in tar:
             file = folder / entry.name

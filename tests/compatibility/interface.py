@@ -1,4 +1,4 @@
-"""The lists of a release's interface: their entries in the program under test, and what it lacks of a recorded one."""
+"""A release's interface lists: their entries in the binary under test, and which recorded entries it lacks."""
 
 import functools
 import unittest
@@ -32,7 +32,7 @@ def missing(name: str, before: set[str], now: set[str]) -> list[str]:
 
 
 class Interface:
-    """The program under test, used with the features of a release."""
+    """The binary under test, used with the features of a release."""
 
     def __init__(self, owner: unittest.TestCase, release: str) -> None:
         self.owner, self.release = owner, release

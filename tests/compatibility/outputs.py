@@ -215,7 +215,7 @@ class Outputs:
         self.run("status", at=a)
         if self.has_0_2:
             self.run("failover --plan", "shop", "--to", "a", at=a, exit_code=3)
-        # The restored cluster answers UNAVAILABLE.
+        # The restored cluster returns UNAVAILABLE.
         command("workflow", "tree", "-n", "damaged", "-w", "damaged", "--address", a.address)
         self.scrape(a)
 
@@ -250,7 +250,7 @@ class Outputs:
             process = Cluster(self.owner, folder / name, "a", free_port(self.owner), [store.datastore])
             internal = free_port(self.owner)
             rpc = {"grpcPort": internal, "membershipPort": internal + 1, "bindOnLocalHost": True}
-            # So many that each process has some.
+            # Enough for each process to have some.
             process.config["persistence"]["numHistoryShards"] = 24
             process.config["services"]["history"] = {"rpc": rpc}
             process.config["global"]["tls"] = {

@@ -1,4 +1,4 @@
-"""Records the fixtures and interface lists of a release, with the program of that release."""
+"""Records the fixtures and interface lists of a release, using that release's binary."""
 
 import argparse
 import contextlib

@@ -1,4 +1,4 @@
-"""Fills a deployment with everything that its release can store, and notes how the release answers about it."""
+"""Fills a deployment with everything that its release can store, and records the release's responses about it."""
 
 import math
 import time
@@ -16,7 +16,7 @@ DUE_SECONDS = int(DUE.total_seconds())
 
 
 def quarantine(workflow: Workflow, standby: Cluster, store: Sqlite) -> bytes:
-    """Damage a run in the standby, so that its next signal goes into quarantine there. Answers the sound state."""
+    """Corrupt a run in the standby, so that its next signal is quarantined there. Returns the intact state."""
     workflow.at(standby).wait_for("WORKFLOW_EXECUTION_STARTED")
     standby.stop()
     sound = replace_state(store, workflow, b"\xff")
@@ -27,7 +27,7 @@ def quarantine(workflow: Workflow, standby: Cluster, store: Sqlite) -> bytes:
 
 
 def wait_for_quarantine(cluster: Cluster, signals: int) -> list[str]:
-    """The tasks in quarantine, once they have so many signals. A task that was sent again may be among them."""
+    """The quarantined tasks, once they hold the given number of signals. They may include a resent task."""
 
     def complete() -> list[str]:
         tasks = cluster.meridian("replication", "quarantine", "list")["tasks"]
@@ -49,7 +49,7 @@ def replace_state(store: Sqlite, workflow: Workflow, state: bytes) -> bytes:
 class Scenario:
     """`shop` is active in `a`, `standby` in `b`, and `local` is in `a` alone. The quorum decides about `reports`.
 
-    Workers poll the task queue `main` during the recording, and `later` only in the tests. Nobody but this class
+    Workers poll the task queue `main` during the recording, and `later` only in the tests. Only this class
     polls `manual` and `buffered`.
     """
 
@@ -63,7 +63,7 @@ class Scenario:
         self.handles: Json = {}
 
     def record(self, folder: Path) -> Json:
-        """Write the stores into a folder. Answers what they must contain."""
+        """Write the stores into a folder. Returns what they must contain."""
         deployment, a, b = self.deployment, self.a, self.b
         for store in deployment.stores.values():
             store.setup()
@@ -321,7 +321,7 @@ class Scenario:
         self.expect(workflow, "buffered")
 
     def ask(self) -> None:
-        """Note what `a` answers. The tests ask the same again."""
+        """Record the responses of `a`. The tests repeat the same requests."""
         if "a-visibility" in self.deployment.stores:
             # An index that is apart shows changes later. This was the last one, and all shards write at the same pace.
             eventually("the lists", lambda: listed(self.a, "shop", "WorkflowId = 'buffered'"))
@@ -369,7 +369,7 @@ class Scenario:
 
 
 def wait_for_quorum(cluster: Cluster) -> Json:
-    """Wait until all three members vote and are heard."""
+    """Wait until all three members are voters and in contact."""
 
     def complete() -> Json:
         status = cluster.meridian("quorum", "status")

@@ -36,7 +36,7 @@ CHANNEL_OPTIONS = [
 
 
 def command(*arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
-    """Run the program under test, whatever its exit code. Unlike `machine.run`, this keeps its two outputs apart."""
+    """Run the binary under test, whatever its exit code. Unlike `machine.run`, keeps stdout and stderr apart."""
     return subprocess.run(
         [program(), *map(str, arguments)],
         cwd=folder,
@@ -91,7 +91,7 @@ def clock(at: float, *, frozen: bool) -> dict[str, str]:
 
 
 class CallError(AssertionError):
-    """A gRPC call was answered with an error."""
+    """A gRPC call returned an error."""
 
     def __init__(self, method: str, error: grpc.RpcError) -> None:
         self.code: grpc.StatusCode = error.code()
@@ -99,7 +99,7 @@ class CallError(AssertionError):
 
 
 class Server:
-    """A process of the program under test, with a folder and a configuration file of its own."""
+    """A process of the binary under test, with its own folder and configuration file."""
 
     def __init__(self, owner: unittest.TestCase, folder: Path, port: int, config: Json, *arguments: str) -> None:
         self.owner, self.folder, self.port, self.config, self.arguments = owner, folder, port, config, arguments
@@ -132,7 +132,7 @@ class Witness(Server):
 
 
 class Cluster(Server):
-    """The cluster `a` or `b`. It has gRPC at its port and HTTP at the next one. Lists are in the last datastore."""
+    """The cluster `a` or `b`. Serves gRPC on its port and HTTP on the next. Visibility is in the last datastore."""
 
     def __init__(self, owner: unittest.TestCase, folder: Path, name: str, port: int, datastores: list[Json]) -> None:
         self.name, self.http, self.metrics = name, port + 1, free_port(owner)

@@ -180,7 +180,7 @@ class Mariadb(Store):
 
 
 def java_server(name: str) -> int:
-    """Start a script of tests/servers. Answers its port."""
+    """Start a script of tests/servers. Returns its port."""
     installed = machine.PROVISIONED / name
     if not (installed / "version").exists():
         raise unittest.SkipTest(f"{name} is not installed: run tests/provision.sh")

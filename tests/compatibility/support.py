@@ -36,7 +36,7 @@ T = TypeVar("T")
 
 
 def program() -> Path:
-    """The program under test, by a path that holds in any folder."""
+    """The binary under test, as a path that is valid from any folder."""
     return machine.meridian().resolve()
 
 

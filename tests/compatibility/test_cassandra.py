@@ -1,4 +1,4 @@
-"""Cassandra keyspaces and OpenSearch indexes of earlier releases open, and their workflows go on."""
+"""Cassandra keyspaces and OpenSearch indexes of earlier releases open, and their workflows continue."""
 
 import unittest
 

@@ -1,4 +1,4 @@
-"""The program has everything that the interface lists of earlier releases name. It may have more."""
+"""The binary has everything in the interface lists of earlier releases. It may have more."""
 
 import unittest
 

@@ -1,4 +1,4 @@
-"""MariaDB databases and backups of earlier releases open, and their workflows go on."""
+"""MariaDB databases and backups of earlier releases open, and their workflows continue."""
 
 import unittest
 

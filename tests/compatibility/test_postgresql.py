@@ -1,4 +1,4 @@
-"""PostgreSQL databases and backups of earlier releases open, and their workflows go on."""
+"""PostgreSQL databases and backups of earlier releases open, and their workflows continue."""
 
 import unittest
 

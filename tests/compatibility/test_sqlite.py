@@ -1,4 +1,4 @@
-"""SQLite files and backups of earlier releases open, and their workflows go on."""
+"""SQLite files and backups of earlier releases open, and their workflows continue."""
 
 import unittest
 

@@ -1,4 +1,4 @@
-"""The test of a fixture: it opens, answers as its release did, and its workflows and replication go on."""
+"""Tests a fixture: it opens, responds as its release did, and its workflows and replication continue."""
 
 import functools
 import unittest
@@ -14,15 +14,15 @@ from support import PROCESS, eventually, free_port, releases, temporary_folder
 
 from workflows import Workflow, listed, move
 
-# Fields that are not stored: they depend on the clock, or on who is heard at the moment.
+# Fields that are not stored: they depend on the clock, or on which peers are currently in contact.
 NOT_STORED = {"last_heard_seconds", "lease_seconds", "leader", "spare", "findings", "trouble"}
 # A restored cluster continues under a new failover version, and joins its quorum again. Until then, the quorum may
-# move its namespace.
+# fail its namespace over.
 CHANGED_BY_A_RESTORE = {"failoverVersion", "failoverHistory", "members", "deeds", "active", "activeClusterName"}
 
 
 def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") -> Iterator[str]:
-    """Where an answer lacks something of the recorded one, or differs from it. It may have more fields."""
+    """Where a response lacks part of the recorded one, or differs from it. Additional fields are allowed."""
     if isinstance(recorded, dict) and isinstance(found, dict):
         for key in sorted(recorded.keys() - ignored):
             if key in found:
@@ -40,7 +40,7 @@ def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") ->
 
 @functools.cache
 def new_schema(kind: type[Store]) -> set[str]:
-    """The columns and indexes of a store that the program under test has created."""
+    """The columns and indexes of a store that the binary under test has created."""
     store = kind()
     store.setup()
     if kind is Sqlite:
@@ -78,7 +78,7 @@ class Upgrade:
 
     def check(self) -> None:
         # While the clock stands at the end of the recording, no timer fires and no retention ends. Cluster `b` stays
-        # down, so that `a` answers from its own store. A restored `a` needs both `b` and a clock that runs.
+        # down, so that `a` responds from its own store. A restored `a` needs both `b` and a running clock.
         servers = [server for server in (self.witness, self.a, self.b) if server]
         first = servers if self.restored else servers[:-1]
         for server in first:
@@ -94,7 +94,7 @@ class Upgrade:
             server.stop()
         self.compare_schemas()
         if self.restored and self.deployment.kind != "sqlite":
-            # The same data goes on in the test of the database. How a restored cluster goes on, SQLite shows.
+            # The database test continues from the same data. The SQLite test covers how a restored cluster continues.
             return
 
         later = clock(self.expected["stopped"] + self.expected["due"] + 3600, frozen=False)
@@ -118,7 +118,7 @@ class Upgrade:
             found += differences(call["answer"], answer, ignored, f"{call['method']} {call['request']}: ")
         if found:
             self.test.fail("\n".join(["answers differ from the recorded ones:", *found]))
-        # A member of a quorum may know its policies and its journal only once it has heard the others.
+        # A quorum member may know its policies and its journal only after contact with the other members.
         for line in self.expected["commands"]:
             eventually("the recorded answer", functools.partial(self.compare_command, line, ignored))
 

@@ -18,7 +18,7 @@ from temporalio.exceptions import ApplicationError
 from temporalio.runtime import Runtime, TelemetryConfig
 from temporalio.worker import UnsandboxedWorkflowRunner, Worker, WorkerDeploymentConfig
 
-# What is still to happen in a fixture is due so long after it was recorded. Nothing times out before `LONG`.
+# Pending work in a fixture is due this long after the recording. Nothing times out before `LONG`.
 DUE = timedelta(hours=12)
 LONG = timedelta(days=10)
 

@@ -63,7 +63,7 @@ class Workflow:
         return answer["history"]["events"]
 
     def wait_for(self, event_type: str, count: int = 1) -> "Workflow":
-        """Wait until the history has so many events of a type."""
+        """Wait until the history has the given number of events of a type."""
 
         def has_them() -> bool:
             types = [event["eventType"].removeprefix("EVENT_TYPE_") for event in self.history()]

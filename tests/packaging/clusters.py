@@ -1,4 +1,4 @@
-"""Two clusters of the real program, as operators start them."""
+"""Two clusters of the real binary, started as operators start them."""
 
 import json
 import re

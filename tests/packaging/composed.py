@@ -85,7 +85,7 @@ class Service:
 def main(root, file, program):
     root = Path(root)
     composed = json.loads(Path(file).read_text())
-    # What only looks at the servers has tests of its own, and its programs are not here.
+    # The monitoring services have their own tests, and their binaries are not installed here.
     known = ("meridian", "postgres", "temporalio/admin-tools")
     wanted = {name: about for name, about in composed["services"].items() if about["image"].startswith(known)}
     hosts = {name: f"127.0.1.{number}" for number, name in enumerate(wanted, 1)}

@@ -1,6 +1,6 @@
 #!/bin/bash
-# What an operator does on a fresh Debian: install, start and pair two clusters, move a namespace, remove everything. Runs in a
-# root and a network of its own, without systemd.
+# What an operator does on a fresh Debian: install, start and pair two clusters, fail over a namespace, remove
+# everything. Runs in its own root and network, without systemd.
 set -euo pipefail
 export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root
 

@@ -1,4 +1,4 @@
-"""What the tests of packages share: programs, ports, processes, and a machine of their own."""
+"""Shared by the packaging tests: binaries, ports, processes, and an isolated machine."""
 
 import atexit
 import contextlib
@@ -20,7 +20,7 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parent.parent.parent
 PROVISIONED = REPOSITORY / "tests" / ".provision"
 PR_SET_PDEATHSIG = 1
-# So long a broken server may hold up a test.
+# Maximum time that a broken server may block a test.
 PATIENCE = 60
 
 # Some tools are unpacked and not installed, and find their libraries so.
@@ -31,7 +31,7 @@ os.environ["LD_LIBRARY_PATH"] = os.pathsep.join(LIBRARIES)
 
 
 def meridian():
-    """The program under test: `MERIDIAN_BIN`, or the newest build."""
+    """The binary under test: `MERIDIAN_BIN`, or the newest build."""
     if named := os.environ.get("MERIDIAN_BIN"):
         return Path(named)
     built = [REPOSITORY / "target" / profile / "meridian" for profile in ("dist", "release", "debug")]
@@ -72,7 +72,7 @@ def run(*command, fails=False, **options):
 
 @functools.cache
 def packages():
-    """The tarball, the Debian package and the checksums, made of the program under test once for all tests."""
+    """The tarball, the Debian package and the checksums, built once for all tests from the binary under test."""
     folder = tempfile.mkdtemp()
     atexit.register(shutil.rmtree, folder)
     made = run(REPOSITORY / "deploy/package", "--program", meridian(), "--to", folder, "--quick")
@@ -120,7 +120,7 @@ def apart(*command):
 
 
 def until(what, look):
-    """What `look` answers, once it answers something."""
+    """Poll `look` until it returns a result, and return that."""
     deadline = time.monotonic() + PATIENCE
     while not (answer := look()):
         if time.monotonic() > deadline:
@@ -133,7 +133,7 @@ PORTS = iter(range(31_000, 32_700))
 
 
 def free_ports(count):
-    """So many ports that nobody uses or was given. The other tests take lower ones, and the system gives out higher."""
+    """Ports that are neither in use nor assigned. Other tests use lower ports, and the system assigns higher ones."""
     free = []
     while len(free) < count:
         port = next(PORTS)
@@ -144,7 +144,7 @@ def free_ports(count):
 
 
 def page(port, path):
-    """Status and text of a page on this machine, or nothing while nobody listens."""
+    """Status and text of a local page, or nothing if no server is listening."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     try:
         connection.request("GET", path)

@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")"
 provision=$PWD/../.provision/packaging
-# Whoever makes Python's folder anew takes the stamp away with it.
+# Recreating Python's folder also removes the stamp.
 stamp=$PWD/../.provision/python/packaging.stamp
 wanted=$(cksum provision.sh requirements.txt dockerfile/* helm/*)
 if [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then exit; fi

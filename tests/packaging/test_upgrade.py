@@ -1,4 +1,4 @@
-"""An earlier release is replaced while it works. `MERIDIAN_EARLIER` names its program."""
+"""An earlier release is replaced under load. `MERIDIAN_EARLIER` names its binary."""
 
 import os
 import re
@@ -95,7 +95,7 @@ class Upgrade(unittest.TestCase):
         cluster.start()
 
     def move(self, cluster):
-        """As an operator does: look first whether it is safe."""
+        """Fail over as an operator does: first check that it is safe."""
         to = ["failover", "shop", "--to", cluster.name]
         until("a safe moment", lambda: '"safe": true' in cluster.meridian(*to, "--plan", "-o", "json", fails=None))
         cluster.meridian(*to)

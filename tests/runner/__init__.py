@@ -1,1 +1,1 @@
-"""The program behind `tests/run`: builds, lints, runs test programs side by side, and counts what came of each test."""
+"""Implements `tests/run`: builds, lints, runs test binaries in parallel, and counts the outcome of each test."""

@@ -9,7 +9,7 @@ from . import cargo, changes, extended, lint, machine, suites
 from .results import Report, allowed_skips
 from .steps import ROOT, Step, Stop
 
-# Each program runs as many tests at once as there are processors. With more, members of a quorum answer too late.
+# Each binary runs as many tests concurrently as there are processors. With more, quorum members respond too late.
 AT_ONCE = 3
 
 

@@ -54,7 +54,7 @@ def packages() -> list[Package]:
 
 
 def build(report: Report) -> Build:
-    """Every test program, and `meridian` and `simulate`, which tests start."""
+    """Every test binary, and `meridian` and `simulate`, which tests start."""
     command = ["cargo", "test", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
     finished = report.require(Step("build", command, read, variables=LINTING))
     by_manifest = {ROOT / package.folder / "Cargo.toml": package for package in packages()}

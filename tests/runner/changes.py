@@ -32,7 +32,7 @@ READERS = {
     "tests/tests/house/": [],
 }
 
-# What runs a package's program or library without linking it.
+# What runs a package's binary or library without linking it.
 USERS = {
     "cluster": ["tests", "compatibility"],
     "powercut": ["tests deployment crash"],

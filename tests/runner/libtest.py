@@ -1,4 +1,4 @@
-"""Reads what a Rust test program printed.
+"""Parses the output of a Rust test binary.
 
 Rust has no way to skip a test while it runs. A test that lacks a tool panics with `cannot run: REASON`. So it fails
 under `cargo test`, and is counted as skipped here.

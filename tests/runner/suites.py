@@ -29,7 +29,7 @@ def rust(build: Build) -> Iterator[Step]:
 
 
 def parts(program: TestProgram) -> dict[str, list[str]]:
-    """The processes of a program, by name. Each module of the package `tests` gets one, and its servers end with it."""
+    """The processes of a test binary, by name. Each module of the package `tests` gets one; its servers end with it."""
     name = f"{program.package.name} {program.target}"
     if program.package.name != "tests" or program.target in ("lib", "house"):
         return {name: []}
@@ -40,18 +40,18 @@ def parts(program: TestProgram) -> dict[str, list[str]]:
 
 
 def under_test(build: Build) -> dict[str, str]:
-    """Tests take the program of this build, whatever older one lies about."""
+    """Tests use the binary of this build, even if an older one exists."""
     return {"MERIDIAN_BIN": str(build.programs["meridian"])}
 
 
 def simulation(build: Build) -> Step:
-    """The corpus, and seeds that nobody has seen."""
+    """The corpus, and new seeds."""
     command: list[str | Path] = [build.programs["simulate"], "run", f"--seeds={FRESH_SEEDS}"]
     return Step("simulation", command, read_simulation, "simulate", is_background=True)
 
 
 def read_simulation(finished: Finished) -> Outcome:
-    """Also says which seeds were played, so that `simulate run --from` plays them again anywhere."""
+    """Also reports which seeds were run, so that `simulate run --from` can repeat them anywhere."""
     if finished.code:
         return by_exit_code(finished)
     lines = [line for line in finished.output.splitlines() if "seeds " in line or " worlds " in line]
@@ -64,7 +64,7 @@ def compatibility(build: Build) -> Iterator[Step]:
 
 
 def runner() -> Step:
-    """The tests of this program."""
+    """The runner's own tests."""
     command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, "runner", "test_*.py"]
     return Step("runner", command, read_python, "runner", ROOT / "tests")
 

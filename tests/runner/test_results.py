@@ -1,4 +1,4 @@
-"""No failure and no skip gets lost between a test program and the last line."""
+"""No failure or skip is lost between a test binary and the summary line."""
 
 import sys
 import tempfile

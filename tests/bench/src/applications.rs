@@ -23,16 +23,16 @@ pub(crate) struct Options {
     /// Measure one side only, and compare nothing.
     #[arg(long)]
     only: Option<Side>,
-    /// Parents, each with ten children.
+    /// Number of parent workflows, each with ten children.
     #[arg(long, default_value_t = 200)]
     parents: usize,
-    /// Runs, each with a hundred updates one after the other.
+    /// Number of runs that each receive a hundred sequential updates.
     #[arg(long, default_value_t = 10)]
     updated: usize,
-    /// Runs in the lists.
+    /// Number of runs in the visibility store.
     #[arg(long, default_value_t = 10_000)]
     listed: usize,
-    /// Lists that are asked for.
+    /// Number of visibility queries.
     #[arg(long, default_value_t = 200)]
     lists: usize,
 }

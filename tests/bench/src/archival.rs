@@ -23,10 +23,10 @@ use crate::{
 /// Measures archival under a steady load.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Runs in all.
+    /// Total number of runs.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(10..))]
     runs: u32,
-    /// Workflows a second.
+    /// Workflows per second.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
 }

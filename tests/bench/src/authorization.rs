@@ -17,13 +17,13 @@ use crate::{
 /// How much is measured.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Workflows of each turn.
+    /// Number of workflows per round.
     #[arg(long, default_value_t = 2_000)]
     workflows: usize,
-    /// So many at a time.
+    /// Number of concurrent workflows.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
-    /// Turns of each server.
+    /// Number of rounds per server.
     #[arg(long, default_value_t = 5)]
     turns: usize,
 }

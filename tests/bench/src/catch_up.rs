@@ -24,10 +24,10 @@ const EVENTS: usize = 11;
 /// Measures how fast a standby catches up, on disk.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Events that it has missed.
+    /// Number of events that the standby has missed.
     #[arg(long, default_value_t = 1_000_000)]
     events: usize,
-    /// Workflows at a time while they are written.
+    /// Number of concurrent workflows while the events are written.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
 }

@@ -17,13 +17,13 @@ use crate::{
 /// Measures confirmed writes.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Workflows for each way.
+    /// Number of workflows per configuration.
     #[arg(long, default_value_t = 2_000)]
     workflows: usize,
-    /// How many at a time.
+    /// Number of concurrent workflows.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
-    /// Milliseconds to the other cluster and back.
+    /// Round-trip times to the other cluster, in milliseconds.
     #[arg(long, value_delimiter = ',', default_value = "2,50")]
     round_trips: Vec<u64>,
 }

@@ -36,10 +36,10 @@ use crate::{
 /// Measures the resolution of conflicts.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Events of each run.
+    /// Number of events per run.
     #[arg(long, default_value_t = 10_000)]
     events: usize,
-    /// Runs.
+    /// Number of runs.
     #[arg(long, default_value_t = 5)]
     runs: usize,
 }

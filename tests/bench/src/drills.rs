@@ -22,13 +22,13 @@ use crate::{
 /// Carries out drills under load, and one that is aborted.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// How many drills there are.
+    /// Number of drills.
     #[arg(long, default_value_t = 20)]
     drills: usize,
-    /// Seconds from the beginning of one to that of the next.
+    /// Seconds between the starts of consecutive drills.
     #[arg(long, default_value_t = 60)]
     every: u64,
-    /// Namespaces that move each time.
+    /// Number of namespaces that fail over in each drill.
     #[arg(long, default_value_t = 4)]
     namespaces: usize,
 }

@@ -32,7 +32,7 @@ use crate::{
 /// Measures priorities and fairness.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Tasks that wait when the urgent ones come.
+    /// Number of queued tasks when the high-priority tasks arrive.
     #[arg(long, default_value_t = 100_000)]
     backlog: usize,
 }

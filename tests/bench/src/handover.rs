@@ -25,22 +25,23 @@ use crate::{
 /// Measures graceful handovers.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// How often the namespace moves.
+    /// Number of handovers.
     #[arg(long, default_value_t = 50)]
     moves: usize,
-    /// Workflows by which it is measured what the pair sustains.
+    /// Number of workflows used to measure the throughput that the pair sustains.
     #[arg(long, default_value_t = 2_000)]
     workflows: usize,
-    /// How many of them at a time, and so many workers of each kind on each side.
+    /// Concurrency of those workflows, and the number of workers of each kind in each cluster.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
-    /// Workflows a second while the namespace moves, instead of half of what the pair sustains. Use it to compare two builds.
+    /// Workflows per second during the handovers, instead of half of what the pair sustains. Use it to compare two
+    /// builds.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Milliseconds between two moves.
+    /// Milliseconds between handovers.
     #[arg(long, default_value_t = 1_000)]
     every: u64,
-    /// Runs that are signalled all the time.
+    /// Number of runs that are signalled continuously.
     #[arg(long, default_value_t = 8)]
     signalled: usize,
     /// Keep everything in memory.

@@ -31,19 +31,19 @@ use crate::{
 /// Measures what clients notice of hosts that come and go.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Seconds that are looked at after each thing that is done to a host; longer when a shard stands still then.
+    /// Seconds to observe after each action on a host; longer if a shard is still stalled then.
     #[arg(long, default_value_t = 4)]
     seconds: u64,
-    /// Workflows of one activity that are started each second.
+    /// Single-activity workflows started per second.
     #[arg(long, default_value_t = 20.0)]
     rate: f64,
     /// Milliseconds between two signals of a shard's run.
     #[arg(long, default_value_t = 25)]
     pause: u64,
-    /// How often each thing is done to each host.
+    /// Number of times each action is applied to each host.
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// The one service whose hosts are killed and drained; nothing says all.
+    /// Kill and drain only the hosts of this service. Default: all services.
     #[arg(long)]
     only: Option<String>,
 }

@@ -36,10 +36,10 @@ const POISON: &str = "poison";
 /// Measures the lag of one namespace, undisturbed and disturbed.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Starts whose lag is measured, each time.
+    /// Number of workflow starts per lag measurement.
     #[arg(long, default_value_t = 400)]
     starts: usize,
-    /// The neighbour's load as a multiple of that of the namespace that is measured.
+    /// The neighbour's load as a multiple of the measured namespace's load.
     #[arg(long, default_value_t = 10)]
     times: u32,
 }

@@ -49,16 +49,16 @@ pub(crate) struct Options {
     /// Measure one side only.
     #[arg(long)]
     only: Option<Side>,
-    /// Workflows at each concurrency above 1.
+    /// Number of workflows at each concurrency above 1.
     #[arg(long, default_value_t = 1_000)]
     workflows: usize,
-    /// Workflows at concurrency 1.
+    /// Number of workflows at concurrency 1.
     #[arg(long, default_value_t = 200)]
     sequential: usize,
-    /// Workflows before the measurement.
+    /// Number of warm-up workflows before the measurement.
     #[arg(long, default_value_t = 50)]
     warm_up: usize,
-    /// Concurrencies, and so many workers of each kind.
+    /// Concurrency levels; each is also the number of workers of each kind.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 10, 50, 100])]
     concurrency: Vec<usize>,
     /// Clusters of `meridian dev`; with more than one, the cost includes replication.
@@ -75,54 +75,54 @@ pub(crate) struct Options {
     require: bool,
 }
 
-/// Other measurements than the comparison.
+/// Benchmarks other than the default comparison.
 #[derive(Debug, Subcommand)]
 enum Benchmark {
-    /// Parents with children, updates and lists by search attributes, beside Temporal's dev server, as JSON.
+    /// Child workflows, updates and visibility queries, compared with Temporal's dev server, as JSON.
     Applications(applications::Options),
-    /// What it costs to ask callers for tokens, as JSON.
+    /// The overhead of token authorization, as JSON.
     Authorization(authorization::Options),
     /// Lag, standby cost and forced failover of two clusters of Meridian, as JSON.
     Replication(replication::Options),
-    /// How long a standby takes to make a long run anew when its branch has lost, as JSON.
+    /// How long a standby takes to rebuild a long run after its branch lost a conflict, as JSON.
     Conflict(conflict::Options),
     /// How fast two clusters are compared, as JSON.
     Verification(verification::Options),
     /// How fast a standby catches up on what it missed, and what that costs, as JSON.
     CatchUp(catch_up::Options),
-    /// What one namespace suffers from a quarantined workflow, a loud neighbour and a dead peer, as JSON.
+    /// How a quarantined workflow, a noisy neighbour and a dead peer affect a namespace, as JSON.
     Isolation(isolation::Options),
     /// What a workflow costs the databases of two clusters on PostgreSQL, by their own counters, as JSON.
     Postgres(postgres::Options),
-    /// How long a load stands still when hosts of a cluster of several processes are killed and drained, as JSON.
+    /// How long a load stalls when hosts of a multi-process cluster are killed and drained, as JSON.
     Hosts(hosts::Options),
-    /// Graceful handovers to and fro between two clusters of eight processes each, whose hosts are killed meanwhile, as JSON.
+    /// Graceful handovers back and forth between two clusters of eight processes each while hosts are killed, as JSON.
     Regions(regions::Options),
     /// How much memory a host takes with very many open workflows, and whether they all work, as JSON.
     Memory(memory::Options),
-    /// What is kept of runs that retention removed, day by day while a peer is away, as JSON.
+    /// What is stored about runs that retention removed, day by day while a peer is down, as JSON.
     Removed(removed::Options),
     /// What a workflow or a call costs as shards, workflows, histories and pending activities grow, as JSON.
     Scaling(scaling::Options),
-    /// What schedules cost while they act, and a batch job, beside Temporal's dev server, as JSON.
+    /// The cost of firing schedules and of a batch job, compared with Temporal's dev server, as JSON.
     Schedules(schedules::Options),
-    /// What becomes of actions of schedules while their namespace moves all the time, as JSON.
+    /// The outcome of scheduled actions while their namespace fails over repeatedly, as JSON.
     Timetable(timetable::Options),
-    /// How long a namespace has no living side when its cluster is lost and the quorum moves it, as JSON.
+    /// How long a namespace is unavailable when its cluster is lost and the quorum fails it over, as JSON.
     Outages(outages::Options),
-    /// What it costs when another cluster has to confirm every write, by how far away that is, as JSON.
+    /// The cost of synchronous replication, by round-trip time to the replica, as JSON.
     Confirmed(confirmed::Options),
-    /// What an activity without a workflow costs, beside Temporal's dev server, as JSON.
+    /// The cost of a standalone activity, compared with Temporal's dev server, as JSON.
     Alone(standalone::Options),
-    /// Whether a loud fairness key holds up others, and whether priorities overtake a backlog, as JSON.
+    /// Whether a busy fairness key delays others, and whether high-priority tasks overtake a backlog, as JSON.
     Fairness(fairness::Options),
-    /// What a workflow costs on each kind of database, and how soon OpenSearch lists it, as JSON.
+    /// What a workflow costs on each kind of database, and how soon it is visible in OpenSearch, as JSON.
     Stores(stores::Options),
-    /// Whether archival to S3 keeps up with a steady load, and outlives the store, as JSON.
+    /// Whether archival to S3 keeps up with a steady load, and archived runs outlive the store, as JSON.
     Archival(archival::Options),
     /// Drills on a schedule, of namespaces under load, as JSON.
     Drills(drills::Options),
-    /// Graceful handovers to and fro under half of the load that two clusters of Meridian sustain, as JSON.
+    /// Graceful handovers back and forth under half of the load that two clusters of Meridian sustain, as JSON.
     Handover(handover::Options),
 }
 

@@ -19,16 +19,16 @@ use crate::{open_workflows::OpenWorkflows, replication::NAMESPACE, usage::Usage,
 /// Measures memory.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Open workflows.
+    /// Number of open workflows.
     #[arg(long, default_value_t = 200_000)]
     workflows: usize,
-    /// Mebibytes of workflows that the host keeps in memory.
+    /// Size of the host's workflow cache, in MiB.
     #[arg(long, default_value_t = 256)]
     cache: u64,
-    /// So many of the workflows are finished when all are open, and as many after a restart.
+    /// Number of workflows to complete once all are open, and again after a restart.
     #[arg(long, default_value_t = 500)]
     sample: usize,
-    /// What the cluster keeps its data in.
+    /// The cluster's store.
     #[arg(long, value_enum, default_value_t = Store::Sqlite)]
     store: Store,
 }

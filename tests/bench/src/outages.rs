@@ -27,22 +27,22 @@ use crate::{
 /// Measures what clients and workers notice of a lost cluster.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// How often the active cluster is killed, and how often its machine stands still.
+    /// Number of times the active cluster is killed, and number of times its machine is frozen.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// How often a link flaps and a member sleeps, which must move nothing.
+    /// Number of times a link flaps and a member is suspended, which must not cause a failover.
     #[arg(long, default_value_t = 10)]
     harmless: usize,
-    /// Seconds for which a member sleeps then.
+    /// Seconds for which the member is suspended.
     #[arg(long, default_value_t = 30)]
     sleep: u64,
-    /// Let the policy notice trouble sooner.
+    /// Use fast failure detection in the policy.
     #[arg(long)]
     fast: bool,
-    /// Let another cluster confirm every write.
+    /// Use synchronous replication.
     #[arg(long)]
     confirmed: bool,
-    /// Keep the active cluster in PostgreSQL, and lose that or slow it down instead of the cluster.
+    /// Run the active cluster on PostgreSQL, and fail or slow down the database instead of the cluster.
     #[arg(long)]
     store: bool,
 }

@@ -20,10 +20,10 @@ use crate::{
 /// Measures what a workflow costs the databases of two clusters.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Workflows that are measured.
+    /// Number of measured workflows.
     #[arg(long, default_value_t = 1_000)]
     workflows: usize,
-    /// Workflows at a time.
+    /// Number of concurrent workflows.
     #[arg(long, default_value_t = 10)]
     concurrency: usize,
 }

@@ -24,16 +24,16 @@ use crate::{
 /// Measures graceful handovers while hosts are killed.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// How often each host is killed while its cluster gives the namespace away, and while it gets it back.
+    /// Number of times each host is killed during a handover from its cluster, and during one back to it.
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// Workflows of one activity that are started each second.
+    /// Single-activity workflows started per second.
     #[arg(long, default_value_t = 10.0)]
     rate: f64,
-    /// Runs that are signalled all the time.
+    /// Number of runs that are signalled continuously.
     #[arg(long, default_value_t = 8)]
     signalled: usize,
-    /// Milliseconds between the handover's begin and the kill: one after the other.
+    /// Milliseconds from the start of a handover to the kill; the values are used in turn.
     #[arg(long, value_delimiter = ',', default_values_t = [0, 50, 100])]
     after: Vec<u64>,
     /// Milliseconds between a restart and the next handover.

@@ -22,13 +22,13 @@ use crate::{
 /// Measures what removed runs leave behind.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Days. Each run is kept for one.
+    /// Number of days. Retention is one day.
     #[arg(long, default_value_t = 10)]
     days: u32,
-    /// Runs that begin and end on each day.
+    /// Number of runs that start and close each day.
     #[arg(long, default_value_t = 100_000)]
     runs: usize,
-    /// Runs that are open when the other cluster goes away, and end on the first day.
+    /// Number of runs that are open when the other cluster goes down, and close on the first day.
     #[arg(long, default_value_t = 1_000)]
     open: usize,
 }

@@ -51,13 +51,13 @@ pub(crate) const RETRIED: [Code; 7] = [
 /// Measures replication between two clusters.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Starts whose lag is measured, idle and under load.
+    /// Number of workflow starts whose lag is measured, idle and under load.
     #[arg(long, default_value_t = 400)]
     starts: usize,
-    /// Workflows of the activity load.
+    /// Number of workflows in the activity load.
     #[arg(long, default_value_t = 1_000)]
     workflows: usize,
-    /// How often the namespace moves.
+    /// Number of failovers.
     #[arg(long, default_value_t = 5)]
     failovers: usize,
 }

@@ -33,7 +33,7 @@ use crate::{
 /// Measures cost as things grow.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// What grows; everything if it is not said.
+    /// The dimensions to scale. Default: all.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Axis::Shards, Axis::Open, Axis::Events, Axis::Activities, Axis::Standby])]
     axes: Vec<Axis>,
     /// Numbers of shards.
@@ -48,10 +48,11 @@ pub(crate) struct Options {
     /// Numbers of pending activities of one run.
     #[arg(long, value_delimiter = ',', default_values_t = [20, 200, 2_000])]
     activities: Vec<usize>,
-    /// Workflows of one activity that are run to measure what one costs: enough that the database tidies its log meanwhile.
+    /// Number of single-activity workflows used to measure the cost of one: enough for the database to checkpoint its
+    /// log meanwhile.
     #[arg(long, default_value_t = 10_000)]
     workflows: usize,
-    /// Calls of a kind that are made to measure what one costs. A run takes ten thousand signals at most.
+    /// Number of calls of each kind used to measure the cost of one. A run accepts at most ten thousand signals.
     #[arg(long, default_value_t = 2_000)]
     calls: usize,
 }
@@ -61,13 +62,13 @@ pub(crate) struct Options {
 pub(crate) enum Axis {
     /// Shards of the cluster.
     Shards,
-    /// Workflows that are open, and of which nothing happens meanwhile.
+    /// Open, idle workflows.
     Open,
     /// Events of a run that is signalled.
     Events,
-    /// Pending activities of a run that is signalled, and one of which tells that it is alive.
+    /// Pending activities of a run that is signalled, one of which heartbeats.
     Activities,
-    /// The same, on a standby that is told of it.
+    /// The same, on a standby that the run is replicated to.
     Standby,
 }
 

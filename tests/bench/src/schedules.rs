@@ -20,13 +20,13 @@ use crate::{
 /// Measures schedules and a batch job.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Schedules, of which a hundredth act each second.
+    /// Number of schedules; one percent of them fire each second.
     #[arg(long, default_value_t = 10_000)]
     schedules: usize,
     /// The same on Temporal's dev server, which takes longer to create them.
     #[arg(long, default_value_t = 1_000)]
     theirs: usize,
-    /// For so many seconds they are watched.
+    /// Seconds to observe the schedules.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
     /// Open workflows that a batch job terminates.

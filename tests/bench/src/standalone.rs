@@ -29,16 +29,16 @@ use crate::{
 /// Measures activities or Nexus operations without a workflow.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// How many there are.
+    /// Number of activities.
     #[arg(long, default_value_t = 20_000)]
     activities: usize,
     /// The same on Temporal's dev server.
     #[arg(long, default_value_t = 4_000)]
     theirs: usize,
-    /// How many at a time.
+    /// Number of concurrent activities.
     #[arg(long, default_value_t = 50)]
     concurrency: usize,
-    /// Measure Nexus operations in the place of activities.
+    /// Measure Nexus operations instead of activities.
     #[arg(long)]
     nexus: bool,
 }

@@ -29,7 +29,7 @@ use crate::{
 /// Measures one cluster on each kind of database.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Workflows at each concurrency.
+    /// Number of workflows at each concurrency.
     #[arg(long, default_value_t = 2_000)]
     workflows: usize,
     /// Measure one kind only.
@@ -42,7 +42,7 @@ enum Kind {
     Sqlite,
     Postgres,
     Mariadb,
-    /// With lists in OpenSearch.
+    /// With visibility in OpenSearch.
     Cassandra,
 }
 

@@ -21,10 +21,10 @@ use tokio::task::block_in_place;
 /// Measures what becomes of the actions of schedules.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// How often the namespace is handed over, and how often it is moved by force.
+    /// Number of graceful failovers, and number of forced failovers.
     #[arg(long, default_value_t = 100)]
     moves: usize,
-    /// Milliseconds between two moves.
+    /// Milliseconds between failovers.
     #[arg(long, default_value_t = 1_000)]
     every: u64,
 }

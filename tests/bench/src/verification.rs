@@ -17,7 +17,7 @@ use crate::replication::{NAMESPACE, register};
 /// Measures verification.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Runs that both clusters have.
+    /// Number of runs in both clusters.
     #[arg(long, default_value_t = 20_000)]
     runs: usize,
 }

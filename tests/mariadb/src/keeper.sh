@@ -1,10 +1,10 @@
 # Keeps a MariaDB server until its standard input ends: keeper FOLDER PROGRAMS USER SETTING...
-# Commands, a line each, answered by `done`: start, kill.
+# Commands, one per line, each acknowledged with `done`: start, kill.
 trap '' HUP INT TERM
 folder=$1 programs=$2 user=$3
 shift 3
 as() {
-    # With `exec` in front the program takes the place of the shell, so that it is what is killed.
+    # With `exec`, the server replaces the shell, so that a kill reaches the server itself.
     exec=
     if [ "$1" = exec ]; then exec=exec && shift; fi
     if [ -n "$user" ]; then $exec setpriv --reuid="$user" --regid="$(id -g "$user")" --clear-groups "$@"; else $exec "$@"; fi
@@ -13,7 +13,7 @@ for setting; do set -- "$@" "--$setting"; shift; done
 log=$folder/log
 server=
 cd "$folder" || exit 1
-# Two that are installed at once get in each other's way in a folder for all.
+# Concurrent installations interfere with each other in a shared folder.
 as mkdir -p "$folder/temporary" && export TMPDIR="$folder/temporary"
 install() {
     [ -d "$folder/data/mysql" ] && return

@@ -20,7 +20,7 @@ import (
 )
 
 func main() {
-	// Helm tells of each link that it follows.
+	// Helm logs each link that it follows.
 	slog.SetLogLoggerLevel(slog.LevelWarn)
 	if err := do(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -42,7 +42,7 @@ func do(arguments []string) error {
 	return errors.New("helm: there are `lint CHART` and `template NAME CHART`")
 }
 
-// read answers the words of the command and the values that its options give.
+// read returns the words of the command and the values that its options set.
 func read(arguments []string) ([]string, map[string]any, error) {
 	words, values := []string{}, map[string]any{}
 	for len(arguments) > 0 {

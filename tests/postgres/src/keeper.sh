@@ -1,5 +1,5 @@
 # Keeps a PostgreSQL server until its standard input ends: keeper FOLDER PROGRAMS USER SETTING...
-# Commands, a line each, answered by `done`: start, kill.
+# Commands, one per line, each acknowledged with `done`: start, kill.
 trap '' HUP INT TERM
 folder=$1 programs=$2 user=$3
 shift 3

@@ -16,7 +16,7 @@ func greet(_ context.Context, name string) (string, error) {
 	return "Hello, " + name + "!", nil
 }
 
-// Fails until the given attempt, whose number it answers.
+// Fails until the given attempt, and returns its number.
 func failUntil(ctx context.Context, attempt int32) (int32, error) {
 	if now := activity.GetInfo(ctx).Attempt; now < attempt {
 		return 0, temporal.NewApplicationError("too early", "TooEarly")
@@ -28,7 +28,7 @@ func failForGood(context.Context) error {
 	return temporal.NewNonRetryableApplicationError("no use trying again", "Hopeless", nil)
 }
 
-// Heartbeats at its first attempt, then fails; its second attempt answers what it was told of the first.
+// Heartbeats on its first attempt, then fails; the second attempt returns the first one's heartbeat details.
 func remember(ctx context.Context) ([]string, error) {
 	if activity.GetInfo(ctx).Attempt == 1 {
 		activity.RecordHeartbeat(ctx, "half", "way")

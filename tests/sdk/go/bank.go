@@ -41,7 +41,7 @@ func (driver *driver) serve(request *request) (any, error) {
 	return nil, working.Start()
 }
 
-// Transfer answers its amount after a moment. Without one it waits until it is cancelled.
+// Transfer returns its amount after a short delay. Without an amount, it waits until it is cancelled.
 func Transfer(ctx workflow.Context, amount int) (int, error) {
 	if amount == 0 {
 		return 0, workflow.Sleep(ctx, time.Hour)
@@ -49,7 +49,7 @@ func Transfer(ctx workflow.Context, amount int) (int, error) {
 	return amount, workflow.Sleep(ctx, 200*time.Millisecond)
 }
 
-// Customer calls the bank again and again until it is told to leave. One more operation runs all that time.
+// Customer calls the bank repeatedly until it is asked to leave. One more operation runs throughout.
 func Customer(ctx workflow.Context) ([]any, error) {
 	bank, options := workflow.NewNexusClient("bank", "bank"), workflow.NexusOperationOptions{}
 	scope, cancel := workflow.WithCancel(ctx)

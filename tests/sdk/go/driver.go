@@ -206,7 +206,7 @@ func (driver *driver) stop(request *request) (any, error) {
 	return nil, nil
 }
 
-// Start a workflow, with `signal` by signal-with-start; answers the run id.
+// Start a workflow, with `signal` by signal-with-start; returns the run id.
 func (driver *driver) start(request *request) (any, error) {
 	there, err := driver.client(request.Address)
 	if err != nil {
@@ -249,7 +249,7 @@ func (driver *driver) start(request *request) (any, error) {
 	return run.GetRunID(), nil
 }
 
-// Start a workflow every so many seconds, whether or not others still run.
+// Start a workflow at a fixed interval, whether or not others still run.
 // Run an activity without a workflow.
 func (driver *driver) executeActivity(request *request) (any, error) {
 	there, err := driver.client(request.Address)
@@ -462,7 +462,7 @@ func (driver *driver) terminate(request *request) (any, error) {
 	return nil, client.TerminateWorkflow(context.Background(), request.ID, "", "by the test")
 }
 
-// Reset the current run to an event; answers the run that this makes.
+// Reset the current run to an event; returns the new run.
 func (driver *driver) reset(request *request) (any, error) {
 	client, err := driver.client(request.Address)
 	if err != nil {
@@ -581,7 +581,7 @@ func (driver *driver) openGate(request *request) (any, error) {
 	return nil, nil
 }
 
-// Standard output is for answers.
+// Standard output is reserved for responses.
 func logger() log.Logger {
 	return log.NewStructuredLogger(slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})))
 }

@@ -1,7 +1,7 @@
-// The Go SDK as a process: one JSON request per line in, one JSON answer per line out, in any order.
+// The Go SDK as a process: one JSON request per line in, one JSON response per line out, in any order.
 //
-// A request is {"call", "do", ...arguments}; its answer is {"call", "answer"} or {"call", "error"}. The Python driver speaks the
-// same protocol. Ends when its input does.
+// A request is {"call", "do", ...arguments}; its response is {"call", "answer"} or {"call", "error"}. The Python driver
+// speaks the same protocol. Ends when its input does.
 package main
 
 import (

@@ -114,7 +114,7 @@ func race(ctx workflow.Context) (string, error) {
 	return "the short timer", nil
 }
 
-// Continues as new until the number is zero; answers how many runs there were.
+// Continues as new until the number is zero; returns the number of runs.
 func chain(ctx workflow.Context, left, runs int) (int, error) {
 	if left == 0 {
 		return runs + 1, nil
@@ -122,7 +122,7 @@ func chain(ctx workflow.Context, left, runs int) (int, error) {
 	return 0, workflow.NewContinueAsNewError(ctx, "Chain", left-1, runs+1)
 }
 
-// Answers how many runs of its schedule there were. The third one stays.
+// Returns the number of runs of its schedule. The third run stays open.
 func repeated(ctx workflow.Context) (runs int, err error) {
 	if workflow.HasLastCompletionResult(ctx) {
 		if err := workflow.GetLastCompletionResult(ctx, &runs); err != nil {
@@ -159,7 +159,7 @@ func remembering(ctx workflow.Context) (remembered []string, err error) {
 	return
 }
 
-// One attempt of an activity that hangs (or that nobody takes), with the timeouts given in milliseconds.
+// One attempt of an activity that hangs (or that no worker polls), with the timeouts given in milliseconds.
 func hanging(ctx workflow.Context, timeouts map[string]int, queue string) error {
 	timeout := func(name string) time.Duration { return time.Duration(timeouts[name+"_timeout"]) * time.Millisecond }
 	ctx = workflow.WithActivityOptions(ctx, workflow.ActivityOptions{
@@ -173,7 +173,7 @@ func hanging(ctx workflow.Context, timeouts map[string]int, queue string) error 
 	return workflow.ExecuteActivity(ctx, "hang").Get(ctx, nil)
 }
 
-// Cancels its own activity once it was told that it runs, and answers what the activity said.
+// Cancels its own activity once notified that it is running, and returns the activity's result.
 func cancelling(ctx workflow.Context) (said string, err error) {
 	told := false
 	onSignal(ctx, "cancel_it", func(any) { told = true })

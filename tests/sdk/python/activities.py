@@ -17,7 +17,7 @@ async def greet(name: str) -> str:
 
 @activity.defn
 async def fail_until(attempt: int) -> int:
-    """Fails until the given attempt, whose number it answers."""
+    """Fails until the given attempt, and returns its number."""
     if activity.info().attempt < attempt:
         raise ApplicationError(f"attempt {activity.info().attempt}", type="TooEarly")
     return activity.info().attempt
@@ -30,7 +30,7 @@ async def fail_for_good() -> None:
 
 @activity.defn
 async def remember() -> list[str]:
-    """Heartbeats at its first attempt, then fails; its second attempt answers what it was told of the first."""
+    """Heartbeats on its first attempt, then fails; the second attempt returns the first one's heartbeat details."""
     if activity.info().attempt == 1:
         activity.heartbeat("half", "way")
         raise ApplicationError("retry me", type="Retry")

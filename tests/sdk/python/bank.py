@@ -12,7 +12,7 @@ from temporalio.exceptions import CancelledError, NexusOperationError
 class Transfer:
     @workflow.run
     async def run(self, amount: int) -> int:
-        """Answers its amount after a moment. Without one it waits until it is cancelled."""
+        """Returns its amount after a short delay. Without an amount, waits until it is cancelled."""
         await workflow.sleep(0.2 if amount else 3600)
         return amount
 
@@ -32,7 +32,7 @@ class Bank:
 
 @workflow.defn
 class Customer:
-    """Calls the bank again and again until it is told to leave. One more operation runs all that time."""
+    """Calls the bank repeatedly until it is asked to leave. One more operation runs throughout."""
 
     def __init__(self) -> None:
         self.results: list[int] = []

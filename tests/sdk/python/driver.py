@@ -1,6 +1,6 @@
-"""The Python SDK as a process: one JSON request per line in, one JSON answer per line out, in any order.
+"""The Python SDK as a process: one JSON request per line in, one JSON response per line out, in any order.
 
-A request is {"call", "do", ...arguments}; its answer is {"call", "answer"} or {"call", "error"}. The operations are the
+A request is {"call", "do", ...arguments}; its response is {"call", "answer"} or {"call", "error"}. Operations are the
 methods of `Driver`. The drivers of the other SDKs speak the same protocol. Ends when its input does.
 """
 
@@ -140,7 +140,7 @@ class Driver:
         attributes: dict[str, Any] | None = None,
         eager: bool = False,
     ) -> str | None:
-        """Start a workflow, with `signal` by signal-with-start; answers the run id. `eager`: our worker takes it."""
+        """Start a workflow, with `signal` by signal-with-start; returns the run id. `eager`: our worker takes it."""
         handle = await (await self.client(address)).start_workflow(
             workflow,
             args=args,
@@ -164,7 +164,7 @@ class Driver:
         )
 
     async def schedule(self, address: str, queue: str, id: str, workflow: str, args: list[Any], every: int) -> None:
-        """Start a workflow every so many seconds, whether or not others still run."""
+        """Start a workflow at a fixed interval, whether or not others still run."""
         schedule = Schedule(
             action=ScheduleActionStartWorkflow(workflow, args=args, id=id, task_queue=queue),
             spec=ScheduleSpec(intervals=[ScheduleIntervalSpec(every=timedelta(seconds=every))]),
@@ -212,7 +212,7 @@ class Driver:
         await (await self.handle(address, id)).terminate("by the test")
 
     async def reset(self, address: str, id: str, event: int) -> str:
-        """Reset the current run to an event; answers the run that this makes."""
+        """Reset the current run to an event; returns the new run."""
         request = ResetWorkflowExecutionRequest(
             namespace="default",
             workflow_execution=WorkflowExecution(workflow_id=id),

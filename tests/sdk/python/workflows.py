@@ -70,7 +70,7 @@ class Race:
 
 @workflow.defn
 class Chain:
-    """Continues as new until the number is zero; answers how many runs there were."""
+    """Continues as new until the number is zero; returns the number of runs."""
 
     @workflow.run
     async def run(self, left: int, runs: int) -> int:
@@ -81,7 +81,7 @@ class Chain:
 
 @workflow.defn
 class Repeated:
-    """Answers how many runs of its schedule there were. The third one stays."""
+    """Returns the number of runs of its schedule. The third run stays open."""
 
     def __init__(self) -> None:
         self._runs = 0
@@ -131,7 +131,7 @@ class Remembering:
 
 @workflow.defn
 class Hanging:
-    """One attempt of an activity that hangs (or that nobody takes), with the timeouts given in milliseconds."""
+    """One attempt of an activity that hangs (or that no worker polls), with the timeouts given in milliseconds."""
 
     @workflow.run
     async def run(self, timeouts: dict[str, int], queue: str) -> None:
@@ -145,7 +145,7 @@ class Hanging:
 
 @workflow.defn
 class Cancelling:
-    """Cancels its own activity once it was told that it runs, and answers what the activity said."""
+    """Cancels its own activity once notified that it is running, and returns the activity's result."""
 
     def __init__(self) -> None:
         self.told = False

@@ -21,7 +21,7 @@ module.exports = {
       return `Hello, ${name}!`;
     },
 
-    /** Fails until the given attempt, whose number it answers. */
+    /** Fails until the given attempt, and returns its number. */
     async fail_until(attempt) {
       const current = activityInfo().attempt;
       if (current < attempt) throw ApplicationFailure.create({ message: `attempt ${current}`, type: 'TooEarly' });
@@ -32,7 +32,7 @@ module.exports = {
       throw ApplicationFailure.nonRetryable('no use trying again', 'Hopeless');
     },
 
-    /** Heartbeats at its first attempt, then fails; its second attempt answers what it was told of the first. */
+    /** Heartbeats on its first attempt, then fails; the second attempt returns the first one's heartbeat details. */
     async remember() {
       if (activityInfo().attempt === 1) {
         heartbeat(['half', 'way']);

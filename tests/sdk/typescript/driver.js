@@ -1,7 +1,7 @@
-// The TypeScript SDK as a process: one JSON request per line in, one JSON answer per line out, in any order.
+// The TypeScript SDK as a process: one JSON request per line in, one JSON response per line out, in any order.
 //
-// A request is {"call", "do", ...arguments}; its answer is {"call", "answer"} or {"call", "error"}. The operations are the members
-// of `operations`. The Python driver speaks the same protocol. Ends when its input does.
+// A request is {"call", "do", ...arguments}; its response is {"call", "answer"} or {"call", "error"}. The operations
+// are the members of `operations`. The Python driver speaks the same protocol. Ends when its input does.
 
 const { readFileSync } = require('node:fs');
 const readline = require('node:readline');
@@ -22,7 +22,7 @@ const { activities, gate } = require('./activities');
 // Standard output belongs to the protocol.
 Runtime.install({ logger: new DefaultLogger('WARN', (entry) => console.error(entry.message, entry.meta)) });
 
-/** Answers what `make` made of `key` the first time. */
+/** Returns the cached result of `make` for `key`. */
 function memo(make) {
   const made = new Map();
   return (key) => {
@@ -118,9 +118,9 @@ const operations = {
     await running;
   },
 
-  /** Start a workflow, with `signal` by signal-with-start; answers the run id. */
+  /** Start a workflow, with `signal` by signal-with-start; returns the run id. */
   async start({ address, queue, id, workflow, args, timeout, reuse, conflict, signal, cron, attributes = {}, eager }) {
-    // The answer to an eager start is for a worker on the same connection.
+    // The response to an eager start is for a worker on the same connection.
     const { workflow: client } = eager
       ? new Client({ connection: await nativeOf(address) })
       : await clientOf(address);
@@ -141,7 +141,7 @@ const operations = {
     return handle.firstExecutionRunId ?? handle.signaledRunId;
   },
 
-  /** Start a workflow every so many seconds, whether or not others still run. */
+  /** Start a workflow at a fixed interval, whether or not others still run. */
   /** Run an activity without a workflow. */
   async execute_activity({ address, queue, id, activity, args }) {
     const there = await clientOf(address);

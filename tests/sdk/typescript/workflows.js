@@ -39,7 +39,7 @@ exports.Race = async () => {
   return 'the short timer';
 };
 
-/** Continues as new until the number is zero; answers how many runs there were. */
+/** Continues as new until the number is zero; returns the number of runs. */
 exports.Chain = async (left, runs) => {
   if (left === 0) return runs + 1;
   return await wf.continueAsNew(left - 1, runs + 1);
@@ -62,7 +62,7 @@ exports.Broken = async () => {
 
 exports.Remembering = async () => await activities({ heartbeatTimeout: '1 minute', retry: QUICKLY }).remember();
 
-/** One attempt of an activity that hangs (or that nobody takes), with the timeouts given in milliseconds. */
+/** One attempt of an activity that hangs (or that no worker polls), with the timeouts given in milliseconds. */
 exports.Hanging = async (timeouts, queue) => {
   const names = {
     schedule_to_close_timeout: 'scheduleToCloseTimeout',
@@ -75,7 +75,7 @@ exports.Hanging = async (timeouts, queue) => {
   await wf.proxyActivities(options).hang();
 };
 
-/** Cancels its own activity once it was told that it runs, and answers what the activity said. */
+/** Cancels its own activity once notified that it is running, and returns the activity's result. */
 exports.Cancelling = async () => {
   let told = false;
   wf.setHandler(wf.defineSignal('cancel_it'), () => void (told = true));
@@ -185,13 +185,13 @@ exports.Family = async (waits) => {
   return results;
 };
 
-/** Answers its amount after a moment. Without one it waits until it is cancelled. */
+/** Returns its amount after a short delay. Without an amount, waits until it is cancelled. */
 exports.Transfer = async (amount) => {
   await wf.sleep(amount ? 200 : '1 hour');
   return amount;
 };
 
-/** Calls the bank again and again until it is told to leave. One more operation runs all that time. */
+/** Calls the bank repeatedly until it is asked to leave. One more operation runs throughout. */
 exports.Customer = async () => {
   let leaves = false;
   wf.setHandler(wf.defineSignal('leave'), () => void (leaves = true));

@@ -1,5 +1,5 @@
 # Keeps a server until its standard input ends: keeper FOLDER SCRIPT USER PORT VARIABLE=VALUE...
-# Commands, a line each, answered by `done`: start with more variables, kill.
+# Commands, one per line, each acknowledged with `done`: start with more variables, kill.
 trap '' HUP INT TERM
 folder=$1 script=$2 port=$4
 shift 4
