@@ -40,12 +40,11 @@ fn main() -> ExitCode {
         }
     }));
     let args = Args::parse();
-    let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut out = io::BufWriter::new(IgnoreBrokenPipe(io::stdout().lock()));
     let done = execute(&args, &mut out).and_then(|verdict| Ok(out.flush().map(|()| verdict)?));
     match done {
         Ok(Verdict::Passed) => ExitCode::SUCCESS,
         Ok(Verdict::Failed) => ExitCode::from(1),
-        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             // Nothing more can be done if even this cannot be written.
             let _ = writeln!(io::stderr(), "simulate: {error:#}");
@@ -73,7 +72,21 @@ fn execute(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
     }
 }
 
-/// Whether the reader of the output has closed the pipe.
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+/// Discards the output once its reader has closed the pipe, so that the command still reaches its verdict.
+struct IgnoreBrokenPipe<W>(W);
+
+impl<W: Write> Write for IgnoreBrokenPipe<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.0.write(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(bytes.len()),
+            result => result,
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self.0.flush() {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            result => result,
+        }
+    }
 }

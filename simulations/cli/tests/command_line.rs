@@ -52,6 +52,17 @@ fn coverage_can_be_demanded() {
 }
 
 #[test]
+fn a_closed_pipe_does_not_change_the_exit_code() {
+    let code = |arguments: &[&str]| {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        Command::new(env!("CARGO_BIN_EXE_simulate")).args(arguments).stdout(writer).status().unwrap().code()
+    };
+    assert_eq!(code(&["run", "--scenario", "conflict"]), Some(0));
+    assert_eq!(code(&["run", "--scenario", "conflict", "--all-covered"]), Some(1));
+}
+
+#[test]
 fn a_replay_prints_a_line_of_fixed_columns_for_every_event() {
     let output = simulate(&["replay", "7", "--until", "6s", "--log"]);
     let text = passed(&output);
