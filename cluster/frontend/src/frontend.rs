@@ -89,7 +89,7 @@ pub struct ClusterInfo {
 pub struct Parts {
     /// This cluster.
     pub cluster_info: ClusterInfo,
-    /// The capabilities advertised to SDKs: [`crate::capabilities::of_system`].
+    /// The capabilities advertised to SDKs: [`crate::capabilities::system`].
     pub capabilities: Capabilities,
     /// The cluster's namespaces.
     pub namespaces: Arc<dyn Namespaces>,

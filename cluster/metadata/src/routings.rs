@@ -201,12 +201,12 @@ impl RoutingService for Routings {
         &self,
         request: Request<TellRoutingsRequest>,
     ) -> Result<Response<TellRoutingsResponse>, Status> {
-        let told = request.into_inner();
-        for (id, theirs) in told.records {
+        let received = request.into_inner();
+        for (id, theirs) in received.records {
             self.merge(&id, theirs).await?;
         }
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
-        for (id, digest) in told.digests {
+        for (id, digest) in received.digests {
             if let Some(namespace) = self.shared(&id).filter(|id| bytes < MAX_SIZE && self.digest(*id) != digest) {
                 let record = Routing::of(&self.all(), namespace).record().clone();
                 bytes += record.encoded_len();

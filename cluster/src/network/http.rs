@@ -5,7 +5,7 @@ use std::{convert::Infallible, future::Future, sync::Arc};
 use console::{Console, HttpResponse};
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header::CONTENT_TYPE};
-use http_api::{HttpApi, responses};
+use http_api::{HttpApi, error_response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;

@@ -27,11 +27,11 @@ pub(super) fn compare(here: Option<&RunDigest>, there: Option<&RunDigest>) -> Ve
         let content = |run: &RunDigest| {
             run.branches.iter().find(|branch| branch.versions == versions).map(|branch| branch.content)
         };
-        let told = |side: Option<u64>| side.map(|_| versions.to_owned()).unwrap_or_default();
+        let shown = |side: Option<u64>| side.map(|_| versions.to_owned()).unwrap_or_default();
         match (content(here), content(there)) {
             (Some(ours), Some(theirs)) if ours == theirs => {}
-            (ours @ Some(_), theirs @ Some(_)) => aspects.push(aspect(Kind::Events, told(ours), told(theirs))),
-            (ours, theirs) => aspects.push(aspect(Kind::Branch, told(ours), told(theirs))),
+            (ours @ Some(_), theirs @ Some(_)) => aspects.push(aspect(Kind::Events, shown(ours), shown(theirs))),
+            (ours, theirs) => aspects.push(aspect(Kind::Branch, shown(ours), shown(theirs))),
         }
     }
     // Different events already explain a different state.

@@ -88,7 +88,7 @@ pub fn extend(run: &mut Run, batches: &[HistoryBatch]) -> Result<(), String> {
 }
 
 /// Append batches to a non-current branch. No mutable state is kept for such a branch, so the events are stored but not
-/// applied. `read` must contain the range returned by [`tail`].
+/// applied. `read` must contain the range returned by [`range_after_fork`].
 pub fn backfill(
     run: &mut Run,
     target: &TargetBranch,
@@ -139,7 +139,7 @@ pub fn rebuild_range(run: &Run, target: &TargetBranch) -> EventRange {
 }
 
 /// Make a branch current, rebuild the mutable state from it, and apply the batches. `read` must contain the range
-/// returned by [`base`]. `is_followed`: the run had closed, and another run followed it.
+/// returned by [`rebuild_range`]. `is_followed`: the run had closed, and another run followed it.
 ///
 /// # Errors
 ///

@@ -41,7 +41,7 @@ use crate::{
 ///
 /// - `handle_*` methods take inputs: a request, the result of a read or write, a frame, a changed namespace, the
 ///   passing of time;
-/// - `acquire`, `release`, `doubt` and `redispatch_tasks` are commands of the shard's driver;
+/// - `acquire`, `release`, `reacquire` and `redispatch_tasks` are commands of the shard's driver;
 /// - `poll_output` and `poll_timeout` return what the shard needs done: after every input the driver drains all
 ///   outputs, and then reads the timeout;
 /// - methods that are named with a noun only read.

@@ -276,11 +276,11 @@ impl ActiveDrill<'_> {
             is_to_abort: false,
             evidence: serde_json::to_vec(evidence).expect("evidence is serializable").into(),
         });
-        let told = self.sites.call_any(REPORT_TIMEOUT, async |channel| {
+        let recorded = self.sites.call_any(REPORT_TIMEOUT, async |channel| {
             let request = TellDrillRequest { drill: Some(drill.clone()) };
             Ok(DrillServiceClient::new(channel).tell_drill(request).await?.into_inner().is_to_abort)
         });
-        told.await
+        recorded.await
     }
 }
 

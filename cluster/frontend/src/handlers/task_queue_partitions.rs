@@ -72,7 +72,7 @@ pub(super) async fn describe_remote(
                     "failed to describe a host's partitions of a task queue"
                 )
             };
-            let response: Bytes = response.map_err(|trouble| missing(format!("{trouble:?}"))).ok()?;
+            let response: Bytes = response.map_err(|error| missing(format!("{error:?}"))).ok()?;
             DescribeTaskQueueResponse::decode(response).map_err(|error| missing(error.to_string())).ok()
         }
     });

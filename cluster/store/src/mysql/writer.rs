@@ -51,12 +51,11 @@ impl Writer {
     pub(crate) async fn open(&mut self) -> Result<(), Failed> {
         let options = self.options.clone();
         let failed = |text: &str| Failed(format!("{options} cannot be opened: {text}"));
-        writer::connect(self, &options).await.map_err(|trouble| failed(&trouble.text))?;
-        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary)
-            .await
-            .map_err(|trouble| failed(&trouble.text))?;
+        writer::connect(self, &options).await.map_err(|error| failed(&error.text))?;
+        let (response_timeout, connection) =
+            connect(&mut self.connection, &self.options, &self.primary).await.map_err(|error| failed(&error.text))?;
         let row = before_commit(response_timeout, sqlx::query(IS_NOT_DURABLE).fetch_one(connection)).await;
-        let row = row.map_err(|trouble| failed(&trouble.text))?;
+        let row = row.map_err(|error| failed(&error.text))?;
         match row.integer(0) {
             Ok(Some(0)) => Ok(()),
             Ok(_) => Err(failed(NOT_DURABLE_MESSAGE)),

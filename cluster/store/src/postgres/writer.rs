@@ -86,7 +86,7 @@ impl Writer {
         let batch = script::batch(plan);
         let (text, arguments) = batch.statement(&owned, Rows::New);
         let rows = match self.execute(text, arguments).await {
-            Err(trouble) if trouble.kind == WriteErrorKind::InvalidRow => {
+            Err(error) if error.kind == WriteErrorKind::InvalidRow => {
                 let (text, arguments) = batch.statement(&owned, Rows::Any);
                 self.execute(text, arguments).await?
             }

@@ -119,7 +119,7 @@ pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner)
     let store_incarnation = match location {
         Location::File(path) => file_identity::store_incarnation(&mut connection, &FileIdentity::of(path)?)
             .await
-            .map_err(|trouble| Failed(format!("the store incarnation cannot be determined: {}", trouble.text)))?,
+            .map_err(|error| Failed(format!("the store incarnation cannot be determined: {}", error.text)))?,
         Location::Memory => StoreIncarnation::FIRST,
     };
     let numbers = numbers(&mut connection)
@@ -242,7 +242,7 @@ pub async fn restored(path: &Path) -> Result<i64, Failed> {
     }
     let _lock = lock(path)?;
     let (mut connection, _) = connect(path, &Tuning::default()).await?;
-    let failed = |trouble: WriteError| Failed(format!("{} cannot be changed: {}", path.display(), trouble.text));
+    let failed = |error: WriteError| Failed(format!("{} cannot be changed: {}", path.display(), error.text));
     let store_incarnation = counter(&mut connection, Counter::StoreIncarnation, 1).await.map_err(failed)? + 1;
     let mut script = Script::default();
     put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);

@@ -142,7 +142,7 @@ impl Tombstones {
         next.into_iter().chain(self.recheck_at).min()
     }
 
-    /// Takes the expired tombstones. They are not returned again unless `keep_tombstones` puts them back.
+    /// Takes the expired tombstones. They are not returned again unless `on_tombstone_removal_failed` puts them back.
     fn take_due(&mut self, now: Timestamp) -> Vec<TaskKey> {
         let due =
             self.by_expiry.keys().take_while(|key| key.fire_time <= now).filter(|key| !self.expiring.contains(key));

@@ -94,11 +94,11 @@ impl Actors {
                 )]
             }
             "confirmation" => {
-                let told = self.here().shard.poll_confirmation(now, namespace);
-                told.iter().for_each(|told| {
-                    self.testbed.notify_rules(self.at, &ClusterEvent::ConfirmationReported(namespace, told))
+                let polled = self.here().shard.poll_confirmation(now, namespace);
+                polled.iter().for_each(|confirmation| {
+                    self.testbed.notify_rules(self.at, &ClusterEvent::ConfirmationReported(namespace, confirmation))
                 });
-                told.iter().map(|it| format!("{it:?}")).collect()
+                polled.iter().map(|it| format!("{it:?}")).collect()
             }
             _ => return Ok(false),
         };
