@@ -39,9 +39,8 @@ impl Archiving {
         if is_archived {
             self.remove(namespace, key);
         } else {
-            self.dispatcher.back_off(namespace, now + BACKOFF);
-            let is_admitted = self.try_acquire(now, namespace, key);
-            assert!(!is_admitted, "the lane is backing off");
+            self.dispatcher.back_off(namespace, now + BACKOFF, (namespace, key));
+            self.due.entry(namespace).or_default().insert(key, State::Queued);
         }
         true
     }
@@ -77,13 +76,9 @@ impl Archiving {
             self.remove(namespace, key);
             return None;
         };
-        self.try_acquire(now, namespace, key).then(|| Output::Archive(key, task.run.clone()))
-    }
-
-    fn try_acquire(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey) -> bool {
         let is_admitted = self.dispatcher.try_acquire(now, namespace, &(namespace, key));
         self.due.entry(namespace).or_default().insert(key, if is_admitted { State::InFlight } else { State::Queued });
-        is_admitted
+        is_admitted.then(|| Output::Archive(key, task.run.clone()))
     }
 
     fn remove(&mut self, namespace: NamespaceId, key: TaskKey) {

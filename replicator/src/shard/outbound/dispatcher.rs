@@ -28,9 +28,7 @@ impl<L: Ord, W: Clone + Ord, const LIMIT: usize> Dispatcher<L, W, LIMIT> {
             lane.in_flight += 1;
             return true;
         }
-        if lane.queued.insert(waiter.clone()) {
-            lane.queue.push_back(waiter.clone());
-        }
+        lane.push(waiter.clone());
         lane.recheck.get_or_insert(now + RECHECK_INTERVAL);
         false
     }
@@ -49,12 +47,14 @@ impl<L: Ord, W: Clone + Ord, const LIMIT: usize> Dispatcher<L, W, LIMIT> {
         waiter
     }
 
-    /// The lane admits nothing before `until`. A backoff that has begun is not extended.
-    pub(super) fn back_off(&mut self, lane: L, until: Timestamp) {
+    /// The waiter's request failed, and the lane admits nothing before `until`. A backoff that has begun is not extended.
+    /// The waiter is queued when the backoff ends, behind those that have not been tried.
+    pub(super) fn back_off(&mut self, lane: L, until: Timestamp, waiter: W) {
         let lane = self.lanes.entry(lane).or_insert_with(Lane::new);
-        if !lane.is_backing_off {
-            (lane.is_backing_off, lane.recheck) = (true, Some(until));
+        if lane.failed.is_empty() {
+            lane.recheck = Some(until);
         }
+        lane.failed.push(waiter);
     }
 
     /// Wakes the waiter at `time`.
@@ -75,7 +75,7 @@ impl<L: Ord, W: Clone + Ord, const LIMIT: usize> Dispatcher<L, W, LIMIT> {
         }
         self.lanes.retain(|_, lane| {
             if lane.recheck.is_some_and(|time| time <= now) {
-                lane.is_backing_off = false;
+                core::mem::take(&mut lane.failed).into_iter().for_each(|waiter| lane.push(waiter));
                 due.extend((0..lane.capacity(LIMIT)).map_while(|_| lane.pop()));
                 lane.recheck = (!lane.queue.is_empty()).then(|| now + RECHECK_INTERVAL);
             }
@@ -109,20 +109,26 @@ struct Lane<W> {
     /// Waiters in FIFO order, each once. `queued` has the same ones, for lookup.
     queue: VecDeque<W>,
     queued: BTreeSet<W>,
-    /// Whether the lane admits nothing until `recheck`.
-    is_backing_off: bool,
+    /// Waiters whose requests failed. While there are any, the lane is in backoff, which ends at `recheck`.
+    failed: Vec<W>,
     /// When free capacity is offered to the queue. Set whenever the queue is not empty: a waiter that was woken may no
     /// longer need the capacity, and then no release follows that would wake the next one.
     recheck: Option<Timestamp>,
 }
 
-impl<W: Ord> Lane<W> {
+impl<W: Clone + Ord> Lane<W> {
     fn new() -> Self {
-        Self { in_flight: 0, queue: VecDeque::new(), queued: BTreeSet::new(), is_backing_off: false, recheck: None }
+        Self { in_flight: 0, queue: VecDeque::new(), queued: BTreeSet::new(), failed: Vec::new(), recheck: None }
     }
 
     fn capacity(&self, limit: usize) -> usize {
-        if self.is_backing_off { 0 } else { limit - self.in_flight }
+        if self.failed.is_empty() { limit - self.in_flight } else { 0 }
+    }
+
+    fn push(&mut self, waiter: W) {
+        if self.queued.insert(waiter.clone()) {
+            self.queue.push_back(waiter);
+        }
     }
 
     fn pop(&mut self) -> Option<W> {
@@ -130,7 +136,7 @@ impl<W: Ord> Lane<W> {
     }
 
     fn is_unused(&self) -> bool {
-        self.in_flight == 0 && self.queue.is_empty()
+        self.in_flight == 0 && self.queue.is_empty() && self.failed.is_empty()
     }
 }
 
@@ -172,12 +178,13 @@ mod tests {
     #[test]
     fn a_lane_admits_nothing_during_its_backoff() {
         let mut dispatcher = OneAtATime::default();
-        dispatcher.back_off('a', at(1_000));
+        dispatcher.back_off('a', at(1_000), 2);
         assert!(!dispatcher.try_acquire(at(0), 'a', &1));
-        dispatcher.back_off('a', at(1_500));
+        dispatcher.back_off('a', at(1_500), 3);
         assert_eq!((dispatcher.next_waiter(&'a'), dispatcher.next_due()), (None, Some(at(1_000))));
         assert!(dispatcher.take_due(at(999)).is_empty());
         assert_eq!(dispatcher.take_due(at(1_000)), [1]);
+        assert_eq!([(); 3].map(|()| dispatcher.next_waiter(&'a')), [Some(2), Some(3), None]);
         assert!(dispatcher.try_acquire(at(1_000), 'a', &1));
     }
 
