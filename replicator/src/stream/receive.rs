@@ -97,7 +97,8 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
                     draft.deleted_clock =
                         draft.deleted_clock.max(history.batches.last().map(|end| RunClock::after_batch(end).next()));
                 }
-                if is_applied && draft.require_active().is_ok() {
+                let has_lost = matches!(&received, ReceiveOutcome::Applied { lost, .. } if lost.events > 0);
+                if has_lost || is_applied && draft.require_active().is_ok() {
                     let next = history.new_run.as_ref().map(|new| new.run);
                     next.into_iter().chain([id]).for_each(|run| recheck_children(draft, run));
                 }
@@ -156,8 +157,10 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
     }
 }
 
-/// Recheck the children of a run that arrives after the namespace failed over to this cluster. They may have arrived
-/// earlier and closed here, with no parent to notify.
+/// Recheck the children of a run, because they may have reported their close when it could not receive that:
+/// - Its events arrive after the namespace failed over to this cluster. A child may have arrived earlier and closed here.
+/// - One of its branches lost. A child may have reported to that branch, or found the run closed on it. A standby
+///   rechecks when it is promoted.
 fn recheck_children(draft: &mut Draft<'_>, id: RunId) {
     if let Some(run) = draft.runs.get_mut(&id).filter(|run| run.state.is_open()) {
         run.state.pending_externals.recheck_children();

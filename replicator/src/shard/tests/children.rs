@@ -265,6 +265,33 @@ fn a_parent_is_notified_of_a_close_that_only_a_losing_branch_has() {
     world.assert_converged();
 }
 
+/// The child closed in `a` after its parent had completed there, so nobody received its notification. That completion
+/// loses while `a` is a standby, and the namespace fails back before `b` has received the child's close.
+#[test]
+fn a_parent_whose_close_lost_is_notified_of_a_child_that_closed_meanwhile() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.work(A, vec![start_child(ParentClosePolicy::Abandon)]);
+    world.tick(100);
+    world.work(A, vec![]);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.signal(B, "won");
+    world.signal(A, "lost");
+    world.work(A, vec![done()]);
+    work_on(&mut world, A, &child_key(), vec![done()]);
+    world.tick(100);
+    world.deliver_namespace(&[A]);
+    world.flush();
+    world.deliver_to(A);
+    world.failover(A, &[A, B]);
+    world.deliver_all();
+    world.tick(1_000);
+    world.deliver_all();
+    assert!(external_events(&world, A).ends_with("ChildWorkflowExecutionCompleted"), "{}", external_events(&world, A));
+    world.assert_converged();
+}
+
 /// A child in another namespace sends its close notification to the cluster that its own cluster believes the parent to
 /// be active in.
 #[test]
