@@ -8,7 +8,7 @@
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
-use proto::temporal::api::{common::v1::Link, history::v1::WorkflowExecutionSignaledEventAttributes};
+use proto::temporal::api::common::v1::Link;
 
 use crate::{
     defects::{Defect, planted},
@@ -377,9 +377,35 @@ fn inputs_that_took_effect(
         let writer = state.lineage.original_run(source, EventId(event.event_id));
         [Origin::of(writer, event), Origin::position(writer, event)]
     };
-    let had_effect =
-        inputs.iter().map(origins).filter(|origins| origins.iter().any(|at| took_effect(draft, predecessors, *at)));
-    had_effect.map(|[origin, _]| origin).collect()
+    let had_effect = inputs.iter().filter(|event| {
+        origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
+            || was_retried(draft, source, predecessors, event)
+    });
+    had_effect.map(|event| origins(event)[0]).collect()
+}
+
+/// Whether the caller retried the input on the winning side, where one of the predecessors has it.
+fn was_retried(
+    draft: &Draft<'_>,
+    source: RunId,
+    predecessors: &[(RunId, ClosingBranch)],
+    event: &HistoryEvent,
+) -> bool {
+    let runs = predecessors.iter().filter(|(_, by)| matches!(by, ClosingBranch::Current));
+    let states = runs.filter_map(|(run, _)| Some(&draft.runs.get(run)?.state));
+    // Callers may use an ID again in the next run. In a run from before the conflict it names another request.
+    let mut concurrent = states.filter(|state| state.run.run == source || event.version < state.start_clock().0.0);
+    concurrent.any(|state| has_message(state, event)) && !planted(Defect::InputIsGivenTwice)
+}
+
+/// Whether the event is a signal or an update, and the run has one with the same ID.
+fn has_message(state: &MutableState, event: &HistoryEvent) -> bool {
+    match &event.attributes {
+        Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => {
+            state.has_signal_request(&signal.request_id)
+        }
+        other => other.as_ref().and_then(event::delivered_update_id).is_some_and(|id| state.has_update(id)),
+    }
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.
@@ -400,16 +426,11 @@ fn is_duplicate(transition: &Transition<'_>, origin: Origin, event: &HistoryEven
     }
     let state = &transition.run.state;
     let is_same_request = match &event.attributes {
-        Some(Attributes::WorkflowExecutionSignaledEventAttributes(WorkflowExecutionSignaledEventAttributes {
-            request_id,
-            ..
-        })) => transition.has_signal_request(request_id),
         Some(Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)) => transition.cancel_requested(),
         Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options)) => {
             request::is_attached(state, &options.attached_request_id)
         }
-        Some(attributes) => event::delivered_update_id(attributes).is_some_and(|id| transition.has_update(id)),
-        None => false,
+        _ => has_message(state, event),
     };
     let is_buffered = || state.local.buffered.iter().any(|waiting| Origin::from_links(waiting) == Some(origin));
     is_same_request || state.has_input(origin) || is_buffered()

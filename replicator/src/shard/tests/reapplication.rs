@@ -142,6 +142,60 @@ fn a_signal_that_was_retried_on_the_winning_side_is_recorded_once() {
     assert_eq!(world.signals(A, run), "same");
 }
 
+/// The retry reached the first run or the second, and the winner has continued as new since.
+#[test]
+fn a_signal_that_was_retried_in_an_earlier_run_of_the_winner_is_not_reapplied() {
+    for runs_before_retry in 0..2 {
+        let (mut world, _) = split_brain(2);
+        world.signal(A, "same");
+        world.signal(A, "other");
+        for _ in 0..runs_before_retry {
+            world.work(B, vec![continue_as_new()]);
+            world.tick(1_000);
+        }
+        world.signal(B, "same");
+        world.work(B, vec![continue_as_new()]);
+        world.deliver_all();
+        world.assert_converged();
+        assert_eq!(current_signals(&world, A), "other~", "runs before the retry: {runs_before_retry}");
+    }
+}
+
+/// `b` skips the duplicate without an event, so `a` still has it pending when the namespace fails back.
+#[test]
+fn a_retried_signal_is_not_reapplied_after_continue_as_new_and_failback() {
+    let (mut world, run) = split_brain(2);
+    world.signal(A, "same");
+    world.signal(B, "same");
+    world.deliver_namespace(&[A]);
+    world.deliver_all();
+    world.work(B, vec![continue_as_new()]);
+    world.deliver_all();
+    world.failover(A, &[A, B]);
+    world.tick(1_000);
+    world.deliver_all();
+    world.assert_converged();
+    assert_eq!((world.signals(A, run), current_signals(&world, A)), ("same".into(), "".into()));
+}
+
+#[test]
+fn a_request_id_from_before_the_conflict_names_another_signal() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.signal(A, "same");
+    world.work(A, vec![continue_as_new()]);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.signal(A, "same");
+    world.signal(B, "won");
+    world.deliver_all();
+    assert_eq!(current_signals(&world, B), "won same~");
+}
+
+fn current_signals(world: &World, cluster: usize) -> std::string::String {
+    world.signals(cluster, world.current(cluster).expect("the workflow has a run").run.run)
+}
+
 /// Buffered events are flushed before branches are compared.
 #[test]
 fn buffered_events_are_written_before_they_lose() {

@@ -246,12 +246,12 @@ fn reapply_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &His
     // The input may have been accepted before the reset point, or delivered to two runs of the chain.
     let is_duplicate = match &attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
-            transition.has_signal_request(&signal.request_id)
+            transition.run.state.has_signal_request(&signal.request_id)
         }
         Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options) => {
             request::is_attached(&transition.run.state, &options.attached_request_id)
         }
-        attributes => event::delivered_update_id(attributes).is_some_and(|id| transition.has_update(id)),
+        attributes => event::delivered_update_id(attributes).is_some_and(|id| transition.run.state.has_update(id)),
     };
     if !is_duplicate {
         transition.record_or_buffer(reapplied_attributes(attributes), meta);

@@ -1,7 +1,14 @@
-//! Identifies an input by where it was first written, and tells whether a run already has it.
+//! Identifies an input by where it was first written or by the ID that its caller gave it, and
+//! tells whether a run already has it.
+
+use alloc::string::ToString;
 
 use crate::{
-    divergence::Origin, history::event::HistoryEvent, ids::EventId, version::FailoverVersion, workflow::MutableState,
+    divergence::Origin,
+    history::event::{self, Attributes, HistoryEvent},
+    ids::EventId,
+    version::FailoverVersion,
+    workflow::MutableState,
 };
 
 impl MutableState {
@@ -15,6 +22,26 @@ impl MutableState {
     #[must_use]
     pub fn has_input(&self, origin: Origin) -> bool {
         self.is_on_current_branch(origin) || self.reapplied.table.get(&origin).is_some()
+    }
+
+    /// Whether a signal with this request id was already received, even if its event is only buffered. An empty id
+    /// never matches.
+    #[must_use]
+    pub fn has_signal_request(&self, request_id: &str) -> bool {
+        let buffered = |event: &HistoryEvent| match &event.attributes {
+            Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => signal.request_id == request_id,
+            _ => false,
+        };
+        let known = || self.signals.requests.get(&request_id.to_string()).is_some();
+        !request_id.is_empty() && (known() || self.local.buffered.iter().any(buffered))
+    }
+
+    /// Whether an event records an update with this id, even if the event is only buffered.
+    #[must_use]
+    pub fn has_update(&self, id: &str) -> bool {
+        let delivers_update =
+            |event: &HistoryEvent| event.attributes.as_ref().and_then(event::delivered_update_id) == Some(id);
+        self.updates.table.get(&id.to_string()).is_some() || self.local.buffered.iter().any(delivers_update)
     }
 
     /// Whether every non-current branch that ends with `version` contains the event. One of those branches started the

@@ -74,7 +74,7 @@ impl Signal<'_> {
     pub(in crate::workflow) fn is_known(&self, transition: &Transition<'_>) -> bool {
         !planted(Defect::SignalCountsTwice)
             && !self.request_id.is_empty()
-            && transition.has_signal_request(self.request_id)
+            && transition.run.state.has_signal_request(self.request_id)
     }
 
     /// Record the signal in the run.

@@ -125,7 +125,7 @@ fn act(t: &mut Transition<'_>, step: &Step) {
     match step {
         Step::Signal(n) => {
             let request = if *n == 0 { std::string::String::new() } else { n.to_string() };
-            if !t.has_signal_request(&request) {
+            if !t.run.state.has_signal_request(&request) {
                 t.signal(&request);
             }
         }

@@ -61,7 +61,11 @@ fn lookups_see_buffered_events() {
     check(
         |t| {
             t.signal("a");
-            assert!(t.has_signal_request("a") && !t.has_signal_request("b") && !t.has_signal_request(""));
+            assert!(
+                t.run.state.has_signal_request("a")
+                    && !t.run.state.has_signal_request("b")
+                    && !t.run.state.has_signal_request("")
+            );
             t.close_activity(EventId(5), 0);
             assert!(t.activity(EventId(5)).is_none() && t.activity(EventId(6)).is_some());
             assert!(!t.flush_buffered(), "the task is started");

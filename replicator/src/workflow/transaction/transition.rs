@@ -144,7 +144,7 @@ impl Transition<'_> {
         for mut event in in_flush_order(core::mem::take(&mut self.run.state.local.buffered)) {
             let attributes = event.attributes.as_mut().expect("a buffered event has attributes");
             // The caller sent the same update to both clusters, and the worker has already accepted the copy sent here.
-            if event::delivered_update_id(attributes).is_some_and(|id| self.has_update(id)) {
+            if event::delivered_update_id(attributes).is_some_and(|id| self.run.state.has_update(id)) {
                 continue;
             }
             if let Some(scheduled) = event::closes_activity(attributes) {
@@ -231,28 +231,6 @@ impl Transition<'_> {
     #[must_use]
     pub fn timer(&self, started: EventId) -> Option<&Timer> {
         self.run.state.timers.table.get(&started).filter(|timer| !timer.is_firing)
-    }
-
-    /// Whether a signal with this request id was already received, even if its event is only buffered. An empty id
-    /// never matches.
-    #[must_use]
-    pub fn has_signal_request(&self, request_id: &str) -> bool {
-        let state = &self.run.state;
-        let buffered = |event: &HistoryEvent| match &event.attributes {
-            Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => signal.request_id == request_id,
-            _ => false,
-        };
-        let known = || state.signals.requests.get(&request_id.to_string()).is_some();
-        !request_id.is_empty() && (known() || state.local.buffered.iter().any(buffered))
-    }
-
-    /// Whether an event records an update with this id, even if the event is only buffered.
-    #[must_use]
-    pub fn has_update(&self, id: &str) -> bool {
-        let state = &self.run.state;
-        let delivers_update =
-            |event: &HistoryEvent| event.attributes.as_ref().and_then(event::delivered_update_id) == Some(id);
-        state.updates.table.get(&id.to_string()).is_some() || state.local.buffered.iter().any(delivers_update)
     }
 
     /// Whether cancellation of the run was requested, even if the event is only buffered.

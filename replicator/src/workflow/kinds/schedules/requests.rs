@@ -85,7 +85,7 @@ pub(in crate::workflow) fn update(
     let scheduler = draft.runs[&run].state.kind_state::<SchedulerState>();
     let token = scheduler.map_or(0, |scheduler| scheduler.state.conflict_token);
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if transition.has_signal_request(&change.request_id) {
+    if transition.run.state.has_signal_request(&change.request_id) {
         return Ok(Response::Done);
     }
     if !change.conflict_token.is_empty() && change.conflict_token != token.to_be_bytes()[..] {
