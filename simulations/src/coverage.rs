@@ -2,10 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use crate::exemption::Exemptions;
+
 /// Counts by name.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Coverage {
     counts: BTreeMap<&'static str, u64>,
+    /// How often each exemption was used. These counts are not in the table, and none is expected.
+    pub exemptions: Exemptions,
 }
 
 impl Coverage {
@@ -19,6 +23,7 @@ impl Coverage {
         for (name, count) in &other.counts {
             *self.counts.entry(name).or_default() += count;
         }
+        self.exemptions.add(&other.exemptions);
     }
 
     /// The count for a name.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use simulations::{checkers::Violation, coverage::Coverage};
+use simulations::{checkers::Violation, coverage::Coverage, exemption::Exemptions};
 
 use crate::{case::Case, pool::CaseResult};
 
@@ -12,6 +12,8 @@ pub(crate) struct Tally {
     /// Every world, in the order of the cases.
     pub(crate) worlds: Vec<World>,
     pub(crate) coverage: Coverage,
+    /// For each exemption, the number of worlds that used it.
+    pub(crate) exempted_worlds: Exemptions,
     pub(crate) took: Duration,
 }
 
@@ -48,6 +50,7 @@ pub(crate) struct Throughput {
 impl Tally {
     pub(crate) fn add(&mut self, done: CaseResult) {
         self.coverage.add(&done.coverage);
+        done.coverage.exemptions.used().for_each(|exemption| self.exempted_worlds.hit(exemption));
         let counted = |prefix: &'static str| done.coverage.table().filter(move |(what, _)| what.starts_with(prefix));
         self.worlds.push(World {
             index: done.index,

@@ -43,6 +43,8 @@ fn a_run_reports_to_people_and_to_ci() {
     let json: Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
     assert_eq!((json["worlds"].as_u64(), json["broken"].as_array().map(Vec::len)), (Some(1), Some(0)));
     assert!(json["exercised"]["fault: link cut"].as_u64() > Some(0));
+    assert!(text.contains("\n  conflict-after-forced-failover "), "{text}");
+    assert_eq!(json["exemptions"]["conflict-after-forced-failover"]["worlds"], 1);
 }
 
 #[test]

@@ -19,6 +19,7 @@ use replicator::{
 
 use super::{Checker, Fact, Finding, Observation, QuiescentWorld, state_of};
 use crate::{
+    exemption::{Exemption, Exemptions, first_applicable},
     program::{Extra, Program},
     store::Store,
     trace::name,
@@ -31,6 +32,8 @@ pub(super) struct AcknowledgedExactlyOnce {
     facts: Vec<Fact>,
     /// Workflows that may have lost a run to a deletion or to retention.
     deleting: BTreeSet<WorkflowKey>,
+    /// Those of them for which a deletion was requested.
+    deleted: BTreeSet<WorkflowKey>,
     /// Workflows that permanently lost data, because a store was lost and no other cluster had a copy.
     lost: BTreeSet<WorkflowKey>,
     /// Per workflow, the number of inputs of losing branches that were reported as impossible to reapply.
@@ -39,8 +42,33 @@ pub(super) struct AcknowledgedExactlyOnce {
 
 impl AcknowledgedExactlyOnce {
     pub(super) fn new(may_conflict: bool) -> Self {
-        let (facts, deleting, lost, reported_lost) = Default::default();
-        Self { may_conflict, facts, deleting, lost, reported_lost }
+        let (facts, deleting, deleted, lost, reported_lost) = Default::default();
+        Self { may_conflict, facts, deleting, deleted, lost, reported_lost }
+    }
+
+    /// The exemption of a workflow that may have lost a run to a deletion or to retention.
+    fn removal_of(&self, workflow: &WorkflowKey) -> Option<Exemption> {
+        first_applicable([
+            (self.deleted.contains(workflow), Exemption::WritesOfDeletedWorkflow),
+            (self.deleting.contains(workflow), Exemption::WritesOfExpiredWorkflow),
+        ])
+    }
+
+    fn check_starts(&self, indexed: &HistoryIndex, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let is_duplicated = |((_, id), runs): &(&(WorkflowKey, String), &Vec<RunId>)| runs.len() > 1 && !id.is_empty();
+        for _ in indexed.reusable_starts.iter().filter(is_duplicated) {
+            exemptions.hit(Exemption::StartRepeatedWithIdReuse);
+        }
+        for ((workflow, request), runs) in indexed.starts.iter().filter(is_duplicated) {
+            // A start that is sent to both sides of a conflict may succeed on both.
+            let conflict = self.may_conflict.then_some(Exemption::StartRepeatedIfConflictsPossible);
+            let Some(exemption) = self.removal_of(workflow).or(conflict) else {
+                let run = RunKey { workflow: workflow.clone(), run: runs[0] };
+                return Err(Finding::of(&run, format!("{request} started {} runs", runs.len())));
+            };
+            exemptions.hit(exemption);
+        }
+        Ok(())
     }
 }
 
@@ -49,10 +77,13 @@ impl Checker for AcknowledgedExactlyOnce {
         "every acknowledged write is present exactly once"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::ConflictsPossible => self.may_conflict = true,
-            Observation::Deleting { workflow } => drop(self.deleting.insert((*workflow).clone())),
+            Observation::Deleting { workflow } => {
+                self.deleting.insert((*workflow).clone());
+                self.deleted.insert((*workflow).clone());
+            }
             Observation::Committed { transaction, .. } => {
                 self.deleting.extend(transaction.removed().map(|run| run.workflow.clone()));
             }
@@ -66,21 +97,31 @@ impl Checker for AcknowledgedExactlyOnce {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let mut noted = BTreeSet::new();
         for store in &world.stores {
             noted.append(&mut recorded_as_lost(store)?);
         }
         for (cluster, store) in world.stores.iter().enumerate() {
-            let mut indexed = HistoryIndex::of(store)?;
+            let indexed = HistoryIndex::of(store)?;
             let cluster = name(cluster);
             // An activity that sends a signal and is retried gets more than one acknowledgement for that signal.
             let mut missing: BTreeMap<&WorkflowKey, BTreeSet<&str>> = BTreeMap::new();
-            let is_gone = |workflow: &WorkflowKey| self.deleting.contains(workflow) || self.lost.contains(workflow);
-            for fact in self.facts.iter().filter(|fact| !is_gone(fact.workflow())) {
+            for fact in &self.facts {
+                let lost = self.lost.contains(fact.workflow()).then_some(Exemption::WritesLostWithStore);
+                if let Some(exemption) = self.removal_of(fact.workflow()).or(lost) {
+                    let is_present = match fact {
+                        Fact::Signaled { workflow, request_id, .. } | Fact::Updated { workflow, request_id, .. } => {
+                            indexed.has_signal(workflow, request_id, exemptions)
+                        }
+                        fact => indexed.check(fact, cluster).is_ok(),
+                    };
+                    exemptions.hit_if(!is_present, exemption);
+                    continue;
+                }
                 match fact {
                     Fact::Signaled { workflow, request_id, .. } | Fact::Updated { workflow, request_id, .. } => {
-                        if !indexed.has_signal(workflow, request_id) {
+                        if !indexed.has_signal(workflow, request_id, exemptions) {
                             missing.entry(workflow).or_default().insert(request_id);
                         }
                     }
@@ -99,9 +140,11 @@ impl Checker for AcknowledgedExactlyOnce {
                     let text = format!("{cluster} lacks {count} signals or updates, {requests:?}, and {accounted}");
                     return Err(Finding { subject, text });
                 }
+                exemptions.hit_if(0 < noted, Exemption::InputRecordedAsLost);
+                exemptions.hit_if(0 < unnoted, Exemption::InputCountedAsLost);
             }
-            indexed.starts.retain(|(workflow, _), _| !self.deleting.contains(workflow));
-            indexed.check_no_duplicates(self.may_conflict)?;
+            indexed.check_no_duplicates(exemptions)?;
+            self.check_starts(&indexed, exemptions)?;
         }
         Ok(())
     }
@@ -124,6 +167,8 @@ fn recorded_as_lost(store: &Store) -> Result<BTreeSet<Origin>, Finding> {
 struct HistoryIndex {
     /// The runs that each request started. Only the first run of a chain counts.
     starts: BTreeMap<(WorkflowKey, String), Vec<RunId>>,
+    /// The same for workflows whose ids may be reused.
+    reusable_starts: BTreeMap<(WorkflowKey, String), Vec<RunId>>,
     branches: BTreeMap<RunKey, Vec<BranchContents>>,
     /// Runs that were closed because they lost to another run.
     lost: BTreeSet<RunKey>,
@@ -165,9 +210,11 @@ impl HistoryIndex {
             let state = state_of(store, run)?;
             // If workflow ids may be reused, a request is deduplicated only while its run is the current one.
             let program = Program::of_input(state.execution.start.attributes.input.as_ref());
-            if state.execution.start.first_run == run.run && program.option(Extra::Reuse).is_none() {
+            if state.execution.start.first_run == run.run {
                 let key = (run.workflow.clone(), state.execution.start.request_id.clone());
-                indexed.starts.entry(key).or_default().push(run.run);
+                let is_reusable = program.option(Extra::Reuse).is_some();
+                let starts = if is_reusable { &mut indexed.reusable_starts } else { &mut indexed.starts };
+                starts.entry(key).or_default().push(run.run);
             }
             if state.execution.close().is_some_and(|close| close.lost) {
                 indexed.lost.insert(run.clone());
@@ -296,13 +343,17 @@ impl HistoryIndex {
     }
 
     /// Whether a signal took effect: in the surviving history, or in a run that closed by itself before it lost.
-    fn has_signal(&self, workflow: &WorkflowKey, request_id: &str) -> bool {
+    fn has_signal(&self, workflow: &WorkflowKey, request_id: &str, exemptions: &mut Exemptions) -> bool {
         let is_it = |signal: &Signal| signal.1 == request_id;
         let survived = self.survived.get(workflow).into_iter().flatten();
         let own_end = self.branches.iter().filter(|(run, _)| run.workflow == *workflow && !self.lost.contains(run));
         let mut own_end = own_end.flat_map(|(_, run_branches)| run_branches).filter(|contents| contents.is_current);
-        survived.into_iter().any(|(_, signal)| is_it(signal))
-            || own_end.any(|contents| contents.signals.iter().any(is_it))
+        if survived.into_iter().any(|(_, signal)| is_it(signal)) {
+            return true;
+        }
+        let is_elsewhere = own_end.any(|contents| contents.signals.iter().any(is_it));
+        exemptions.hit_if(is_elsewhere, Exemption::InputOutsideSurvivingHistory);
+        is_elsewhere
     }
 
     /// Whether the loss of a signal is recorded, on whichever branch the signal was written.
@@ -316,9 +367,9 @@ impl HistoryIndex {
         signals.any(|(origin, request)| request == request_id && noted.contains(origin))
     }
 
-    fn check_no_duplicates(&self, may_conflict: bool) -> Result<(), Finding> {
+    fn check_no_duplicates(&self, exemptions: &mut Exemptions) -> Result<(), Finding> {
         for (workflow, signals) in &self.survived {
-            let (mut origins, mut requests) = (BTreeSet::new(), BTreeSet::new());
+            let (mut origins, mut requests, mut in_chain) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
             for (run, (origin, request)) in signals {
                 let found = |text| Err(Finding::of(&RunKey { workflow: workflow.clone(), run: *run }, text));
                 if !origins.insert(origin) {
@@ -328,16 +379,9 @@ impl HistoryIndex {
                 if !requests.insert((run, request)) {
                     return found(format!("it has the signal or update of {request} twice"));
                 }
+                exemptions.hit_if(!in_chain.insert(request), Exemption::RequestRepeatedInLaterRun);
             }
         }
-        // A start that is sent to both sides of a conflict may succeed on both.
-        let is_duplicated = |((_, id), runs): &(&(WorkflowKey, String), &Vec<RunId>)| runs.len() > 1 && !id.is_empty();
-        match self.starts.iter().find(is_duplicated).filter(|_| !may_conflict) {
-            Some(((workflow, request), runs)) => {
-                let run = RunKey { workflow: workflow.clone(), run: runs[0] };
-                Err(Finding::of(&run, format!("{request} started {} runs", runs.len())))
-            }
-            None => Ok(()),
-        }
+        Ok(())
     }
 }

@@ -9,7 +9,10 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
-use crate::plan::Plan;
+use crate::{
+    exemption::{Exemption, Exemptions},
+    plan::Plan,
+};
 
 #[derive(Default)]
 pub(super) struct ArchivedBeforeRemoval {
@@ -26,10 +29,14 @@ impl ArchivedBeforeRemoval {
         Self { is_enabled: plan.archives, ..Self::default() }
     }
 
-    fn concerns(&self, workflow: &WorkflowKey) -> bool {
-        !workflow.workflow.as_str().starts_with("temporal-sys-")
-            && !self.deleted.contains(workflow)
-            && !self.removed.contains(&workflow.namespace)
+    /// Whether it is a violation that a run of this workflow is not archived.
+    fn is_required(&self, workflow: &WorkflowKey, exemptions: &mut Exemptions) -> bool {
+        if workflow.workflow.as_str().starts_with("temporal-sys-") || self.removed.contains(&workflow.namespace) {
+            return false;
+        }
+        let is_deleted = self.deleted.contains(workflow);
+        exemptions.hit_if(is_deleted, Exemption::ArchiveOfDeletedWorkflow);
+        !is_deleted
     }
 }
 
@@ -38,7 +45,7 @@ impl Checker for ArchivedBeforeRemoval {
         "a run is archived before retention removes it"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             _ if !self.is_enabled => {}
             Observation::Deleting { workflow } => _ = self.deleted.insert((*workflow).clone()),
@@ -48,14 +55,18 @@ impl Checker for ArchivedBeforeRemoval {
                 self.ends.insert((state.run.clone(), state.last_write_version()));
             }
             Observation::Committed { cluster, transaction, runs, .. } => {
-                if let Some(run) =
-                    transaction.removed().find(|run| self.concerns(&run.workflow) && !self.runs.contains(run))
+                if let Some(run) = transaction
+                    .removed()
+                    .find(|run| !self.runs.contains(run) && self.is_required(&run.workflow, exemptions))
                 {
                     return Err(Finding::of(run, format!("cluster {cluster} removes it, and the archive lacks it")));
                 }
-                for state in runs.iter().filter(|state| !state.is_open() && self.concerns(&state.run.workflow)) {
+                for state in runs.iter().filter(|state| !state.is_open()) {
                     let is_archived = self.ends.contains(&(state.run.clone(), state.last_write_version()));
-                    if !is_archived && state.local.outstanding.archive.is_none() {
+                    if !is_archived
+                        && state.local.outstanding.archive.is_none()
+                        && self.is_required(&state.run.workflow, exemptions)
+                    {
                         return Err(Finding::of(&state.run, format!("cluster {cluster} will never archive its close")));
                     }
                 }

@@ -2,6 +2,7 @@
 //! two branches.
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// Needs no model: the run lists its own branches.
 pub(super) struct BranchesDiverge;
@@ -11,7 +12,7 @@ impl Checker for BranchesDiverge {
         "no branch of a run is a prefix of another"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Committed { cluster, runs, .. } = seen else { return Ok(()) };
         for state in *runs {
             let branches = state.histories.all();

@@ -20,6 +20,7 @@ use super::{
     retries_follow_policy::{is_nearly_equal, retry_backoff},
     verdict::{Verdict, require, same},
 };
+use crate::exemption::{Exemption, Exemptions};
 
 /// The start of each run, as the first cluster stored it.
 pub(super) struct ChainInheritance {
@@ -44,12 +45,12 @@ impl Checker for ChainInheritance {
         "a run inherits the options of its chain"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Committed { runs, .. } => runs
                 .iter()
                 .filter(|state| is_ordinary(state))
-                .try_for_each(|state| self.check(state).map_err(|text| Finding::of(&state.run, text))),
+                .try_for_each(|state| self.check(state, exemptions).map_err(|text| Finding::of(&state.run, text))),
             Observation::Decided { before, after, replay } if before.is_none_or(MutableState::is_open) => {
                 let inherits = self
                     .successors
@@ -67,10 +68,11 @@ impl ChainInheritance {
         Self { starts: BTreeMap::new(), has_ids, successors: BTreeMap::new() }
     }
 
-    fn check(&mut self, state: &MutableState) -> Verdict {
+    fn check(&mut self, state: &MutableState, exemptions: &mut Exemptions) -> Verdict {
         let start = &state.execution.start;
-        if let Some(first) = self.starts.get(&start.first_run).filter(|_| self.has_ids) {
-            same("its start request id", &start.request_id, &first.request_id)?;
+        if let Some(first) = self.starts.get(&start.first_run) {
+            let result = same("its start request id", &start.request_id, &first.request_id);
+            exemptions.excuse(result, !self.has_ids, Exemption::StartRequestIdWithOldPeer)?;
         }
         if self.starts.contains_key(&state.run.run) {
             return Ok(());

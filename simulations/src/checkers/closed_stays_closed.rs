@@ -13,7 +13,10 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
-use crate::trace::name;
+use crate::{
+    exemption::{Exemption, Exemptions},
+    trace::name,
+};
 
 /// Tracks the runs of all clusters.
 #[derive(Default)]
@@ -51,7 +54,7 @@ impl Checker for ClosedStaysClosed {
         "a closed run stays closed"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Deleting { workflow } => drop(self.deleting.insert((*workflow).clone())),
             Observation::CaughtUp => {
@@ -77,7 +80,9 @@ impl Checker for ClosedStaysClosed {
                         Phase::Running | Phase::Zombie => {
                             self.ended.remove(&key);
                             if let Some(ends) = self.removed.get_mut(&state.run) {
+                                let before = ends.len();
                                 ends.retain(|_, end| state.histories.containing(*end).is_none());
+                                exemptions.hit_if(ends.len() < before, Exemption::RemovedCloseOnLosingBranch);
                             }
                             self.open.insert(key, state.histories.clone());
                         }
@@ -86,10 +91,12 @@ impl Checker for ClosedStaysClosed {
                 for run in transaction.removed() {
                     let key = (*cluster, run.clone());
                     self.open.remove(&key);
-                    let is_deleted = self.deleting.contains(&run.workflow);
-                    if let Some(end) =
-                        self.ended.remove(&key).filter(|end| !is_deleted && !self.is_continued_despite(run, *end))
-                    {
+                    let Some(end) = self.ended.remove(&key) else { continue };
+                    if self.deleting.contains(&run.workflow) {
+                        exemptions.hit(Exemption::DeletedRunMayReopen);
+                    } else if self.is_continued_despite(run, end) {
+                        exemptions.hit(Exemption::RemovedCloseOnLosingBranch);
+                    } else {
                         self.removed.entry(run.clone()).or_default().insert(*cluster, end);
                     }
                 }
@@ -99,9 +106,11 @@ impl Checker for ClosedStaysClosed {
                 // With three clusters, only the one that wrote the close remembers which peers lack it. Another may get
                 // the run back.
                 let is_elsewhere = self.open.keys().any(|(of, open)| of != cluster && *open == attempt.run);
-                if self.is_caught_up || self.clusters < 3 || !is_elsewhere {
-                    self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)))?;
-                }
+                let may_be_back = !self.is_caught_up && 3 <= self.clusters && is_elsewhere;
+                let result = self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)));
+                let is_removed = self.removed.get(&attempt.run).is_some_and(|by| !by.is_empty());
+                exemptions.hit_if(is_removed && result.is_ok(), Exemption::ClosedRunDispatchedElsewhere);
+                exemptions.excuse(result, may_be_back, Exemption::ClosedRunDispatchedWhereRemoved)?;
             }
             _ => {}
         }

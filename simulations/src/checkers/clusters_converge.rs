@@ -13,7 +13,11 @@ use super::{
     Checker, Finding, Observation, QuiescentWorld,
     verdict::{Verdict, same},
 };
-use crate::{store::Store, trace::name};
+use crate::{
+    exemption::{Exemption, Exemptions},
+    store::Store,
+    trace::name,
+};
 
 /// Needs no model: clusters are compared with each other.
 #[derive(Default)]
@@ -35,7 +39,7 @@ impl Checker for ClustersConverge {
         "clusters agree"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Deleting { workflow } = seen {
             self.deleting.insert((*workflow).clone());
         }
@@ -52,17 +56,22 @@ impl Checker for ClustersConverge {
             Report::Quarantined { run: Some(run), reason, .. }
                 if reason == PEER_LACKS_EVENTS && self.deleting.contains(&run.workflow) =>
             {
+                exemptions.hit(Exemption::QuarantineAfterDeletion);
                 Ok(())
             }
             Report::Quarantined { run, reason, from, .. } if !is_transient(reason) => {
                 let text = format!("{} quarantines a task from cluster {}: {reason}", name(*cluster), from.0);
                 Err(run.as_ref().map_or_else(|| Finding::global(text.clone()), |run| Finding::of(run, text.clone())))
             }
+            Report::Quarantined { .. } => {
+                exemptions.hit(Exemption::TemporaryQuarantine);
+                Ok(())
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let all: BTreeSet<&RunKey> = world.stores.iter().flat_map(|store| store.runs()).collect();
         for run in all {
             let snapshots = world
@@ -76,6 +85,7 @@ impl Checker for ClustersConverge {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }
+                exemptions.hit_if(snapshots[0].is_current != snapshot.is_current, Exemption::CurrentRunWithOldPeer);
             }
         }
         Ok(())

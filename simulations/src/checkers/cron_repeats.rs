@@ -3,6 +3,7 @@
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// Checks runs as they close.
 pub(super) struct CronRepeats;
@@ -12,7 +13,7 @@ impl Checker for CronRepeats {
         "a cron workflow repeats until it is ended"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Committed { runs, .. } = seen else { return Ok(()) };
         let scheduled = runs.iter().filter(|run| !run.execution.start.attributes.cron_schedule.is_empty());
         for (run, close) in scheduled.filter_map(|run| Some((run, run.execution.close()?))) {

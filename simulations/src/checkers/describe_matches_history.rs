@@ -18,7 +18,10 @@ use super::{
     retries_follow_policy::expiration_of,
     verdict::{Verdict, require, same},
 };
-use crate::program::SEARCH_ATTRIBUTE;
+use crate::{
+    exemption::{Exemption, Exemptions},
+    program::SEARCH_ATTRIBUTE,
+};
 
 /// Describes a run after some of the decisions, to also cover runs that no client describes.
 pub(super) struct DescribeMatchesHistory {
@@ -38,10 +41,11 @@ impl Checker for DescribeMatchesHistory {
         "a run's description matches its history"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Decided { after, replay, .. } = seen else { return Ok(()) };
         self.decisions += 1;
         if !self.decisions.is_multiple_of(self.every) {
+            exemptions.hit(Exemption::DescriptionNotSampled);
             return Ok(());
         }
         let namespace = Namespace::local(after.run.workflow.namespace, "", "".into(), Default::default());

@@ -12,7 +12,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
-use crate::store::Store;
+use crate::{exemption::Exemptions, store::Store};
 
 /// The id and version of the last event of each branch in each cluster.
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl Checker for HistoryIsContiguous {
         "a history has no gap, its versions never decrease, and only a version's owner writes under it"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Restored { cluster, runs, .. } = seen {
             self.ends.retain(|(of, _), _| of != cluster);
             for BranchHistory { branch, versions } in runs.iter().flat_map(|state| state.histories.all()) {

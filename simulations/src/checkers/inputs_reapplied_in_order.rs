@@ -9,6 +9,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation, QuiescentWorld, is_ordinary};
+use crate::exemption::{Exemption, Exemptions, first_applicable};
 
 /// Tracks the cancellation requests on losing branches.
 #[derive(Default)]
@@ -16,8 +17,12 @@ pub(super) struct InputsReappliedInOrder {
     lost: BTreeMap<Origin, WorkflowKey>,
     /// Requests that a cluster recorded as too late, or as targeting another run.
     inapplicable: BTreeSet<Origin>,
-    /// Workflows in which a run ends up with a cancellation request, or of which a run was removed.
-    exempt: BTreeSet<WorkflowKey>,
+    /// Workflows in which a run ends up with a cancellation request, or that workers do not drive.
+    cancelled: BTreeSet<WorkflowKey>,
+    /// Workflows of which a run was terminated. A termination supersedes a cancellation request.
+    terminated: BTreeSet<WorkflowKey>,
+    /// Workflows of which a run was removed.
+    removed: BTreeSet<WorkflowKey>,
     is_restored: bool,
 }
 
@@ -26,10 +31,10 @@ impl Checker for InputsReappliedInOrder {
         "the inputs of a losing side are reapplied to the winner, in order"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Restored { .. } => self.is_restored = true,
-            Observation::RunRemoved { state, .. } => drop(self.exempt.insert(state.run.workflow.clone())),
+            Observation::RunRemoved { state, .. } => drop(self.removed.insert(state.run.workflow.clone())),
             Observation::Committed { runs, .. } => {
                 let outcomes = runs.iter().flat_map(|state| state.local.input_outcomes.iter());
                 self.inapplicable.extend(
@@ -54,16 +59,22 @@ impl Checker for InputsReappliedInOrder {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
-        let Some(store) = world.stores.first().filter(|_| !self.is_restored) else { return Ok(()) };
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let result = self.check_cancels(world, exemptions);
+        exemptions.excuse(result, self.is_restored, Exemption::CancelAfterRestore)
+    }
+}
+
+impl InputsReappliedInOrder {
+    fn check_cancels(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let Some(store) = world.stores.first() else { return Ok(()) };
         for run in store.runs() {
             let state = super::state_of(store, run)?;
-            // A termination supersedes a cancellation request.
-            if state.execution.cancel_requested.is_some()
-                || state.execution.status() == WorkflowExecutionStatus::Terminated
-                || !is_ordinary(&state)
-            {
-                self.exempt.insert(run.workflow.clone());
+            if state.execution.cancel_requested.is_some() || !is_ordinary(&state) {
+                self.cancelled.insert(run.workflow.clone());
+            }
+            if state.execution.status() == WorkflowExecutionStatus::Terminated {
+                self.terminated.insert(run.workflow.clone());
             }
             for history in state.histories.all() {
                 let events = store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
@@ -73,15 +84,17 @@ impl Checker for InputsReappliedInOrder {
                 self.lost.extend(cancels.map(|event| (Origin::of(run.run, event), run.workflow.clone())));
             }
         }
-        let lost = self
-            .lost
-            .iter()
-            .find(|(origin, workflow)| !self.inapplicable.contains(origin) && !self.exempt.contains(workflow));
-        lost.map_or(Ok(()), |(origin, workflow)| {
-            Err(Finding {
+        for (origin, workflow) in self.lost.iter().filter(|(_, workflow)| !self.cancelled.contains(workflow)) {
+            let exemption = first_applicable([
+                (self.inapplicable.contains(origin), Exemption::CancelRecordedAsInapplicable),
+                (self.terminated.contains(workflow), Exemption::CancelOfTerminatedWorkflow),
+                (self.removed.contains(workflow), Exemption::CancelOfRemovedWorkflow),
+            ]);
+            exemptions.hit(exemption.ok_or_else(|| Finding {
                 subject: Some(workflow.workflow.clone()),
                 text: format!("no run has the cancellation request of {origin:?}"),
-            })
-        })
+            })?);
+        }
+        Ok(())
     }
 }

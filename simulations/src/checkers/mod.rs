@@ -56,7 +56,7 @@ use replicator::{
     workflow::MutableState,
 };
 
-use crate::{plan::Plan, program::ActivityKind, store::Store};
+use crate::{exemption::Exemptions, plan::Plan, program::ActivityKind, store::Store};
 
 pub use api_conformance::{ClusterContext, Exchange, is_pending_task, is_refused_for};
 pub use defaults::priority;
@@ -332,21 +332,33 @@ trait Checker {
     /// The invariant, as a sentence.
     fn invariant(&self) -> &'static str;
 
-    /// Checks an observation.
-    fn observe(&mut self, observation: &Observation<'_>) -> Result<(), Finding>;
+    /// Checks an observation, and counts the exemptions that it uses.
+    fn observe(&mut self, observation: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding>;
 
     /// Checks all clusters once the world is quiescent.
-    fn check_quiescent(&mut self, _world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, _world: &QuiescentWorld<'_>, _exemptions: &mut Exemptions) -> Result<(), Finding> {
         Ok(())
     }
 }
 
 /// A set of checkers.
-pub struct Checkers(Vec<Box<dyn Checker + Send>>);
+pub struct Checkers {
+    all: Vec<Box<dyn Checker + Send>>,
+    exemptions: Exemptions,
+}
 
 impl Checkers {
+    fn of(all: Vec<Box<dyn Checker + Send>>) -> Self {
+        Self { all, exemptions: Exemptions::default() }
+    }
+
+    /// How often the checkers have used each exemption.
+    pub(crate) fn exemptions(&self) -> &Exemptions {
+        &self.exemptions
+    }
+
     pub(crate) fn new(plan: &Plan) -> Self {
-        Self(vec![
+        Self::of(vec![
             Box::new(history_is_contiguous::HistoryIsContiguous::default()),
             Box::new(branches_diverge::BranchesDiverge),
             Box::new(one_open_run::OneOpenRun::default()),
@@ -388,7 +400,7 @@ impl Checkers {
     /// The checkers that need only durable state and acknowledgements.
     #[must_use]
     pub fn of_stores(may_conflict: bool) -> Self {
-        Self(vec![
+        Self::of(vec![
             Box::new(history_is_contiguous::HistoryIsContiguous::default()),
             Box::new(one_open_run::OneOpenRun::default()),
             Box::new(zombies_are_passive::ZombiesArePassive::default()),
@@ -403,7 +415,7 @@ impl Checkers {
     /// The remaining checkers that apply to arbitrary workflows.
     #[must_use]
     pub fn of_any_workflow() -> Self {
-        Self(vec![
+        Self::of(vec![
             Box::new(branches_diverge::BranchesDiverge),
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
             Box::new(describe_matches_history::DescribeMatchesHistory::every(1)),
@@ -425,9 +437,9 @@ impl Checkers {
     /// Returns the violated invariant and the finding.
     pub fn observe(&mut self, observation: &Observation<'_>) -> Result<(), (&'static str, Finding)> {
         let check = |checker: &mut Box<dyn Checker + Send>| {
-            checker.observe(observation).map_err(|finding| (checker.invariant(), finding))
+            checker.observe(observation, &mut self.exemptions).map_err(|finding| (checker.invariant(), finding))
         };
-        self.0.iter_mut().try_for_each(check)
+        self.all.iter_mut().try_for_each(check)
     }
 
     /// Replays a run's history and checks a cluster's decision about that run.
@@ -455,8 +467,8 @@ impl Checkers {
     /// Returns the violated invariant and the finding.
     pub fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), (&'static str, Finding)> {
         let check = |checker: &mut Box<dyn Checker + Send>| {
-            checker.check_quiescent(world).map_err(|finding| (checker.invariant(), finding))
+            checker.check_quiescent(world, &mut self.exemptions).map_err(|finding| (checker.invariant(), finding))
         };
-        self.0.iter_mut().try_for_each(check)
+        self.all.iter_mut().try_for_each(check)
     }
 }

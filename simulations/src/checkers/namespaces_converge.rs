@@ -3,7 +3,7 @@
 use replicator::namespace::Namespace;
 
 use super::{Checker, Finding, Observation, QuiescentWorld};
-use crate::trace::name;
+use crate::{exemption::Exemptions, trace::name};
 
 /// Needs no model: clusters are compared with each other.
 pub(super) struct NamespacesConverge;
@@ -13,11 +13,11 @@ impl Checker for NamespacesConverge {
         "namespace records converge"
     }
 
-    fn observe(&mut self, _: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, _: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         for (cluster, records) in world.records.iter().enumerate().skip(1) {
             if let Some((id, ours)) = world.records[0].iter().find(|(id, ours)| !agrees(ours, records.get(id))) {
                 let theirs = records.get(id);

@@ -11,6 +11,7 @@ use replicator::{
 
 use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
 use crate::{
+    exemption::{Exemption, Exemptions},
     plan::Plan,
     program::{self, CANCELLED, NEVER, OPERATION_TIMEOUT, SYNCHRONOUS},
     trace::name,
@@ -35,7 +36,7 @@ impl Checker for NexusOperationEndsOnce {
         "a Nexus operation ends once, with its handler's outcome"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         self.may_overtake |= matches!(seen, Observation::ConflictsPossible);
         let Observation::Committed { runs, .. } = seen else { return Ok(()) };
         self.is_used |= runs.iter().any(|run| !run.operations.table.is_empty());
@@ -46,23 +47,24 @@ impl Checker for NexusOperationEndsOnce {
         }
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         for (cluster, store) in world.stores.iter().enumerate().filter(|_| self.is_used) {
             for run in store.runs() {
                 let state = state_of(store, run)?;
-                if !self.may_overtake && state.callbacks.due().next().is_some() {
-                    return Err(Finding::of(run, format!("{} would deliver its callback again", name(cluster))));
+                if state.callbacks.due().next().is_some() {
+                    let finding = Finding::of(run, format!("{} would deliver its callback again", name(cluster)));
+                    exemptions.excuse(Err(finding), self.may_overtake, Exemption::CallbackStillDue)?;
                 }
                 let batches = store.history(&state.histories.current().branch, EventId::FIRST, state.next_event_id());
                 let events: Vec<_> = batches.iter().flat_map(|batch| program::events(batch)).collect();
-                check(&events).map_err(|text| Finding::of(run, text))?;
+                check(&events, exemptions).map_err(|text| Finding::of(run, text))?;
             }
         }
         Ok(())
     }
 }
 
-fn check(events: &[HistoryEvent]) -> Result<(), String> {
+fn check(events: &[HistoryEvent], exemptions: &mut Exemptions) -> Result<(), String> {
     let mut pending = BTreeMap::new();
     for event in events {
         let (Some(attributes), Some(time)) = (&event.attributes, event.event_time.map(Timestamp::from)) else {
@@ -81,7 +83,11 @@ fn check(events: &[HistoryEvent]) -> Result<(), String> {
             Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
             Attributes::NexusOperationCanceledEventAttributes(_) => handler == CANCELLED,
             // The winner writes a losing branch's timeout again, and its clock may be behind.
-            _ => handler == NEVER && (began + OPERATION_TIMEOUT <= time || version != event.version),
+            _ if handler == NEVER && version != event.version => {
+                exemptions.hit_if(time < began + OPERATION_TIMEOUT, Exemption::EarlyOperationTimeout);
+                true
+            }
+            _ => handler == NEVER && began + OPERATION_TIMEOUT <= time,
         };
         if !is_right {
             return Err(format!("the operation {handler:?} ends with {:?}", event.event_type()));

@@ -9,11 +9,16 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
-use crate::plan::Plan;
+use crate::{
+    exemption::{Exemption, Exemptions, first_applicable},
+    plan::Plan,
+};
 
 /// Tracks whether both sides of a failover may write in this world.
 pub(super) struct NoConflictWhenConnected {
-    may_conflict: bool,
+    is_forced: bool,
+    /// Whether conflicts have become possible although no failover is forced.
+    is_interrupted: bool,
     /// With three or more clusters, the runs that some cluster has removed. The third cluster may receive the next run
     /// before this run's close. It can then no longer fetch the close, so it closes the run itself. The losing events
     /// were not written by any caller.
@@ -22,7 +27,11 @@ pub(super) struct NoConflictWhenConnected {
 
 impl NoConflictWhenConnected {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { may_conflict: plan.may_conflict(), removed: (2 < plan.clusters()).then(BTreeSet::new) }
+        Self {
+            is_forced: plan.may_conflict(),
+            is_interrupted: false,
+            removed: (2 < plan.clusters()).then(BTreeSet::new),
+        }
     }
 }
 
@@ -31,10 +40,10 @@ impl Checker for NoConflictWhenConnected {
         "a failover that waits for the active cluster causes no conflict"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::ConflictsPossible => {
-                self.may_conflict = true;
+                self.is_interrupted = true;
                 Ok(())
             }
             Observation::Committed { transaction, .. } => {
@@ -45,13 +54,15 @@ impl Checker for NoConflictWhenConnected {
                 }
                 Ok(())
             }
-            Observation::Reported { report: Report::Conflict { run, .. }, .. }
-                if self.removed.as_ref().is_some_and(|removed| removed.contains(&run.run)) =>
-            {
+            Observation::Reported { report: Report::Conflict { run, won, lost }, .. } => {
+                let is_removed = self.removed.as_ref().is_some_and(|removed| removed.contains(&run.run));
+                let exemption = first_applicable([
+                    (self.is_forced, Exemption::ConflictAfterForcedFailover),
+                    (self.is_interrupted, Exemption::ConflictAfterInterruptedFailover),
+                    (is_removed, Exemption::ConflictOnRemovedRun),
+                ]);
+                exemptions.hit(exemption.ok_or_else(|| Finding::of(run, format!("{lost} lost to {won}")))?);
                 Ok(())
-            }
-            Observation::Reported { report: Report::Conflict { run, won, lost }, .. } if !self.may_conflict => {
-                Err(Finding::of(run, format!("{lost} lost to {won}")))
             }
             _ => Ok(()),
         }

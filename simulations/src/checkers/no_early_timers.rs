@@ -9,6 +9,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// When each timer is due, keyed by run and by the id and version of its started event.
 #[derive(Default)]
@@ -21,7 +22,7 @@ impl Checker for NoEarlyTimers {
         "no timer fires early"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Committed { transaction, runs, store, .. } = seen else { return Ok(()) };
         for batch in &transaction.history {
             let branches =

@@ -11,6 +11,7 @@ use super::{
     Checker, Finding, Observation, Replay,
     verdict::{Verdict, require},
 };
+use crate::exemption::Exemptions;
 
 /// Stateless.
 pub(super) struct NoStuckRuns;
@@ -20,7 +21,7 @@ impl Checker for NoStuckRuns {
         "a run has a task for everything that it waits for"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Committed { runs, .. } = seen {
             let has_diverged =
                 |state: &&MutableState| 1 < state.histories.all().len() || state.local.suppressed_by.is_some();

@@ -9,6 +9,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// The open runs of each cluster's workflows.
 #[derive(Default)]
@@ -21,7 +22,7 @@ impl Checker for OneOpenRun {
         "at most one run of a workflow is open"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Restored { cluster, runs, .. } = seen {
             self.open.retain(|(of, _), _| of != cluster);
             for state in runs.iter().filter(|state| state.execution.phase == Phase::Running) {

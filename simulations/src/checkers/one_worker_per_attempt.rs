@@ -4,17 +4,23 @@
 use std::collections::BTreeMap;
 
 use replicator::{
-    ids::{BranchId, EventId, RunKey},
+    ids::{BranchId, EventId, RunId, RunKey},
     version::FailoverVersion,
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::{Exemption, Exemptions};
 
 /// The poll request that got each attempt, per cluster.
 #[derive(Default)]
 pub(super) struct OneWorkerPerAttempt {
     holders: BTreeMap<(usize, Attempt), String>,
+    /// Every start of an attempt, by run, scheduled event and attempt number. Only used to count exemptions.
+    starts: BTreeMap<(RunId, EventId, i32), Vec<Start>>,
 }
+
+/// The cluster, version and branch of an attempt's start.
+type Start = (usize, FailoverVersion, BranchId);
 
 /// An attempt of an activity or of a workflow task.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -36,13 +42,25 @@ impl Checker for OneWorkerPerAttempt {
         "an attempt is given to one worker"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Restored { cluster, lost, .. } = seen {
             // A workflow whose data no other cluster had starts over.
             self.holders.retain(|(of, attempt), _| of != cluster || !lost.contains(&attempt.run.workflow));
         }
         let Observation::AttemptStarted { cluster, attempt, request_id } = seen else { return Ok(()) };
-        let holder = self.holders.entry((*cluster, (*attempt).clone())).or_insert_with(|| (*request_id).to_owned());
+        let holder = self.holders.entry((*cluster, (*attempt).clone())).or_insert_with(|| {
+            let earlier = self.starts.entry((attempt.run.run, attempt.scheduled, attempt.attempt)).or_default();
+            let start = (*cluster, attempt.version, attempt.branch);
+            if earlier.contains(&start) {
+                exemptions.hit(Exemption::AttemptLostWithStore);
+            } else if earlier.iter().any(|(by, _, branch)| by == cluster && *branch != attempt.branch) {
+                exemptions.hit(Exemption::AttemptRepeatedOnOtherBranch);
+            } else if !earlier.is_empty() {
+                exemptions.hit(Exemption::AttemptRepeatedAfterFailover);
+            }
+            earlier.push(start);
+            (*request_id).to_owned()
+        });
         if holder == request_id {
             return Ok(());
         }
@@ -52,5 +70,30 @@ impl Checker for OneWorkerPerAttempt {
                  to {holder}"
         );
         Err(Finding::of(run, text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replicator::ids::{NamespaceId, WorkflowKey};
+
+    use super::*;
+
+    #[test]
+    fn a_second_worker_is_a_violation_or_uses_an_exemption() {
+        let (mut checker, mut exemptions) = (OneWorkerPerAttempt::default(), Exemptions::default());
+        let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([1; 16]), workflow: "order-1".into() };
+        let run = RunKey { workflow, run: RunId::from_bytes([2; 16]) };
+        let mut start = |cluster, branch, request_id| {
+            let (version, branch) = (FailoverVersion(1), BranchId::from_bytes([branch; 16]));
+            let attempt = Attempt { run: run.clone(), scheduled: EventId(5), attempt: 1, version, branch };
+            let seen = Observation::AttemptStarted { cluster, attempt: &attempt, request_id };
+            (checker.observe(&seen, &mut exemptions).is_ok(), std::mem::take(&mut exemptions).used().next())
+        };
+        assert_eq!(start(0, 1, "first"), (true, None));
+        assert_eq!(start(0, 1, "first"), (true, None));
+        assert_eq!(start(0, 1, "second"), (false, None));
+        assert_eq!(start(0, 2, "second"), (true, Some(Exemption::AttemptRepeatedOnOtherBranch)));
+        assert_eq!(start(1, 1, "third"), (true, Some(Exemption::AttemptRepeatedAfterFailover)));
     }
 }

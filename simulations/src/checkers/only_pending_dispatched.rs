@@ -6,6 +6,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// Needs no model: the store shows which tasks are pending.
 pub(super) struct OnlyPendingDispatched;
@@ -15,7 +16,7 @@ impl Checker for OnlyPendingDispatched {
         "only pending tasks are dispatched, and none of a zombie"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Dispatched { cluster, dispatch, state } = seen else { return Ok(()) };
         let found = |text: String| Finding::of(&dispatch.run, format!("cluster {cluster} offers {text}"));
         let state = state.ok_or_else(|| found("a task of a run that it does not have".into()))?;

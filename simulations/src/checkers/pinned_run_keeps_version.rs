@@ -10,7 +10,7 @@ use proto::temporal::api::{
 use replicator::{ids::EventId, workflow::MutableState};
 
 use super::{Checker, Finding, Observation};
-use crate::{plan::Plan, store::Store};
+use crate::{exemption::Exemptions, plan::Plan, store::Store};
 
 pub(super) struct PinnedRunKeepsVersion {
     has_versions: bool,
@@ -27,7 +27,7 @@ impl Checker for PinnedRunKeepsVersion {
         "a pinned run stays on its worker version"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let (Observation::Committed { runs, store, .. }, true) = (seen, self.has_versions) else { return Ok(()) };
         for state in *runs {
             let Some(close) = state.execution.close() else { continue };

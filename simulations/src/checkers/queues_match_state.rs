@@ -8,6 +8,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 type Place = (ShardId, Category, TaskKey);
 
@@ -23,7 +24,7 @@ impl Checker for QueuesMatchState {
         "queues hold the tasks that runs need, and no others"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Restored { cluster, store, .. } = seen {
             self.by_run.retain(|(of, _), _| of != cluster);
             self.runs.retain(|(of, _), _| of != cluster);

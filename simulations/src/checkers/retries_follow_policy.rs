@@ -17,6 +17,7 @@ use super::{
     no_stuck_runs::deadlines,
     verdict::{Verdict, require, same},
 };
+use crate::exemption::{Exemption, Exemptions};
 
 /// Compares each activity before and after a decision.
 #[derive(Default)]
@@ -29,20 +30,20 @@ impl Checker for RetriesFollowPolicy {
         "activities time out and are retried on time"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         self.is_restored |= matches!(seen, Observation::Restored { .. });
         let Observation::Decided { before: Some(before), after, .. } = seen else { return Ok(()) };
-        // After a conflict or a restore, a peer may replicate this cluster's own later attempts back to it.
-        if self.is_restored || 1 < after.histories.all().len() {
-            return Ok(());
-        }
         let mut both =
             after.activities.table.iter().filter_map(|(id, new)| Some((before.activities.table.get(id)?, new)));
-        both.try_for_each(|(old, new)| check(old, new)).map_err(|text| Finding::of(&after.run, text))
+        let result =
+            both.try_for_each(|(old, new)| check(old, new, exemptions)).map_err(|text| Finding::of(&after.run, text));
+        // After a conflict or a restore, a peer may replicate this cluster's own later attempts back to it.
+        let result = exemptions.excuse(result, 1 < after.histories.all().len(), Exemption::RetryAfterConflict);
+        exemptions.excuse(result, self.is_restored, Exemption::RetryAfterRestore)
     }
 }
 
-fn check(old: &Activity, new: &Activity) -> Verdict {
+fn check(old: &Activity, new: &Activity, exemptions: &mut Exemptions) -> Verdict {
     // Changes by operators follow their own rules.
     if old.attempt == new.attempt || old.control.changes != new.control.changes {
         return Ok(());
@@ -60,10 +61,10 @@ fn check(old: &Activity, new: &Activity) -> Verdict {
     let (policy, attempt) = (old.attributes.retry_policy.as_ref(), old.attempt - old.control.attempt_offset);
     let delay = retry_backoff(policy, attempt, Some(failure), ended, expiration_of(old))
         .map_err(|why| format!("a retry after {why:?}"))?;
+    let is_timely = is_nearly_equal(new.scheduled_time.since(ended), delay);
+    let result = require(is_timely || new.control.pause.is_some(), "a retry waits for as long as its policy says");
     // A truncated failure loses its requested retry delay.
-    let is_timely =
-        is_nearly_equal(new.scheduled_time.since(ended), delay) || MAX_INTACT_FAILURE_BYTES < failure.encoded_len();
-    require(is_timely || new.control.pause.is_some(), "a retry waits for as long as its policy says")
+    exemptions.excuse(result, MAX_INTACT_FAILURE_BYTES < failure.encoded_len(), Exemption::RetryDelayOfLargeFailure)
 }
 
 /// When the schedule-to-close timeout expires.

@@ -8,6 +8,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// Compares the state of each schedule with its spec.
 pub(super) struct ScheduleActsOnce;
@@ -17,7 +18,7 @@ impl Checker for ScheduleActsOnce {
         "a schedule acts exactly once at each of its times"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Committed { runs, .. } = seen else { return Ok(()) };
         runs.iter().map(AsRef::as_ref).filter(|run| run.is_schedule()).try_for_each(check)
     }

@@ -7,7 +7,7 @@ use proto::temporal::api::{common::v1::Payloads, enums::v1::EventType, history::
 use replicator::ids::{EventId, RunKey, WorkflowKey};
 
 use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
-use crate::{bank, program::ActivityKind, store::Store, trace::name};
+use crate::{bank, exemption::Exemptions, program::ActivityKind, store::Store, trace::name};
 
 /// The bank's transactions, by receipt.
 #[derive(Default)]
@@ -20,14 +20,14 @@ impl Checker for SideEffectsMatchHistory {
         "every side effect that a history records did happen"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Booked { receipt, workflow, activity } = seen {
             self.bookings.insert(*receipt, ((*workflow).clone(), *activity));
         }
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if self.bookings.is_empty() {
             return Ok(());
         }

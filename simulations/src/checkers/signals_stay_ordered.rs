@@ -8,7 +8,10 @@ use proto::temporal::api::history::v1::history_event::Attributes;
 use replicator::ids::{EventId, RunKey, WorkflowKey};
 
 use super::{Checker, Fact, Finding, Observation, QuiescentWorld, state_of};
-use crate::trace::name;
+use crate::{
+    exemption::{Exemption, Exemptions},
+    trace::name,
+};
 
 /// When each signal was first sent and first acknowledged, by a logical clock that counts observations.
 pub(super) struct SignalsStayOrdered {
@@ -30,7 +33,7 @@ impl Checker for SignalsStayOrdered {
         "signals are in the order in which they were acknowledged"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         self.clock += 1;
         match seen {
             Observation::ConflictsPossible => self.may_conflict = true,
@@ -45,10 +48,13 @@ impl Checker for SignalsStayOrdered {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
-        if self.may_conflict {
-            return Ok(());
-        }
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        exemptions.excuse(self.check_all(world), self.may_conflict, Exemption::SignalOrderIfConflictsPossible)
+    }
+}
+
+impl SignalsStayOrdered {
+    fn check_all(&self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
         for (cluster, store) in world.stores.iter().enumerate() {
             for run in store.runs() {
                 let state = state_of(store, run)?;
@@ -63,9 +69,7 @@ impl Checker for SignalsStayOrdered {
         }
         Ok(())
     }
-}
 
-impl SignalsStayOrdered {
     fn check<'a>(
         &self,
         run: &RunKey,

@@ -3,6 +3,7 @@
 use replicator::time::Timestamp;
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// Stateless.
 pub(super) struct StandaloneActivityOutcome;
@@ -12,7 +13,7 @@ impl Checker for StandaloneActivityOutcome {
         "a standalone activity has an outcome exactly when it is closed"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Committed { runs, .. } = seen else { return Ok(()) };
         for run in runs.iter().filter(|run| run.is_activity()) {
             let is_closed = !run.is_open();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use replicator::{ids::RunKey, workflow::MutableState};
 
 use super::{Checker, Finding, Observation};
-use crate::store::Events;
+use crate::{exemption::Exemptions, store::Events};
 
 /// The states of runs, rebuilt from their histories alone.
 #[derive(Default)]
@@ -19,7 +19,7 @@ impl Checker for StateMatchesHistory {
         "a run's state matches its history"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Restored { cluster, .. } = seen {
             self.states.retain(|(of, _), _| of != cluster);
         }

@@ -7,7 +7,11 @@ use replicator::{
 };
 
 use super::{Checker, Fact, Finding, Observation, QuiescentWorld, state_of};
-use crate::{store::Store, trace::name};
+use crate::{
+    exemption::{Exemption, Exemptions},
+    store::Store,
+    trace::name,
+};
 
 /// Stateless.
 pub(super) struct SyncReplicaHasWrites;
@@ -17,21 +21,21 @@ impl Checker for SyncReplicaHasWrites {
         "the synchronous replica has every write when it is acknowledged"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let Observation::SyncAcknowledged { cluster, fact, store } = seen else { return Ok(()) };
-        if has(store, fact)? {
+        if has(store, fact, exemptions)? {
             return Ok(());
         }
         let text = format!("{} does not have {fact:?}", name(*cluster));
         Err(Finding { subject: Some(fact.workflow().workflow.clone()), text })
     }
 
-    fn check_quiescent(&mut self, _: &QuiescentWorld<'_>) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, _: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         Ok(())
     }
 }
 
-fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
+fn has(store: &Store, fact: &Fact, exemptions: &mut Exemptions) -> Result<bool, Finding> {
     match fact {
         Fact::Started { workflow, run, .. } => {
             Ok(store.run(&RunKey { workflow: workflow.clone(), run: *run }).is_some())
@@ -41,7 +45,10 @@ fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
             let mut runs = store.runs().filter(|run| run.workflow == *workflow);
             runs.try_fold(false, |found, run| Ok(found || has_input(store, run, request_id)?))
         }
-        _ => Ok(true),
+        _ => {
+            exemptions.hit(Exemption::WriteUncheckedOnSyncReplica);
+            Ok(true)
+        }
     }
 }
 

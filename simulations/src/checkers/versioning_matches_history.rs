@@ -16,6 +16,7 @@ use super::{
     Checker, Finding, Observation, Replay,
     verdict::{Verdict, require, same},
 };
+use crate::exemption::Exemptions;
 
 /// Stateless.
 pub(super) struct VersioningMatchesHistory;
@@ -25,7 +26,7 @@ impl Checker for VersioningMatchesHistory {
         "a run's worker version matches its history"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Decided { after, replay, .. } = seen else { return Ok(()) };
         check(after, replay).map_err(|text| Finding::of(&after.run, text))
     }

@@ -14,7 +14,11 @@ use super::{
     Checker, Finding, Observation, is_ordinary,
     verdict::{Verdict, same},
 };
-use crate::{program::SEARCH_ATTRIBUTE, store::Store};
+use crate::{
+    exemption::{Exemption, Exemptions},
+    program::SEARCH_ATTRIBUTE,
+    store::Store,
+};
 
 /// The visibility records of all clusters.
 #[derive(Default)]
@@ -25,7 +29,7 @@ impl Checker for VisibilityMatchesState {
         "visibility records match their runs"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Restored { cluster, runs, .. } => {
                 runs.iter().for_each(|state| self.put(*cluster, state.visibility()))
@@ -33,7 +37,7 @@ impl Checker for VisibilityMatchesState {
             Observation::Committed { cluster, transaction, runs, store } => {
                 transaction.visibility.iter().for_each(|write| self.put(*cluster, write.clone()));
                 for state in *runs {
-                    self.check(*cluster, state)
+                    self.check(*cluster, state, exemptions)
                         .and_then(|()| check_size(state, store))
                         .map_err(|text| Finding::of(&state.run, text))?;
                 }
@@ -51,7 +55,7 @@ impl VisibilityMatchesState {
         self.0.insert((cluster, record.run.run), (record, memo, attributes));
     }
 
-    fn check(&self, cluster: usize, state: &MutableState) -> Verdict {
+    fn check(&self, cluster: usize, state: &MutableState, exemptions: &mut Exemptions) -> Verdict {
         let (record, memo, attributes) = self.0.get(&(cluster, state.run.run)).ok_or("it has no visibility record")?;
         let (close, attributes) = (state.execution.close(), &attributes.indexed_fields);
         same("its status", record.status, state.status().into())?;
@@ -76,6 +80,7 @@ impl VisibilityMatchesState {
         if now.search_attributes != record.search_attributes {
             let now = SearchAttributes::decode(now.search_attributes).unwrap_or_default().indexed_fields;
             // `BuildIds` is updated by a later write.
+            exemptions.hit_if(attributes.get("BuildIds") != now.get("BuildIds"), Exemption::StaleBuildIds);
             let differs = |name: &&String| *name != "BuildIds" && attributes.get(*name) != now.get(*name);
             same("a search attribute that is out of date", now.keys().chain(attributes.keys()).find(differs), None)?;
         }

@@ -11,6 +11,7 @@ use replicator::{
 
 use super::{Checker, Finding, Observation};
 use crate::{
+    exemption::{Exemption, Exemptions, first_applicable},
     plan::{Plan, StepKind},
     trace::name,
     world::cluster_id,
@@ -95,8 +96,10 @@ impl WatermarkIsDurable {
         source: (usize, ShardId),
         task: TaskId,
         outgoing: &Outgoing,
+        exemptions: &mut Exemptions,
     ) -> Result<(), Finding> {
-        let lacking = outgoing.runs.iter().find(|(run, item)| self.lacks(cluster, source, task, run, *item));
+        let lacking =
+            outgoing.runs.iter().find(|(run, item)| self.lacks(cluster, source, task, run, *item, exemptions));
         lacking.map_or(Ok(()), |(run, item)| {
             Err(Finding::of(
                 run,
@@ -112,20 +115,26 @@ impl WatermarkIsDurable {
         task: TaskId,
         run: &RunKey,
         item: VersionHistoryItem,
+        exemptions: &mut Exemptions,
     ) -> bool {
+        if self.has(cluster, run, item) || self.quarantined.contains(&(cluster, source.0, source.1, task)) {
+            return false;
+        }
         let is_resynced = self.gaps.contains(&(source.0, cluster));
         let is_unknown_namespace = self.unknown_namespaces.contains(&(cluster, run.workflow.namespace));
         // The cluster that removed the run replicates the removal instead.
         let is_tombstoned = [source.0, cluster]
             .iter()
             .any(|by| self.tombstoned.get(&(*by, run.clone())).is_some_and(|removal| removal.covers(item)));
-        !(is_resynced
-            || is_unknown_namespace
-            || is_tombstoned
-            || self.removed.contains(&(source.0, run.clone()))
-            || self.late.contains(&cluster)
-            || self.has(cluster, run, item)
-            || self.quarantined.contains(&(cluster, source.0, source.1, task)))
+        let exemption = first_applicable([
+            (is_tombstoned || self.removed.contains(&(source.0, run.clone())), Exemption::TaskOfRemovedRun),
+            (is_resynced, Exemption::TaskAfterGap),
+            (is_unknown_namespace, Exemption::TaskOfUnknownNamespace),
+            (self.late.contains(&cluster), Exemption::TaskForLateOrRestoredCluster),
+        ]);
+        let Some(exemption) = exemption else { return true };
+        exemptions.hit(exemption);
+        false
     }
 }
 
@@ -134,7 +143,7 @@ impl Checker for WatermarkIsDurable {
         "acknowledged replication tasks are durable, and tasks that a peer lacks are retained"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Reported { cluster, report: Report::UnknownNamespace { namespace, .. } } => {
                 self.unknown_namespaces.insert((*cluster, *namespace));
@@ -191,12 +200,10 @@ impl Checker for WatermarkIsDurable {
                 let Some(replicated) = transaction.replicated else { return Ok(()) };
                 let kept = outgoing.split_off(&replicated.next());
                 let released = std::mem::replace(outgoing, kept);
-                if self.is_bounded {
-                    return Ok(());
-                }
                 for (task, outgoing) in released {
                     for peer in (0..self.shards.len()).filter(|peer| peer != cluster && outgoing.is_for(*peer)) {
-                        self.check(peer, (*cluster, transaction.shard), task, &outgoing)?;
+                        let result = self.check(peer, (*cluster, transaction.shard), task, &outgoing, exemptions);
+                        exemptions.excuse(result, self.is_bounded, Exemption::TaskDroppedFromBoundedBacklog)?;
                     }
                 }
                 Ok(())
@@ -211,7 +218,7 @@ impl Checker for WatermarkIsDurable {
                     for (task, outgoing) in tasks.filter(|(_, outgoing)| outgoing.is_for(*by)) {
                         let workflow = &outgoing.runs[0].0.workflow;
                         if shard_of(workflow.namespace, &workflow.workflow, self.shards[*by]) == *by_shard {
-                            self.check(*by, (*source, *source_shard), *task, outgoing)?;
+                            self.check(*by, (*source, *source_shard), *task, outgoing, exemptions)?;
                         }
                     }
                 }

@@ -1,7 +1,7 @@
 //! No attempt that a workflow rule forbids is started, whatever operators do to the activity and wherever it is active.
 
 use super::{Checker, Finding, Observation};
-use crate::rule;
+use crate::{exemption::Exemptions, rule};
 
 pub(super) struct WorkflowRulesEnforced {
     pub(super) has_rule: bool,
@@ -12,7 +12,7 @@ impl Checker for WorkflowRulesEnforced {
         "no attempt starts that a workflow rule forbids"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let (Observation::Committed { runs, .. }, true) = (seen, self.has_rule) else { return Ok(()) };
         for state in *runs {
             for (scheduled, activity) in state.activities.table.iter() {

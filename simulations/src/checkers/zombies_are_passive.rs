@@ -10,6 +10,7 @@ use replicator::{
 };
 
 use super::{Checker, Finding, Observation};
+use crate::exemption::Exemptions;
 
 /// The zombies of each cluster.
 #[derive(Default)]
@@ -22,7 +23,7 @@ impl Checker for ZombiesArePassive {
         "only replication changes a zombie"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Restored { cluster, runs, .. } = seen {
             self.zombies.retain(|(of, _)| of != cluster);
             let zombies = runs.iter().filter(|state| state.execution.phase == Phase::Zombie);

@@ -27,6 +27,7 @@ use crate::{
     checkers::{Finding, Violation},
     coverage::Coverage,
     event_queue::EventQueue,
+    exemption::Exemption,
     random::{Random, Range},
     trace::{Place, Trace},
     world::Outcome,
@@ -256,7 +257,11 @@ impl QuorumWorld {
             let mut since =
                 after.journal.iter().filter(|entry| before.index < entry.index && entry.subject == old.name);
             let is_plain = since.all(|entry| matches!(entry.kind, Kind::FailedOver { .. }));
-            if old.active_cluster == new.active_cluster || old.sync_replica.is_none() || !is_plain {
+            if old.active_cluster == new.active_cluster || old.sync_replica.is_none() {
+                continue;
+            }
+            if !is_plain {
+                self.coverage.exemptions.hit(Exemption::QuorumFailoverWithOtherChange);
                 continue;
             }
             let place = |name: &ClusterName| self.hosts.iter().position(|host| host.name == *name);
@@ -634,11 +639,14 @@ impl QuorumWorld {
     /// served.
     fn check_liveness(&mut self, mut silent: Vec<u32>) {
         let living = self.hosts.iter().find(|host| host.can_write() && host.decisions().is_some());
-        let Some(decisions) = living.and_then(Host::decisions) else { return };
+        let Some(decisions) = living.and_then(Host::decisions) else {
+            return self.coverage.exemptions.hit(Exemption::QuorumWithoutMajority);
+        };
         // Members that lost their disks do not count, even if their processes are up.
         let votes = |id| living.is_some_and(|host| host.knows_voter(id));
         let present = self.hosts.iter().filter(|host| host.can_write() && host.id().is_some_and(votes)).count();
         let has_majority = decisions.members.keys().filter(|id| votes(**id)).count() < 2 * present;
+        self.coverage.exemptions.hit_if(!has_majority, Exemption::QuorumWithoutMajority);
         if !has_majority || !living.is_some_and(Host::has_leader) {
             if has_majority {
                 self.fail(IS_SERVED, "the quorum has no leader, though a majority of its members is up".into());
@@ -649,6 +657,7 @@ impl QuorumWorld {
             let Some(governed) = decisions.namespaces.get(&namespace(number)) else { continue };
             let may_wait = governed.policy.durability == Durability::RemoteOrWait;
             if !decisions.is_leased(governed) || governed.ownership == Ownership::Unleased || may_wait {
+                self.coverage.exemptions.hit_if(decisions.is_leased(governed), Exemption::QuorumNamespaceMayWait);
                 continue;
             }
             self.coverage.hit("path: quorum serves after a death");

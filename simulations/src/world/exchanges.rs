@@ -14,7 +14,10 @@ use super::{
     calls::CallId,
     shards::{NodeId, limits},
 };
-use crate::checkers::{ClusterContext, Exchange, Observation};
+use crate::{
+    checkers::{ClusterContext, Exchange, Observation},
+    exemption::{Exemption, first_applicable},
+};
 
 /// A request to which a shard has not replied yet.
 pub(super) struct PendingRequest {
@@ -69,14 +72,16 @@ impl World {
         );
         let is_removed =
             self.namespace_number(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);
-        // A reply that waits for a synchronous replica may describe an earlier state.
-        if is_retryable
-            || is_removed
-            || self.plan.is_paired
-            || arrived.removed != here.removed
-            || !self.is_owner(arrived.node)
-        {
-            return;
+        let exemption = first_applicable([
+            (is_retryable, Exemption::CallWithRetryableError),
+            (is_removed, Exemption::CallInRemovedNamespace),
+            (!self.is_owner(arrived.node), Exemption::FormerShardOwner),
+            // A reply that waits for a synchronous replica may describe an earlier state.
+            (self.plan.is_paired, Exemption::CallWithSyncReplica),
+            (arrived.removed != here.removed, Exemption::CallDuringRemoval),
+        ]);
+        if let Some(exemption) = exemption {
+            return self.coverage.exemptions.hit(exemption);
         }
         let named = here.state(&request.workflow, request.run).map(AsRef::as_ref);
         let after = before.and_then(|before| here.states.get(&before.run)).map(AsRef::as_ref).or(named);

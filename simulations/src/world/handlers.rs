@@ -18,6 +18,7 @@ use replicator::{
 
 use super::{World, calls::Purpose, shards::NodeId};
 use crate::{
+    exemption::Exemption,
     plan::namespace_name,
     program::{self, NEVER, Program, SYNCHRONOUS},
 };
@@ -84,7 +85,10 @@ impl World {
                 Delivery::Refused(program::failure(&why))
             }
             // A real cluster would wait for days for a caller that was lost in a failover.
-            Some(Err(Failure::WorkflowNotReady(why))) if self.is_caught_up => Delivery::Refused(program::failure(&why)),
+            Some(Err(Failure::WorkflowNotReady(why))) if self.is_caught_up => {
+                self.coverage.exemptions.hit(Exemption::CallbackToLostCallerRefused);
+                Delivery::Refused(program::failure(&why))
+            }
             _ => Delivery::Failed(program::failure("no answer")),
         };
         self.drive(node, |core, now| core.handle_delivery(now, id, delivery));

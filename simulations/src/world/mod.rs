@@ -517,7 +517,8 @@ impl World {
 
     /// Ends the run and returns its outcome.
     #[must_use]
-    pub fn end(self) -> Outcome {
+    pub fn end(mut self) -> Outcome {
+        self.coverage.exemptions.add(self.checkers.exemptions());
         let final_runs = if self.trace.keeps_lines() { self.final_runs() } else { Vec::new() };
         Outcome {
             violation: self.violation,

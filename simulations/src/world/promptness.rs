@@ -30,7 +30,7 @@ impl World {
     }
 
     /// Large worlds queue up work, and a shard without a cache reads all the time.
-    fn must_be_prompt(&self) -> bool {
+    pub(super) fn must_be_prompt(&self) -> bool {
         self.is_faultless && self.plan.is_varied && self.plan.memory.is_none() && 3 < self.plan.store.page
     }
 

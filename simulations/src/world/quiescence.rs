@@ -21,6 +21,7 @@ use crate::{
         clusters_converge::{PEER_LACKS_EVENTS, PEER_LACKS_RUN},
         namespaces_converge::replicated_part,
     },
+    exemption::Exemption,
     plan::{ClientCall, ClientRequest},
     program::{Instruction, Program},
     trace::{Place, name},
@@ -85,7 +86,11 @@ impl World {
                 requests.extend(needed.map(|(call, _)| request(call)));
             }
         }
-        requests.into_iter().for_each(|request| self.start_client(request));
+        for request in requests {
+            let is_repair = request.call == ClientCall::Terminate;
+            self.coverage.exemptions.hit_if(is_repair, Exemption::ParentOfLostChildTerminated);
+            self.start_client(request);
+        }
         self.after(NUDGE_INTERVAL, Event::Nudge);
     }
 
@@ -103,6 +108,7 @@ impl World {
         let Some(reason) = self.pending_work() else {
             self.is_quiescent = true;
             self.note(Place::World, "rests", None, format_args!("everything"));
+            self.count_final_exemptions();
             let quiescent = QuiescentWorld {
                 stores: self.clusters.iter().map(|cluster| &cluster.store).collect(),
                 records: self.clusters.iter().map(|cluster| &cluster.records).collect(),
@@ -124,6 +130,20 @@ impl World {
             );
         }
         self.after(CHECK_INTERVAL, Event::CheckQuiescence);
+    }
+
+    /// Counts the exemptions that apply to a whole world, and the tasks that a quiescent world leaves in quarantine.
+    fn count_final_exemptions(&mut self) {
+        let may_be_late = self.is_faultless && !self.must_be_prompt();
+        let exemptions = &mut self.coverage.exemptions;
+        exemptions.hit_if(may_be_late, Exemption::PromptnessNotChecked);
+        exemptions.hit_if(self.plan.retention.is_some(), Exemption::EmptyStoresWithRetention);
+        exemptions.hit_if(self.plan.is_paired, Exemption::RepliesWithSyncReplica);
+        exemptions.hit_if(!self.plan.is_varied, Exemption::IdleShardsNotChecked);
+        for quarantined in self.nodes.values().flat_map(|node| node.core.quarantined()) {
+            exemptions.hit_if(quarantined.reason == PEER_LACKS_RUN, Exemption::QuarantineRemainsWithoutRun);
+            exemptions.hit_if(quarantined.reason == PEER_LACKS_EVENTS, Exemption::QuarantineRemainsAfterDeletion);
+        }
     }
 
     /// Why the world is not quiescent, if it is not.

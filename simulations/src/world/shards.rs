@@ -25,6 +25,7 @@ use super::{
 };
 use crate::{
     checkers::Observation,
+    exemption::Exemption,
     plan::namespace_name,
     program::mistakes::MAX_PAYLOAD_BYTES,
     random::Range,
@@ -237,7 +238,9 @@ impl World {
     fn dispatch(&mut self, id: NodeId, cluster: usize, dispatch: Dispatch) {
         let here = &self.clusters[cluster];
         // If another host has acquired the shard, the store reflects that host's writes.
-        if self.is_owner(id) {
+        let is_owner = self.is_owner(id);
+        self.coverage.exemptions.hit_if(!is_owner, Exemption::FormerShardOwner);
+        if is_owner {
             let observation = Observation::Dispatched {
                 cluster,
                 dispatch: &dispatch,

@@ -11,13 +11,18 @@ use super::{
     World,
     shards::{Node, NodeId},
 };
-use crate::{checkers::Finding, trace::name};
+use crate::{
+    checkers::Finding,
+    exemption::{Exemption, Exemptions},
+    trace::name,
+};
 
 impl World {
     pub(super) fn check_notification(&mut self, id: NodeId, cluster: usize, reported: &Notification) {
-        let Some(state) = self.clusters[cluster].states.get(&reported.run).filter(|_| self.is_owner(id)) else {
-            return;
-        };
+        let Some(state) = self.clusters[cluster].states.get(&reported.run) else { return };
+        if !self.is_owner(id) {
+            return self.coverage.exemptions.hit(Exemption::FormerShardOwner);
+        }
         if (reported.next_event_id, reported.is_open) != (state.next_event_id(), state.is_open()) {
             self.report_violation(
                 INVARIANT,
@@ -27,29 +32,37 @@ impl World {
     }
 
     pub(super) fn check_statuses(&mut self) {
+        let mut exemptions = Exemptions::default();
         let mut quiet = self
             .nodes
             .iter()
             .filter(|(id, node)| node.core.is_ready() && !node.core.is_writing() && self.is_owner(**id));
-        if let Some(text) = quiet.find_map(|(_, node)| self.wrong_status(node)) {
+        if let Some(text) = quiet.find_map(|(_, node)| self.wrong_status(node, &mut exemptions)) {
             self.report_violation(INVARIANT, Finding::global(text));
         }
+        self.coverage.exemptions.add(&exemptions);
     }
 
     /// A shard has lost its range. Operators ask what its peers lack at exactly that time, because its store is
     /// unhealthy.
     pub(super) fn check_status_after_ownership_loss(&mut self, id: NodeId) {
-        if let Some(text) = self.nodes.get(&id).and_then(|node| self.wrong_status(node)) {
+        let mut exemptions = Exemptions::default();
+        if let Some(text) = self.nodes.get(&id).and_then(|node| self.wrong_status(node, &mut exemptions)) {
             self.report_violation(INVARIANT, Finding::global(text));
         }
+        self.coverage.exemptions.add(&exemptions);
     }
 
     /// The reported loss of a forced failover covers at least what the peer has not acknowledged.
-    fn wrong_status(&self, node: &Node) -> Option<String> {
+    fn wrong_status(&self, node: &Node, exemptions: &mut Exemptions) -> Option<String> {
         if let Some(lag) = node.core.lags().find(|lag| lag.is_open && !node.streams.contains_key(&lag.stream)) {
             return Some(format!("{} has no such stream: {lag:?}", name(node.cluster)));
         }
-        node.core.peer_statuses().filter(|status| status.is_fully_counted()).find_map(|status| {
+        node.core.peer_statuses().find_map(|status| {
+            if !status.is_fully_counted() {
+                exemptions.hit(Exemption::StatusNotFullyCounted);
+                return None;
+            }
             let (mut tasks, mut events) = (0, 0);
             for (shard, task) in self.clusters[node.cluster].store.tasks() {
                 if let TaskKind::Replication(kind) = &task.kind

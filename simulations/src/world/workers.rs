@@ -30,6 +30,7 @@ use super::{
 use crate::{
     bank,
     checkers::{Attempt, Fact, Observation},
+    exemption::Exemption,
     network::SendOutcome,
     plan::workflow_name,
     program::{self, ActivityKind, Program, mistakes},
@@ -173,10 +174,18 @@ impl World {
         self.plan.is_varied && !self.is_healed && self.random.workers.chance(chance)
     }
 
+    /// Shows the checkers a write that was acknowledged to a worker.
+    fn show_worker_write(&mut self, fact: &Fact) {
+        self.coverage.exemptions.hit_if(self.plan.is_paired, Exemption::WriteUncheckedOnSyncReplica);
+        self.observe(&Observation::Acknowledged { fact });
+    }
+
     fn show_grant(&mut self, cluster: usize, run: &RunKey, scheduled: EventId, request_id: &str, response: &Response) {
         let branch = self.clusters[cluster].runs.get(run).map(|standing| standing.current_branch);
         if let Some(attempt) = branch.and_then(|branch| attempt(run, scheduled, branch, response)) {
             self.observe(&Observation::AttemptStarted { cluster, attempt: &attempt, request_id });
+        } else if branch.is_some() && matches!(response, Response::WorkflowTask(_)) {
+            self.coverage.exemptions.hit(Exemption::SpeculativeTaskAttempt);
         }
     }
 
@@ -344,7 +353,7 @@ impl World {
             Some(Ok(Response::Signaled { run })) => {
                 if let Some((workflow, request_id)) = job.pending_signal.take() {
                     self.coverage.hit("path: signal passed on");
-                    self.observe(&Observation::Acknowledged { fact: &Fact::Signaled { workflow, request_id, run } });
+                    self.show_worker_write(&Fact::Signaled { workflow, request_id, run });
                 }
                 return self.on_work(job);
             }
@@ -361,7 +370,7 @@ impl World {
             Some(Ok(response)) => {
                 let is_discarded = matches!(response, Response::WorkflowTaskCompleted { reset_to: Some(_), .. });
                 if let Some(fact) = job.fact.as_ref().filter(|_| !is_discarded) {
-                    self.observe(&Observation::Acknowledged { fact });
+                    self.show_worker_write(fact);
                 }
                 if let Response::WorkflowTaskCompleted { activities, next, .. } = response
                     && let Call::CompleteWorkflowTask(_, completion) = job.call

@@ -17,7 +17,7 @@ use replicator::{
 };
 
 use super::{World, shards::NodeId};
-use crate::checkers::Finding;
+use crate::{checkers::Finding, exemption::Exemption};
 
 /// The writes that a shard has guaranteed not to make.
 #[derive(Clone, Copy)]
@@ -69,9 +69,12 @@ impl World {
         // close.
         let last: BTreeMap<_, _> = own.map(|write| (write.branch, &write.events)).collect();
         let batches = last.into_values().filter_map(|events| HistoryBatch::from_bytes(events.clone()).ok());
-        let mut versions = batches.filter(|batch| !ends_a_run(batch)).map(|batch| batch.version());
-        let broken = versions.find(|version| topology.is_mine(*version) && *version < ban.below);
-        if let Some(version) = broken.filter(|_| self.local_time(node.cluster) < ban.until) {
+        let is_in_force = self.local_time(node.cluster) < ban.until;
+        let banned =
+            batches.filter(|batch| is_in_force && topology.is_mine(batch.version()) && batch.version() < ban.below);
+        let (closes, others): (Vec<_>, Vec<_>) = banned.partition(ends_a_run);
+        self.coverage.exemptions.hit_if(!closes.is_empty(), Exemption::CloseAfterEndOfWrites);
+        if let Some(version) = others.first().map(HistoryBatch::version) {
             let writer = format!("shard {} of {}", node.shard.0, crate::trace::name(node.cluster));
             let finding = Finding::of(&run.run, format!("{writer} writes under {version}"));
             self.report_violation(

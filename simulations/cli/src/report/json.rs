@@ -1,6 +1,7 @@
 //! The whole result as one JSON document.
 
 use serde_json::{Value, json};
+use simulations::exemption::Exemption;
 
 use super::replay_command;
 use crate::tally::Tally;
@@ -25,6 +26,16 @@ pub(crate) fn document(tally: &Tally) -> Value {
         let last = of_group.next_back().map(|world| world.case.name()).or_else(|| first.clone());
         json!({"first": first, "last": last})
     };
+    let exemptions = Exemption::ALL.iter().map(|&exemption| {
+        let entry = json!({
+            "worlds": tally.exempted_worlds.of(exemption),
+            "uses": tally.coverage.exemptions.of(exemption),
+            "class": exemption.reason().class(),
+            "reason": exemption.reason().text(),
+            "description": exemption.description(),
+        });
+        (exemption.name().to_owned(), entry)
+    });
     json!({
         "worlds": tally.worlds.len(),
         "fresh": ends("fresh"),
@@ -40,6 +51,7 @@ pub(crate) fn document(tally: &Tally) -> Value {
         },
         "exercised": tally.coverage.table().map(|(what, count)| (what.to_owned(), count.into())).collect::<serde_json::Map<String, Value>>(),
         "never": tally.unexercised(),
+        "exemptions": exemptions.collect::<serde_json::Map<String, Value>>(),
         "trace": format!("{:016x}", tally.hash()),
     })
 }

@@ -29,10 +29,14 @@ pub(crate) fn planted() -> &'static str {
 mod tests {
     use std::time::Duration;
 
-    use simulations::checkers::{Finding, Violation};
+    use simulations::{
+        checkers::{Finding, Violation},
+        coverage::Coverage,
+        exemption::Exemption,
+    };
 
     use super::*;
-    use crate::{case::Case, tally::Tally};
+    use crate::{case::Case, pool::CaseResult, tally::Tally};
 
     #[test]
     fn every_format_reports_a_violation_and_its_replay_command() {
@@ -61,6 +65,29 @@ mod tests {
         let text = written(&|out| text::summary(&tally, out).unwrap());
         assert!(text.starts_with("2 worlds in 0.0 s, 1 violated an invariant"), "{text}");
         assert!(text.contains("required but never exercised\n  fault: clock drifts\n"), "{text}");
+    }
+
+    #[test]
+    fn exemptions_are_reported_by_worlds_and_uses_and_are_not_coverage() {
+        let mut tally = Tally::default();
+        for (index, uses) in [3, 0, 4].into_iter().enumerate() {
+            let mut coverage = Coverage::default();
+            (0..uses).for_each(|_| coverage.exemptions.hit(Exemption::WritesLostWithStore));
+            let (case, simulated, took) = (Case::Seed(7), Duration::ZERO, Duration::ZERO);
+            tally.add(CaseResult { index, case, violation: None, coverage, simulated, events: 0, hash: 0, took });
+        }
+        let (document, unused) = (json::document(&tally), json::document(&Tally::default()));
+        let entry = &document["exemptions"]["writes-lost-with-store"];
+        assert_eq!((entry["worlds"].as_u64(), entry["uses"].as_u64()), (Some(2), Some(7)));
+        assert_eq!(document["exemptions"]["task-after-gap"]["worlds"], 0);
+        assert_eq!((&document["exercised"], &document["never"]), (&unused["exercised"], &unused["never"]));
+
+        let mut text = Vec::new();
+        text::summary(&tally, &mut text).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        let (_, table) = text.split_once("exemptions (worlds, uses, reason)").unwrap();
+        let words: Vec<&str> = table.split_whitespace().collect();
+        assert_eq!(words.join(" "), "writes-lost-with-store 2 7 inherent: data that no peer had");
     }
 
     /// A corpus seed that passed and a fresh one that violated an invariant.

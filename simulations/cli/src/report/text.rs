@@ -7,7 +7,7 @@ use simulations::{checkers::Violation, report::excerpt::Excerpt, world::Outcome}
 use super::command;
 use crate::tally::Tally;
 
-/// Prints the throughput, what was exercised, and what never happened.
+/// Prints the throughput, what was exercised, what never happened, and the exemptions that were used.
 pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
     let (count, failed) = (tally.worlds.len() as u64, tally.violations().count() as u64);
     let verdict = match failed {
@@ -40,7 +40,21 @@ pub(crate) fn summary(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "\nrequired but never exercised")?;
         never.iter().try_for_each(|what| writeln!(out, "  {what}"))?;
     }
+    exemptions(tally, out)?;
     writeln!(out)
+}
+
+fn exemptions(tally: &Tally, out: &mut impl Write) -> io::Result<()> {
+    let uses = &tally.coverage.exemptions;
+    if uses.used().next().is_some() {
+        writeln!(out, "\nexemptions (worlds, uses, reason)")?;
+    }
+    for exemption in uses.used() {
+        let (name, reason) = (exemption.name(), exemption.reason());
+        let (worlds, count) = (number(tally.exempted_worlds.of(exemption)), number(uses.of(exemption)));
+        writeln!(out, "  {name:<40} {worlds:>12} {count:>12}  {}: {}", reason.class(), reason.text())?;
+    }
+    Ok(())
 }
 
 /// Prints a violation. The name of the world is both the first and the last word.

@@ -11,7 +11,10 @@ mod starts;
 mod validation;
 mod workflow_tasks;
 
-use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes};
+use proto::temporal::api::{
+    command::v1::{Command, command::Attributes::ScheduleActivityTaskCommandAttributes},
+    history::v1::{HistoryEvent, history_event::Attributes},
+};
 use replicator::{
     io::{Call, Failure, Reply},
     time::Timestamp,
@@ -23,7 +26,10 @@ use super::{
     replay::history,
     verdict::{Verdict, require, same, variant},
 };
-use crate::store::Store;
+use crate::{
+    exemption::{Exemption, Exemptions},
+    store::Store,
+};
 
 pub use workflow_tasks::is_pending_task;
 
@@ -74,9 +80,9 @@ impl Checker for ApiConformance {
         "a call does what the API specifies"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let Observation::Replied { exchange } = seen else { return Ok(()) };
-        exchange.check().map_err(|text| {
+        exchange.check(exemptions).map_err(|text| {
             let name = variant(exchange.call);
             let text = format!("{name}, with reply {:?}: {text}", exchange.reply.as_ref().map(drop));
             exchange.after.map_or_else(|| Finding::global(text.clone()), |after| Finding::of(&after.run, text.clone()))
@@ -85,11 +91,13 @@ impl Checker for ApiConformance {
 }
 
 impl<'a> Exchange<'a> {
-    fn check(&self) -> Verdict {
+    fn check(&self, exemptions: &mut Exemptions) -> Verdict {
         // A cluster rejects features that its peers have not announced.
         if self.is_refused_for("upgrade it") && !self.context.is_surely_active {
+            exemptions.hit(Exemption::CallRefusedUntilUpgrade);
             return Ok(());
         }
+        self.count_skipped_rules(exemptions);
         if self.is_refused_for("Workflow history ") {
             return self.check_limit_exceeded();
         }
@@ -109,6 +117,24 @@ impl<'a> Exchange<'a> {
         activities::check(self, before, after)?;
         activity_control::check(self, before, after)?;
         self.check_growth(before, after)
+    }
+
+    /// Counts the exemptions of the rules that depend on `is_isolated` or on the cluster's context.
+    fn count_skipped_rules(&self, exemptions: &mut Exemptions) {
+        exemptions.hit_if(!self.is_isolated, Exemption::CallNotIsolated);
+        let is_eager = |command: &Command| match &command.attributes {
+            Some(ScheduleActivityTaskCommandAttributes(activity)) => activity.request_eager_execution,
+            _ => false,
+        };
+        let asks_for_task = match self.call {
+            Call::Start(start) => start.request_eager_execution,
+            Call::CompleteWorkflowTask(_, all) => all.return_new_workflow_task || all.commands.iter().any(is_eager),
+            _ => false,
+        };
+        exemptions.hit_if(asks_for_task && self.context.may_route, Exemption::EagerTaskNotRequired);
+        let is_failed_query = matches!(self.call, Call::Query { .. }) && self.reply.is_err();
+        let waits = self.before.is_some_and(|before| is_running(before) && before.execution.backoff_pending);
+        exemptions.hit_if(is_failed_query && waits && !self.context.is_surely_active, Exemption::QueryBeforeFirstTask);
     }
 
     /// A rejected call writes no event, and no call lets a history grow far beyond its limits.
