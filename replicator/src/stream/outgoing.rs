@@ -81,61 +81,9 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
     let mut extension = TaskExtension::default();
     let (written, task_type, attributes) = match kind {
         ReplicationTask::History(history_task) => {
-            let batch = &history_task.batch;
-            extension.start_request_id = batch.start_request_id.clone();
-            extension.reset_request_id = batch.reset_request_id.clone();
-            extension.state_digest = digest(batch);
-            extension.is_past = history_task.is_past;
-            let (new_run_id, new_run_events) = match (&history_task.new_run, &row.new_run_events) {
-                (Some((run, new)), Some(events)) => {
-                    extension.new_run_start_request_id = new.start_request_id.clone();
-                    extension.new_run_state_digest = digest(new);
-                    (run.to_string(), Some(blob(events.clone())))
-                }
-                _ => Default::default(),
-            };
-            let base_execution_info = history_task.base.as_ref().map(|base| {
-                extension.reset_request_id = base.request_id.clone();
-                BaseExecutionInfo {
-                    run_id: base.run.to_string(),
-                    lowest_common_ancestor_event_id: base.last.event_id.0,
-                    lowest_common_ancestor_event_version: base.last.version.0,
-                }
-            });
-            let bytes: usize = row.events.iter().map(bytes::Bytes::len).sum();
-            let is_large = bytes > MAX_INLINE_EVENT_BYTES;
-            if is_large {
-                extension.omitted = Some(Omitted {
-                    first_event_id: batch.first.0,
-                    next_event_id: batch.next.0,
-                    bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
-                });
-            }
-            let included = row.events.iter().filter(|_| !is_large);
-            let mut events: Vec<DataBlob> = included.cloned().map(blob).collect();
-            // A single batch goes into the field that every version of Temporal reads.
-            let (one, many) = match events.len() {
-                0 if !is_large => return None,
-                0 => (None, Vec::new()),
-                1 => (events.pop(), Vec::new()),
-                _ => (None, events),
-            };
-            let attributes = wire::HistoryTaskAttributes {
-                namespace_id: task.run.workflow.namespace.to_string(),
-                workflow_id: task.run.workflow.workflow.to_string(),
-                run_id: task.run.run.to_string(),
-                version_history_items: versions_to_wire(&batch.versions),
-                events: one,
-                events_batches: many,
-                new_run_events,
-                new_run_id,
-                base_execution_info,
-            };
-            (
-                history_task.written,
-                ReplicationTaskType::HistoryV2Task,
-                Some(Attributes::HistoryTaskAttributes(attributes)),
-            )
+            let attributes =
+                Attributes::HistoryTaskAttributes(history_attributes(task, row, history_task, &mut extension)?);
+            (history_task.written, ReplicationTaskType::HistoryV2Task, Some(attributes))
         }
         ReplicationTask::SyncActivity { written, attributes, .. } => {
             let attributes = wire::SyncActivityTaskAttributes::decode(attributes.clone()).ok()?;
@@ -155,6 +103,65 @@ fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask
         meridian: Some(extension),
         attributes,
         ..wire::ReplicationTask::default()
+    })
+}
+
+/// The attributes of a history task; `None` if it has no events. Adds to `extension` what Temporal has no field for.
+fn history_attributes(
+    task: &HistoryTask,
+    row: &BacklogTask,
+    history_task: &HistoryReplicationTask,
+    extension: &mut TaskExtension,
+) -> Option<wire::HistoryTaskAttributes> {
+    let batch = &history_task.batch;
+    extension.start_request_id = batch.start_request_id.clone();
+    extension.reset_request_id = batch.reset_request_id.clone();
+    extension.state_digest = digest(batch);
+    extension.is_past = history_task.is_past;
+    let (new_run_id, new_run_events) = match (&history_task.new_run, &row.new_run_events) {
+        (Some((run, new)), Some(events)) => {
+            extension.new_run_start_request_id = new.start_request_id.clone();
+            extension.new_run_state_digest = digest(new);
+            (run.to_string(), Some(blob(events.clone())))
+        }
+        _ => Default::default(),
+    };
+    let base_execution_info = history_task.base.as_ref().map(|base| {
+        extension.reset_request_id = base.request_id.clone();
+        BaseExecutionInfo {
+            run_id: base.run.to_string(),
+            lowest_common_ancestor_event_id: base.last.event_id.0,
+            lowest_common_ancestor_event_version: base.last.version.0,
+        }
+    });
+    let bytes: usize = row.events.iter().map(bytes::Bytes::len).sum();
+    let is_large = bytes > MAX_INLINE_EVENT_BYTES;
+    if is_large {
+        extension.omitted = Some(Omitted {
+            first_event_id: batch.first.0,
+            next_event_id: batch.next.0,
+            bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
+        });
+    }
+    let included = row.events.iter().filter(|_| !is_large);
+    let mut events: Vec<DataBlob> = included.cloned().map(blob).collect();
+    // A single batch goes into the field that every version of Temporal reads.
+    let (one, many) = match events.len() {
+        0 if !is_large => return None,
+        0 => (None, Vec::new()),
+        1 => (events.pop(), Vec::new()),
+        _ => (None, events),
+    };
+    Some(wire::HistoryTaskAttributes {
+        namespace_id: task.run.workflow.namespace.to_string(),
+        workflow_id: task.run.workflow.workflow.to_string(),
+        run_id: task.run.run.to_string(),
+        version_history_items: versions_to_wire(&batch.versions),
+        events: one,
+        events_batches: many,
+        new_run_events,
+        new_run_id,
+        base_execution_info,
     })
 }
 

@@ -19,8 +19,9 @@ use crate::{
     history::event::Attributes,
     ids::{EventId, RunId},
     task::{HistoryTask, TaskKind, TimerTask},
+    time::Timestamp,
     workflow::{
-        EventMeta,
+        EventMeta, MutableState,
         activities::activity::Activity,
         chains::succession,
         conflicts::failover,
@@ -57,27 +58,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
         return TimerOutcome::Changed;
     }
     if let TimerTask::Retention = timer {
-        let is_recent = entry.state.execution.close().is_some_and(|close| now < close.time + STANDBY_GRACE_PERIOD);
-        let has_pending_calls =
-            entry.state.pending_externals.needing_call().next().is_some() || entry.state.callbacks.blocks_removal();
-        let must_retain = (is_active || is_recent) && has_pending_calls
-            || entry.state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
-        let resolved = entry.state.local.conflict_resolved_at;
-        return match &mut entry.state.execution.phase {
-            // The retention period was increased after the run closed.
-            Phase::Closed(close) if close.delete_after <= now && now < close.retention_end(resolved, retention) => {
-                close.delete_after = close.retention_end(resolved, retention);
-                TimerOutcome::Stale
-            }
-            // The run still has to notify its parent, close a child or deliver a callback, or it has not been archived
-            // yet.
-            Phase::Closed(close) if close.delete_after <= now && must_retain => {
-                close.delete_after = now + DELETION_RETRY_INTERVAL;
-                TimerOutcome::Stale
-            }
-            Phase::Closed(close) if close.delete_after <= now => TimerOutcome::Delete,
-            _ => TimerOutcome::Stale,
-        };
+        return check_retention(&mut entry.state, now, retention, is_active);
     }
     if !entry.state.execution.is_running() {
         return TimerOutcome::Stale;
@@ -126,6 +107,30 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
     request::enforce_limit(draft, run);
     request::release_callers(draft, run);
     if changed || failed_over { TimerOutcome::Changed } else { TimerOutcome::Stale }
+}
+
+/// The retention timer fired: delete the run, or postpone its deletion.
+fn check_retention(state: &mut MutableState, now: Timestamp, retention: Duration, is_active: bool) -> TimerOutcome {
+    let is_recent = state.execution.close().is_some_and(|close| now < close.time + STANDBY_GRACE_PERIOD);
+    let has_pending_calls = state.pending_externals.needing_call().next().is_some() || state.callbacks.blocks_removal();
+    let must_retain = (is_active || is_recent) && has_pending_calls
+        || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
+    let resolved = state.local.conflict_resolved_at;
+    match &mut state.execution.phase {
+        // The retention period was increased after the run closed.
+        Phase::Closed(close) if close.delete_after <= now && now < close.retention_end(resolved, retention) => {
+            close.delete_after = close.retention_end(resolved, retention);
+            TimerOutcome::Stale
+        }
+        // The run still has to notify its parent, close a child or deliver a callback, or it has not been archived
+        // yet.
+        Phase::Closed(close) if close.delete_after <= now && must_retain => {
+            close.delete_after = now + DELETION_RETRY_INTERVAL;
+            TimerOutcome::Stale
+        }
+        Phase::Closed(close) if close.delete_after <= now => TimerOutcome::Delete,
+        _ => TimerOutcome::Stale,
+    }
 }
 
 fn time_out_workflow_task(
