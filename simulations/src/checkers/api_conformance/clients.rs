@@ -132,10 +132,13 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             };
             require(has_reason, "a run that can make progress accepts an update")
         }
-        (Call::UpdateWithStart(_, requested), Err(Failure::StartRejected(failure))) => {
+        (Call::UpdateWithStart(start, requested), Err(Failure::StartRejected(failure))) => {
             let id = requested.request.as_ref().and_then(|it| it.meta.as_ref()).map_or("", |meta| &meta.update_id);
             let is_taken = matches!(**failure, Failure::AlreadyStarted { .. });
-            require(!is_taken || before.updates.get(id).is_none(), "a duplicate of a known update gets its result")
+            // An update that a closed run left unfinished counts as a new request, unless its call started that run.
+            let is_same_call = is_running(before) || before.execution.start.request_id == start.request_id;
+            let is_duplicate = before.updates.get(id).is_some_and(|update| is_same_call || update.is_completed());
+            require(!is_taken || !is_duplicate, "a duplicate of a known update gets its result")
         }
         (Call::View, Ok(Response::View(view))) => {
             let close = after.execution.close();
