@@ -1,7 +1,7 @@
 //! Completion callbacks of updates. They are registered by the event that admits or accepts the update, or by a later
 //! one that attaches them. They become due when the update completes, or fails with its run.
 
-use alloc::{collections::BTreeSet, string::String};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 
 use proto::{
     meridian::nexus::v1::{Outcome, UpdateTrigger},
@@ -50,6 +50,13 @@ impl MutableState {
         }
     }
 
+    /// The run was reset or lost a conflict, so its admitted updates go to another run, whose worker decides again. A
+    /// rejection that was not delivered yet must not contradict that decision.
+    pub(in crate::workflow) fn withdraw_rejections(&mut self) {
+        let updates = &self.updates.table;
+        self.callbacks.unschedule(|id| updates.get(&id.into()).is_some_and(|update| !update.is_completed()));
+    }
+
     fn register(&mut self, at: EventContext, request: Option<&Request>) {
         let Some(request) = request.filter(|request| !request.completion_callbacks.is_empty()) else { return };
         let update = UpdateTrigger { update_id: id_of(request).into(), ..UpdateTrigger::default() };
@@ -61,6 +68,16 @@ impl Callbacks {
     /// Schedule the callbacks of an update that failed without an event.
     pub(in crate::workflow) fn fail_update(&mut self, id: &str, now: Timestamp, failure: Failure) {
         self.schedule(Some(id), now, failed(failure));
+    }
+
+    /// Undo [`Self::fail_update`] for the callbacks of the selected updates that are still due.
+    fn unschedule(&mut self, is_selected: impl Fn(&str) -> bool) {
+        let selected = self.due().filter(|(_, callback)| update_of(callback).is_some_and(&is_selected));
+        for number in selected.map(|(number, _)| number).collect::<Vec<_>>() {
+            let callback = self.table.get_mut(&number).expect("it was listed");
+            (callback.progress, callback.outcome) = (None, None);
+            callback.update.iter_mut().for_each(|update| update.end = None);
+        }
     }
 
     /// Schedule the callbacks of all unfinished updates with this failure.
@@ -76,4 +93,26 @@ impl Callbacks {
 
 fn failed(failure: Failure) -> Outcome {
     Outcome { failure: Some(failure), ..Outcome::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::meridian::nexus::v1::Callback;
+
+    use super::*;
+
+    #[test]
+    fn a_withdrawn_rejection_leaves_the_callback_as_peers_have_it() {
+        let mut peers = Callbacks::default();
+        for (number, id) in [(0, "rejected"), (1, "completed")] {
+            let update = Some(UpdateTrigger { update_id: id.into(), ..UpdateTrigger::default() });
+            peers.table.insert(number, Callback { update, ..Callback::default() }.into());
+        }
+        peers.schedule(Some("completed"), Timestamp::ZERO, Outcome::default());
+        let mut ours = peers.clone();
+        ours.fail_update("rejected", Timestamp::ZERO, Failure::default());
+        assert_eq!(ours.due().count(), 2);
+        ours.unschedule(|id| id == "rejected");
+        assert_eq!(ours, peers);
+    }
 }

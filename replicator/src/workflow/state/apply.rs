@@ -82,6 +82,8 @@ impl MutableState {
                 let outcome = self.outcome(attributes);
                 self.callbacks.schedule(None, at.time, outcome);
             }
+        } else if event::closes_run(attributes) {
+            self.withdraw_rejections();
         }
         self.histories.append(VersionHistoryItem { event_id: at.event, version: at.version });
         self.last_event_task_id = TaskId(event.task_id);
