@@ -124,7 +124,12 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             if requested.request.is_some() && requested.first_execution_run_id.is_empty() =>
         {
             let is_failing = before.workflow_task.pending.as_ref().is_some_and(|task| 3 <= task.attempt);
+            let callbacks = requested.request.as_ref().map_or(0, |request| request.completion_callbacks.len());
+            // Callbacks that wait for a workflow task are not in the table yet.
+            let may_be_full = exchange.context.limits.callbacks < before.callbacks.table.len() + callbacks
+                || before.workflow_task.pending.is_some();
             let has_reason = match failure {
+                _ if exchange.is_refused_for("cannot attach more than") => 0 < callbacks && may_be_full,
                 Failure::NotFound(_) => !is_running(after),
                 Failure::FailedPrecondition(_) => is_paused(exchange, before),
                 // A workflow task that fails immediately fails the update, too.
