@@ -24,6 +24,8 @@ impl MutableState {
         match attributes {
             Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(a) => self.register(at, a.request.as_ref()),
             Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => {
+                // The update may have been rejected and sent again. Peers know nothing of the rejection.
+                self.callbacks.unschedule(|id| id == a.protocol_instance_id);
                 self.register(at, a.accepted_request.as_ref());
             }
             Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
