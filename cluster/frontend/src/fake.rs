@@ -72,6 +72,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
         clusters: vec!["a".into(), "b".into()],
         replication_state: ReplicationState::Normal,
         config_version: 0,
+        stamps: replicator::namespace::Stamps::default(),
         failover_version: FailoverVersion(1),
         failover_history: Vec::new(),
     }
@@ -211,6 +212,7 @@ pub(crate) fn view(workflow: &WorkflowKey, run: &FakeRun) -> RunView {
         first_run: RUN,
         start_request_id: String::new(),
         reset_request_id: String::new(),
+        chain_record: Default::default(),
         is_open: !run.is_closed,
         status: if run.is_closed { 2 } else { 1 },
         histories: histories.unwrap(),

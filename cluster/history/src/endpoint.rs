@@ -160,6 +160,7 @@ impl ReplicationEndpoint for Endpoint {
         let meridian = Some(HistoryExtension {
             start_request_id: view.start_request_id.clone(),
             reset_request_id: view.reset_request_id.clone(),
+            chain_record: view.chain_record.clone(),
         });
         let on_branch = RunView { histories: single_branch(&branch), ..view };
         let page = self.history.events(&on_branch, first, events.end, page_size).await.map_err(status)?;

@@ -73,6 +73,7 @@ fn direct() -> DirectQuery {
         first_run: RunId(Uuid::from_u128(2)),
         start_request_id: String::new(),
         reset_request_id: String::new(),
+        chain_record: Default::default(),
         is_open: true,
         status: 1,
         histories: VersionHistories::new(Branch::root(RunId(Uuid::from_u128(2)), &mut Entropy::new(1)), history),

@@ -20,6 +20,7 @@ use crate::{
     task::Removal,
     time::Timestamp,
     version::{Base, FailoverVersion, VersionHistory, VersionHistoryItem},
+    workflow::chains::record::ChainRecord,
 };
 
 /// A replication task received from a peer.
@@ -78,6 +79,8 @@ pub struct IncomingHistory {
     pub start_request_id: String,
     /// Id of the reset request that created the run. Also sent with the first batch.
     pub reset_request_id: String,
+    /// The record of the run's chain. Also sent with the first batch.
+    pub chain: ChainRecord,
     /// Digest of the run's state after these events, if the peer sends it.
     pub digest: Option<u64>,
     /// The run that was started in the same transaction.
@@ -97,6 +100,8 @@ pub struct IncomingRun {
     pub batch: HistoryBatch,
     /// Id of the request that started it.
     pub start_request_id: String,
+    /// The record of its chain.
+    pub chain: ChainRecord,
     /// Digest of its state, if the peer sends it.
     pub digest: Option<u64>,
 }
@@ -224,6 +229,7 @@ impl From<IncomingRun> for IncomingHistory {
             batches: vec![new.batch],
             start_request_id: new.start_request_id,
             reset_request_id: String::new(),
+            chain: new.chain,
             digest: new.digest,
             new_run: None,
             base: None,
@@ -246,6 +252,15 @@ impl IncomingHistory {
     }
 }
 
+/// Parse the record of a run's chain.
+///
+/// # Errors
+///
+/// [`Malformed`] if the bytes are not a record.
+pub fn parse_chain(bytes: &Bytes) -> Result<ChainRecord, Malformed> {
+    ChainRecord::decode(bytes.clone()).map_err(|_| Malformed("chain_record"))
+}
+
 fn parse_history_task(
     task: &wire::ReplicationTask,
     attributes: &wire::HistoryTaskAttributes,
@@ -264,6 +279,7 @@ fn parse_history_task(
                 run: RunId::parse(&attributes.new_run_id).map_err(|_| Malformed("new_run_id"))?,
                 batch,
                 start_request_id: extension.new_run_start_request_id,
+                chain: parse_chain(&extension.new_run_chain_record)?,
                 digest: parse_digest(&extension.new_run_state_digest),
             })
         }
@@ -297,6 +313,7 @@ fn parse_history_task(
         has_removed_successor: extension.is_past,
         start_request_id: extension.start_request_id,
         reset_request_id: extension.reset_request_id,
+        chain: parse_chain(&extension.chain_record)?,
         digest: parse_digest(&extension.state_digest),
         new_run,
     };

@@ -116,11 +116,13 @@ fn history_attributes(
     let batch = &history_task.batch;
     extension.start_request_id = batch.start_request_id.clone();
     extension.reset_request_id = batch.reset_request_id.clone();
+    extension.chain_record = batch.chain_record.clone();
     extension.state_digest = digest(batch);
     extension.is_past = history_task.is_past;
     let (new_run_id, new_run_events) = match (&history_task.new_run, &row.new_run_events) {
         (Some((run, new)), Some(events)) => {
             extension.new_run_start_request_id = new.start_request_id.clone();
+            extension.new_run_chain_record = new.chain_record.clone();
             extension.new_run_state_digest = digest(new);
             (run.to_string(), Some(blob(events.clone())))
         }

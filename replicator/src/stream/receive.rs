@@ -371,7 +371,6 @@ fn receive_new_run(
     (first, last): (&HistoryBatch, &HistoryBatch),
     new_run: Option<&IncomingRun>,
 ) -> Result<ReceiveOutcome, String> {
-    let batches = &history.batches;
     let base = history.base.as_ref().and_then(|base| find_reset_base(draft, history, base));
     if first.first() > EventId::FIRST && base.is_none() {
         let before = VersionHistoryItem { event_id: first.first(), version: first.version() };
@@ -384,7 +383,7 @@ fn receive_new_run(
         return Ok(outcome);
     }
     match base {
-        None => create_run(draft, id, batches, &history.start_request_id, &history.reset_request_id)?,
+        None => create_run(draft, id, history)?,
         Some((_, range)) if !draft.loaded_ranges.contains_key(&range) => return Ok(ReceiveOutcome::NeedsEvents(range)),
         Some((branch, range)) => create_reset_run(draft, id, history, branch, &range)?,
     }
@@ -524,7 +523,7 @@ fn flush_buffered_events(draft: &mut Draft<'_>, id: RunId) -> bool {
 fn create_new_run(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun>) -> Result<bool, String> {
     let Some(new) = new else { return Ok(false) };
     let current = *draft.current;
-    create_run(draft, new.run, core::slice::from_ref(&new.batch), &new.start_request_id, "")?;
+    create_run(draft, new.run, &new.clone().into())?;
     if current.is_none() {
         draft.carry_over_reapplied(Some(before), new.run, false);
     }
@@ -567,20 +566,15 @@ fn create_reset_run(
     Ok(())
 }
 
-/// Create a run from its first batches and the ids of the start and reset requests that created it.
-fn create_run(
-    draft: &mut Draft<'_>,
-    id: RunId,
-    batches: &[HistoryBatch],
-    start: &str,
-    reset: &str,
-) -> Result<(), String> {
+/// Create a run from its first batches and what is replicated with them.
+fn create_run(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) -> Result<(), String> {
     let key = RunKey { workflow: draft.key.clone(), run: id };
     let branch = Branch::root(id, draft.entropy);
-    let (first, rest) = batches.split_first().ok_or("no events were told")?;
-    let run = Run::from_replicated(key, branch, start.into(), first.clone());
+    let (first, rest) = history.batches.split_first().ok_or("no events were told")?;
+    let run = Run::from_replicated(key, branch, history.start_request_id.clone(), first.clone());
     let mut run = run.map_err(|error| format!("{error}"))?;
-    run.state.reset_request_id = reset.into();
+    run.state.reset_request_id.clone_from(&history.reset_request_id);
+    run.state.chain = history.chain.clone();
     resolution::extend(&mut run, rest)?;
     placement::create(draft, id, run);
     Ok(())

@@ -119,6 +119,7 @@ pub(super) fn history_tasks(
                 Default::default()
             },
             reset_request_id: if is_first_batch { state.reset_request_id.clone() } else { Default::default() },
+            chain_record: if is_first_batch { state.chain.encode() } else { Default::default() },
             digest: digest.filter(|_| rest.is_empty()),
         };
         let history_task =

@@ -178,6 +178,18 @@ defects! {
     PastRunIsCurrent,
     /// A losing reset reapplies inputs to the winner that the winner's own reset had excluded.
     LosingResetOwesItsBase,
+    /// A closed run that descends from a losing branch does not lose with it.
+    DescendantDoesNotLose,
+    /// A run does not inherit the request ids that its chain has consumed.
+    ChainForgetsInputs,
+    /// A worker may continue the winning branch from its cache of a losing one.
+    StaleCacheIsTrusted,
+    /// A losing branch's change of a setting overrides a newer one.
+    OlderSettingWins,
+    /// A child that a losing branch started is left running.
+    OrphanIsLeftRunning,
+    /// A cluster learns of a peer's features only if that peer has connected to it.
+    FeaturesNeedAcknowledgement,
     /// Writes are acknowledged to callers before the synchronous replica has them.
     PartnerIsNotWaitedFor,
     /// The quorum appoints a synchronous replica that is missing writes acknowledged before its appointment.

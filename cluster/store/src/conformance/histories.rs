@@ -280,6 +280,7 @@ pub async fn a_backlog_comes_with_its_events(fixture: &dyn Fixture) {
         next: EventId(next),
         start_request_id: String::new(),
         reset_request_id: String::new(),
+        chain_record: Default::default(),
         digest: Some(5),
     };
     let replication_task = |id: i64, batch, new_run| {

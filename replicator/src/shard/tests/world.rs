@@ -330,6 +330,7 @@ impl World {
             meridian: Some(HistoryExtension {
                 start_request_id: state.execution.start.request_id.clone(),
                 reset_request_id: state.reset_request_id.clone(),
+                chain_record: state.chain.encode(),
             }),
             ..GetWorkflowExecutionRawHistoryV2Response::default()
         }))

@@ -212,12 +212,14 @@ fn parse_fetched_history(
     let items = history.version_history.as_ref().map(|history| history.items.as_slice()).unwrap_or_default();
     let versions = incoming::parse_versions(items)?;
     let batches = incoming::parse_batches(history.history_batches.iter(), &versions)?;
-    let HistoryExtension { start_request_id, reset_request_id } = history.meridian.clone().unwrap_or_default();
+    let HistoryExtension { start_request_id, reset_request_id, chain_record } =
+        history.meridian.clone().unwrap_or_default();
     Ok(IncomingHistory {
         versions,
         batches,
         start_request_id,
         reset_request_id,
+        chain: incoming::parse_chain(&chain_record)?,
         digest: None,
         new_run: None,
         base: None,

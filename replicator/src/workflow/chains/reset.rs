@@ -120,6 +120,7 @@ pub fn fork(
     let forked = base.histories.all()[branch].branch.fork(last.event_id.next(), entropy);
     let request_id = base.execution.start.request_id.clone();
     let mut state = rebuild::replay(key, forked, request_id, shared).map_err(|error| format!("{error}"))?;
+    state.chain = base.chain.clone();
     state.local.history_size = shared.iter().map(HistoryBatch::size).sum();
     state.local.branch_checksums.recompute(0, shared);
     // Temporal's server counts the rebuild as one state transition.

@@ -151,7 +151,9 @@ pub(in crate::workflow) fn inherited_attributes(
 /// and by then the successor may be the current run.
 pub(in crate::workflow) fn start_successor(draft: &mut Draft<'_>, old: RunId, successor: Successor) {
     let request_id = draft.runs[&old].state.execution.start.request_id.clone();
+    let chain = draft.runs[&old].state.record_for_successor(draft.now);
     draft.create_run(successor.run, request_id, successor.started, EventMeta::default());
+    draft.runs.get_mut(&successor.run).expect("it was just created").state.chain = chain;
     draft.runs.get_mut(&old).expect("the run is loaded").changes.new_run = Some(successor.run);
     draft.transition(successor.run).expect("it was just created").schedule_workflow_task();
 }

@@ -8,7 +8,7 @@ use crate::{
     history::event::{self, Attributes, HistoryEvent},
     ids::EventId,
     version::FailoverVersion,
-    workflow::MutableState,
+    workflow::{MutableState, chains::record::InputId},
 };
 
 impl MutableState {
@@ -24,8 +24,8 @@ impl MutableState {
         self.is_on_current_branch(origin) || self.reapplied.table.get(&origin).is_some()
     }
 
-    /// Whether a signal with this request id was already received, even if its event is only buffered. An empty id
-    /// never matches.
+    /// Whether a signal with this request id was already received, by this run or an earlier one of its chain, even if
+    /// its event is only buffered. An empty id never matches.
     #[must_use]
     pub fn has_signal_request(&self, request_id: &str) -> bool {
         let buffered = |event: &HistoryEvent| match &event.attributes {
@@ -33,7 +33,8 @@ impl MutableState {
             _ => false,
         };
         let known = || self.signals.requests.get(&request_id.to_string()).is_some();
-        !request_id.is_empty() && (known() || self.local.buffered.iter().any(buffered))
+        let inherited = || self.chain.consumed_under(InputId::signal(request_id)).is_some();
+        !request_id.is_empty() && (known() || inherited() || self.local.buffered.iter().any(buffered))
     }
 
     /// Whether an event records an update with this id, even if the event is only buffered.

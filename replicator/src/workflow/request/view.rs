@@ -36,6 +36,7 @@ pub fn view(state: &MutableState) -> RunView {
         first_run: state.execution.start.first_run,
         start_request_id: state.execution.start.request_id.clone(),
         reset_request_id: state.reset_request_id.clone(),
+        chain_record: state.chain.encode(),
         is_open: state.is_open(),
         status: state.execution.status().into(),
         histories: state.histories.clone(),

@@ -21,7 +21,7 @@ use crate::{
     workflow::{
         MutableState,
         activities::activity::Activities,
-        chains::lineage::Lineage,
+        chains::{lineage::Lineage, record::ChainRecord},
         conflicts::reapplied::ReappliedInputs,
         external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates, updates_in_memory::UpdatesInMemory},
@@ -86,6 +86,7 @@ impl MutableState {
             reapplied: ReappliedInputs::default(),
             lineage: Lineage::default(),
             reset_request_id: String::new(),
+            chain: ChainRecord::default(),
             last_event_task_id: TaskId(event.task_id),
             histories: VersionHistories::new(branch, versions),
             local: Local::default(),

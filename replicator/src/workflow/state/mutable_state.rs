@@ -15,9 +15,15 @@ use crate::{
     version::{FailoverVersion, VersionHistories, VersionHistoryItem},
     workflow::{
         activities::activity::Activities,
-        chains::lineage::Lineage,
+        chains::{
+            lineage::Lineage,
+            record::{ChainRecord, StartClock},
+        },
         comparison::checksums::BranchChecksums,
-        conflicts::reapplied::{PendingReapplications, ReappliedInputs},
+        conflicts::{
+            evictions::Evictions,
+            reapplied::{PendingReapplications, ReappliedInputs},
+        },
         external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
         nexus::{Callbacks, Operations},
@@ -56,6 +62,8 @@ pub struct MutableState {
     /// Id of the reset request that created the run; a retry of that request gets the same run. Replicated alongside
     /// the events.
     pub reset_request_id: String,
+    /// What the run inherits from the earlier runs of its chain. Replicated alongside its first event.
+    pub chain: ChainRecord,
     /// Task id of the last event, allocated by the cluster that wrote it. Orders runs within one version.
     pub last_event_task_id: TaskId,
     /// Branches of the run; the state summarises the current one.
@@ -85,6 +93,10 @@ pub struct Local {
     pub input_outcomes: Table<Origin, InputResolution>,
     /// What suppressed this run, if anything.
     pub suppressed_by: Option<Suppression>,
+    /// The start of the newest run that was meant to replace this one, and lost to it.
+    pub newest_loser: Option<StartClock>,
+    /// The workers that were made to evict the run from their cache.
+    pub evictions: Evictions,
     /// When another branch was last made current.
     pub conflict_resolved_at: Option<Timestamp>,
     /// The checksum of each branch's stored events.
@@ -163,7 +175,7 @@ impl MutableState {
 
     /// Version and task id of the event that created the run: its first event, or its reset.
     #[must_use]
-    pub fn start_clock(&self) -> (FailoverVersion, TaskId) {
+    pub fn start_clock(&self) -> StartClock {
         let start = &self.execution.start;
         let reset = self.lineage.reset_that_created(self.run.run);
         reset.map_or((start.version, start.task_id), |reset| (reset.version, reset.task_id))

@@ -27,9 +27,15 @@ use crate::{
     workflow::{
         MutableState,
         activities::{activity::Activities, control_state::Pause},
-        chains::lineage::{Lineage, Reset},
+        chains::{
+            lineage::{Lineage, Reset},
+            record::{self, ChainRecord},
+        },
         comparison::checksums::BranchChecksums,
-        conflicts::reapplied::{PendingReapplications, ReappliedInputs},
+        conflicts::{
+            evictions::Evictions,
+            reapplied::{PendingReapplications, ReappliedInputs},
+        },
         external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
         nexus::{Callbacks, Operations},
@@ -84,15 +90,13 @@ impl MutableState {
             clock: self.last_event_task_id.0,
             settled: local.pending_reapplications.reapplied_through().iter().map(|event| event.0).collect(),
             lost: local.pending_reapplications.run_lost,
+            lost_with_chain: local.pending_reapplications.lost_with_chain,
+            newest_loser: local.newest_loser.map(record::run_start),
+            evictions: local.evictions.to_wire(),
+            setting_versions: Some(execution.options.versions).filter(|versions| *versions != Default::default()),
             contents: local.branch_checksums.all().to_vec(),
             digest: local.digest,
-            gave_way: local.suppressed_by.map(|winner| wire::GaveWay {
-                run: Bytes::copy_from_slice(winner.run.as_bytes()),
-                version: winner.version.0,
-                time: winner.time.0,
-                kept_event: winner.shared.map_or(0, |shared| shared.event_id.0),
-                kept_version: winner.shared.map_or(0, |shared| shared.version.0),
-            }),
+            gave_way: local.suppressed_by.map(suppression_to_wire),
             resolved: local.conflict_resolved_at.map_or(0, |time| time.0),
             resets: self.lineage.resets().iter().map(reset_to_wire).collect(),
             reset_request_id: self.reset_request_id.clone(),
@@ -124,6 +128,7 @@ impl MutableState {
             request_id: start.request_id.clone(),
             user_metadata: start.user_metadata.clone(),
             clock: start.task_id.0,
+            chain_record: self.chain.encode(),
         };
         (ItemKey { kind: ItemKind::Start, key: Bytes::new() }, value.encode_to_vec().into())
     }
@@ -148,7 +153,7 @@ impl MutableState {
     pub fn decode(stored: StoredRun) -> Result<Self, MalformedRun> {
         let record = wire::Run::decode(stored.state).map_err(|_| MalformedRun("record"))?;
         let start = stored.items.iter().find(|(key, _)| key.kind == ItemKind::Start);
-        let start = start_from_wire(start.ok_or(MalformedRun("start is missing"))?.1.clone())?;
+        let (start, chain) = start_from_wire(start.ok_or(MalformedRun("start is missing"))?.1.clone())?;
         let phase = match (record.phase, record.close) {
             (RUNNING, None) => Phase::Running,
             (ZOMBIE, None) => Phase::Zombie,
@@ -156,6 +161,7 @@ impl MutableState {
             _ => return Err(MalformedRun("phase")),
         };
         let fields = |changed: Option<wire::Fields>, start: Payloads| changed.map_or(start, |now| now.fields);
+        let settled = record.settled.into_iter().map(EventId).collect();
         let mut state = Self {
             run: stored.run,
             execution: Execution {
@@ -168,6 +174,7 @@ impl MutableState {
                     priority: record.priority,
                     attached_requests: record.attached.into_iter().map(|(id, event)| (id, EventId(event))).collect(),
                     pause: record.pause.map(|pause| Pause::from_wire(pause).into()),
+                    versions: record.setting_versions.unwrap_or_default(),
                 },
                 builds: record.builds.into_iter().map(Build::from_wire).collect(),
                 versioning: record.versioning.filter(|_| !planted(Defect::PinIsForgotten)).map(Into::into),
@@ -184,6 +191,7 @@ impl MutableState {
             reapplied: ReappliedInputs::default(),
             lineage: Lineage::new(record.resets.iter().map(reset_from_wire).collect::<Result<_, _>>()?),
             reset_request_id: record.reset_request_id,
+            chain,
             last_event_task_id: TaskId(record.clock),
             histories: VersionHistories::from_wire(&record.histories.unwrap_or_default())
                 .ok_or(MalformedRun("version histories"))?,
@@ -194,12 +202,11 @@ impl MutableState {
                 outstanding: outstanding_from_wire(record.outstanding.unwrap_or_default()),
                 record_version: stored.record,
                 last_append: TaskId(record.last_append),
-                pending_reapplications: PendingReapplications::new(
-                    record.settled.into_iter().map(EventId).collect(),
-                    record.lost,
-                ),
+                pending_reapplications: PendingReapplications::new(settled, record.lost, record.lost_with_chain),
                 input_outcomes: Table::default(),
                 suppressed_by: record.gave_way.map(|winner| suppression_from_wire(&winner)).transpose()?,
+                newest_loser: record.newest_loser.map(record::clock),
+                evictions: Evictions::from_wire(record.evictions),
                 conflict_resolved_at: Some(Timestamp(record.resolved)).filter(|time| *time != Timestamp::ZERO),
                 branch_checksums: BranchChecksums::new(record.contents),
                 digest: record.digest,
@@ -215,13 +222,17 @@ impl MutableState {
                 }),
             },
         };
-        for (key, value) in stored.items {
-            if let Some(kind) = state.collections_mut().find(|kind| kind.item_kind() == key.kind) {
+        state.load_items(stored.items)?;
+        Ok(state)
+    }
+
+    fn load_items(&mut self, items: Vec<(ItemKey, Bytes)>) -> Result<(), MalformedRun> {
+        for (key, value) in items {
+            if let Some(kind) = self.collections_mut().find(|kind| kind.item_kind() == key.kind) {
                 kind.load_row(&key.key, value)?;
             }
         }
-        state.mark_buffered()?;
-        Ok(state)
+        self.mark_buffered()
     }
 
     /// Mark the items that buffered events end, which their stored rows do not show.
@@ -238,9 +249,10 @@ impl MutableState {
 // ---------------------------------------------------------------------------------------------------------------------
 // Conversions to and from the stored messages
 
-fn start_from_wire(value: Bytes) -> Result<Start, MalformedRun> {
+fn start_from_wire(value: Bytes) -> Result<(Start, ChainRecord), MalformedRun> {
     let start = wire::Start::decode(value).map_err(|_| MalformedRun("start"))?;
-    Ok(Start {
+    let chain = ChainRecord::decode(start.chain_record).map_err(|_| MalformedRun("chain record"))?;
+    let start = Start {
         time: Timestamp(start.time),
         version: FailoverVersion(start.version),
         attributes: start.attributes.unwrap_or_default(),
@@ -248,7 +260,8 @@ fn start_from_wire(value: Bytes) -> Result<Start, MalformedRun> {
         first_run: run_id(&start.first_run).ok_or(MalformedRun("first run"))?,
         request_id: start.request_id,
         task_id: TaskId(start.clock),
-    })
+    };
+    Ok((start, chain))
 }
 
 fn close_to_wire(close: &Close) -> wire::Close {
@@ -279,6 +292,16 @@ fn close_from_wire(close: &wire::Close) -> Result<Close, MalformedRun> {
         delete_after: Timestamp(close.delete_after),
         lost: close.lost,
     })
+}
+
+fn suppression_to_wire(winner: Suppression) -> wire::GaveWay {
+    wire::GaveWay {
+        run: Bytes::copy_from_slice(winner.run.as_bytes()),
+        version: winner.version.0,
+        time: winner.time.0,
+        kept_event: winner.shared.map_or(0, |shared| shared.event_id.0),
+        kept_version: winner.shared.map_or(0, |shared| shared.version.0),
+    }
 }
 
 fn suppression_from_wire(winner: &wire::GaveWay) -> Result<Suppression, MalformedRun> {

@@ -181,6 +181,7 @@ impl Changes {
 
     /// Select the activities to replicate. The first write under a new version replicates the state of all pending
     /// activities, which has no events: peers whose branch lost to this one have discarded that state, or never had it.
+    /// The same holds for the delivery of callbacks.
     fn select_activities_to_sync(&mut self, state: &mut MutableState) {
         let versions = &state.histories.current().versions;
         let last = versions.last();
@@ -197,6 +198,7 @@ impl Changes {
         if !self.passive && before.is_some_and(|before| before < last.version) {
             let attempted = state.activities.table.iter().filter(|(_, activity)| activity.changed_at.is_some());
             self.synced_activities.extend(attempted.map(|(scheduled, _)| *scheduled));
+            self.callback_finished = true;
         }
     }
 }
@@ -344,6 +346,7 @@ fn describe_batch(state: &MutableState, batch: &HistoryBatch, digest: Option<u64
         next: batch.last().next(),
         start_request_id: if is_first_batch { state.execution.start.request_id.clone() } else { String::new() },
         reset_request_id: String::new(),
+        chain_record: if is_first_batch { state.chain.encode() } else { Default::default() },
         digest,
     }
 }

@@ -432,6 +432,8 @@ pub struct RunView {
     pub start_request_id: String,
     /// The reset request that created the run; otherwise empty.
     pub reset_request_id: String,
+    /// The encoded record of its chain, for a peer that fetches the run.
+    pub chain_record: bytes::Bytes,
     /// Whether the run is open.
     pub is_open: bool,
     /// Public status.

@@ -208,6 +208,8 @@ pub struct WrittenBatch {
     pub start_request_id: String,
     /// The reset request that created the run. Set only for the first batch of a resync; otherwise it is in the base.
     pub reset_request_id: String,
+    /// The encoded record of the run's chain. Set only for the first batch.
+    pub chain_record: Bytes,
     /// Digest of the run's state after the transaction
     /// (`MutableState::digest`), for the peer to compare. Only the last task
     /// of a transaction has it.

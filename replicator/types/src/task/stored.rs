@@ -276,6 +276,7 @@ fn batch_to_wire(batch: &WrittenBatch) -> wire::WrittenBatch {
         next: batch.next.0,
         start_request_id: batch.start_request_id.clone(),
         reset_request_id: batch.reset_request_id.clone(),
+        chain_record: batch.chain_record.clone(),
         digest: batch.digest,
     }
 }
@@ -291,6 +292,7 @@ fn batch_from_wire(batch: Option<wire::WrittenBatch>) -> Result<WrittenBatch, Ma
         next: EventId(batch.next),
         start_request_id: batch.start_request_id,
         reset_request_id: batch.reset_request_id,
+        chain_record: batch.chain_record,
         digest: batch.digest,
     })
 }
@@ -325,6 +327,7 @@ mod tests {
             next: EventId(9),
             start_request_id: "request".into(),
             reset_request_id: "first reset".into(),
+            chain_record: Bytes::from_static(b"chain"),
             digest: Some(u64::MAX),
         };
         let history_task = |new_run| HistoryReplicationTask {

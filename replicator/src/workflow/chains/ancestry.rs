@@ -1,0 +1,71 @@
+//! What a run knows of its chain, from its own events and its [`ChainRecord`].
+
+use alloc::vec::Vec;
+
+use super::record::{ChainRecord, Contribution, InputId, StartClock};
+use crate::{
+    defects::{Defect, planted},
+    time::Timestamp,
+    version::FailoverVersion,
+    workflow::MutableState,
+};
+
+impl MutableState {
+    /// Whether both runs belong to one chain.
+    #[must_use]
+    pub fn is_same_chain(&self, other: &Self) -> bool {
+        self.execution.start.first_run == other.execution.start.first_run
+    }
+
+    /// Whether this run continues `other`, directly or through other runs and resets; `None` if that is not known.
+    #[must_use]
+    pub fn descends_from(&self, other: &Self) -> Option<bool> {
+        let start = other.start_clock();
+        if !self.is_same_chain(other) {
+            Some(false)
+        } else if self.starts().any(|own| own == start) {
+            Some(true)
+        } else if self.starts().next().is_some_and(|first| first < start) || self.is_first_of_chain() {
+            Some(false)
+        } else {
+            self.chain.has_ancestor(start)
+        }
+    }
+
+    /// Whether this run or an earlier one of its chain has an update with this id under a version above `version`. A
+    /// caller may use an id again in the next run, so an older update of that id is another request.
+    #[must_use]
+    pub fn has_update_after(&self, id: &str, version: FailoverVersion) -> bool {
+        let own = self.updates.table.get(&id.into());
+        let own = own.and_then(|update| self.histories.current().versions.version_of(update.event));
+        own.max(self.chain.consumed_under(InputId::update(id))) > Some(version)
+    }
+
+    /// The record for the run that continues this one.
+    pub(in crate::workflow) fn record_for_successor(&self, now: Timestamp) -> ChainRecord {
+        let signals = self.signals.requests.iter().map(|(id, event)| (*event, InputId::signal(id)));
+        let updates = self.updates.table.iter().map(|(id, update)| (update.event, InputId::update(id)));
+        let mut inputs: Vec<_> = signals.chain(updates).filter(|_| !planted(Defect::ChainForgetsInputs)).collect();
+        inputs.sort_by_key(|(event, _)| *event);
+        let versions = &self.histories.current().versions;
+        let version_of = |event| versions.version_of(event).unwrap_or(self.execution.start.version);
+        let run = Contribution {
+            starts: self.starts().collect(),
+            is_first: self.is_first_of_chain(),
+            inputs: inputs.into_iter().map(|(event, input)| (version_of(event), input)).collect(),
+            settings: self.setting_versions(),
+        };
+        self.chain.extended(&run, now)
+    }
+
+    /// The events that created the runs whose history this run has: its first event, and its resets.
+    fn starts(&self) -> impl Iterator<Item = StartClock> {
+        let start = &self.execution.start;
+        let resets = self.lineage.resets().iter().map(|reset| (reset.version, reset.task_id));
+        [(start.version, start.task_id)].into_iter().chain(resets)
+    }
+
+    fn is_first_of_chain(&self) -> bool {
+        self.execution.start.attributes.continued_execution_run_id.is_empty()
+    }
+}
