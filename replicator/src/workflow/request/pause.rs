@@ -36,15 +36,12 @@ pub(super) fn pause(
         }
         return Err(Failure::FailedPrecondition("workflow is already paused.".into()));
     }
-    withdraw_task(&mut transition);
     let attributes = WorkflowExecutionPausedEventAttributes {
         identity: params.identity.clone(),
         reason: params.reason.clone(),
         request_id: params.request_id.clone(),
     };
-    transition.record_or_buffer(Attributes::WorkflowExecutionPausedEventAttributes(attributes), EventMeta::default());
-    // Visibility shows the pause immediately, even if the event is buffered.
-    transition.run.changes.visibility_changed = true;
+    record(&mut transition, Attributes::WorkflowExecutionPausedEventAttributes(attributes), EventMeta::default());
     Ok(Response::Done)
 }
 
@@ -63,13 +60,23 @@ pub(super) fn unpause(
         reason: params.reason.clone(),
         request_id: params.request_id.clone(),
     };
-    transition.record_or_buffer(Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
-    if transition.run.state.execution.backoff_pending && transition.cancel_requested() {
+    record(&mut transition, Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
+    Ok(Response::Done)
+}
+
+/// Record the event that pauses a run that is not paused, or unpauses one that is.
+pub(crate) fn record(transition: &mut Transition<'_>, attributes: Attributes, meta: EventMeta) {
+    let pauses = matches!(attributes, Attributes::WorkflowExecutionPausedEventAttributes(_));
+    if pauses {
+        withdraw_task(transition);
+    }
+    transition.record_or_buffer(attributes, meta);
+    if !pauses && transition.run.state.execution.backoff_pending && transition.cancel_requested() {
         // The cancellation request could not end the start delay while the run was paused.
         transition.schedule_workflow_task_ignoring_backoff();
     }
+    // Visibility shows the change immediately, even if the event is buffered.
     transition.run.changes.visibility_changed = true;
-    Ok(Response::Done)
 }
 
 /// Reject an update while its run is paused.

@@ -52,12 +52,23 @@ pub(super) fn change(
     if changes_override {
         draft.check_override(options.versioning_override.as_ref(), state.execution.start.task_queue())?;
     }
-    if changes_override || options.priority.clone().unwrap_or_default() != before.priority.unwrap_or_default() {
+    // After a failover, the same value is recorded again: it must override a change that the old cluster has not sent.
+    let (stamps, version) = (state.setting_versions(), draft.namespace.failover_version);
+    let has_failed_over = state.execution.start.version < version || state.chain.has_runs_before(version);
+    let is_named = |field: &str| mask.iter().flat_map(|mask| &mask.paths).any(|path| path.starts_with(field));
+    let confirms = |field, stamp| has_failed_over && stamp < version.0 && is_named(field) && draft.may_lack_writes();
+    let sets_override = changes_override || confirms("versioning_override", stamps.versioning_override);
+    let priority = options.priority.clone().unwrap_or_default();
+    let sets_priority = priority != before.priority.unwrap_or_default() || confirms("priority", stamps.priority);
+    if sets_override || sets_priority {
+        // Temporal records all options. Where a branch can lose, the event must show which of them the caller set.
+        let records_all = !draft.namespace.has_members_other_than(draft.topology.current());
+        let sets_override = sets_override || records_all;
         let attributes = WorkflowExecutionOptionsUpdatedEventAttributes {
-            unset_versioning_override: options.versioning_override.is_none(),
-            versioning_override: options.versioning_override.clone(),
+            unset_versioning_override: sets_override && options.versioning_override.is_none(),
+            versioning_override: options.versioning_override.clone().filter(|_| sets_override),
             identity: identity.into(),
-            priority: options.priority.clone(),
+            priority: if sets_priority { Some(priority) } else { options.priority.clone().filter(|_| records_all) },
             ..WorkflowExecutionOptionsUpdatedEventAttributes::default()
         };
         let mut transition = draft.transition(run).expect("the run is loaded");

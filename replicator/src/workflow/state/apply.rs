@@ -225,11 +225,13 @@ impl MutableState {
             A::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 self.execution.options.apply(at.event, a);
                 self.execution.record_override(at.event, a);
+                self.stamp_settings(event);
                 self.callbacks.register(at, &a.attached_request_id, &a.attached_completion_callbacks, None);
                 Ok(())
             }
             A::WorkflowExecutionPausedEventAttributes(_) | A::WorkflowExecutionUnpausedEventAttributes(_) => {
                 self.apply_pause(at, attributes);
+                self.stamp_settings(event);
                 Ok(())
             }
             A::MarkerRecordedEventAttributes(_) => Ok(()),

@@ -3,7 +3,10 @@
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String};
 
-use proto::temporal::api::{common::v1::Priority, history::v1::WorkflowExecutionOptionsUpdatedEventAttributes};
+use proto::{
+    meridian::replication::v1::SettingVersions,
+    temporal::api::{common::v1::Priority, history::v1::WorkflowExecutionOptionsUpdatedEventAttributes},
+};
 
 use crate::{
     history::event::{Attributes::WorkflowExecutionOptionsUpdatedEventAttributes as Changed, HistoryEvent},
@@ -21,6 +24,8 @@ pub struct Options {
     pub attached_requests: BTreeMap<String, EventId>,
     /// Set while the run is paused and none of its tasks are dispatched.
     pub pause: Option<Box<Pause>>,
+    /// The failover versions under which this run's events set its settings (`conflicts/settings.rs`).
+    pub versions: SettingVersions,
 }
 
 impl Options {
