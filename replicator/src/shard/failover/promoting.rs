@@ -9,16 +9,17 @@
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
 
-use super::gates::Gate;
+use super::{gates::Gate, quiescence::InboundStreams};
 use crate::{
     defects::{Defect, planted},
     ids::NamespaceId,
-    io::{Failure, Output, Report, StreamKey, StreamRole},
+    io::{Failure, Output, Report, StreamKey},
     namespace::Namespace,
     shard::Shard,
     stream::Target,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
+    workflow::transaction::draft::Quiescence,
 };
 
 impl Shard {
@@ -76,6 +77,7 @@ impl Shard {
         if self.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
             self.storage.emit(Output::RefreshNamespace { namespace: id, from: stream.cluster });
         }
+        self.resume_waits_for_writer(now, id);
         if !self.is_resync_pending(stream, id) && self.failover.gates.on_quiesced(stream, id, version) {
             self.open_gate(now, id);
         }
@@ -122,16 +124,9 @@ impl Shard {
     #[must_use]
     pub fn unquiesced_peers(&self, id: NamespaceId) -> BTreeSet<ClusterName> {
         let Some(namespace) = self.namespaces.get(&id) else { return BTreeSet::new() };
-        let is_quiesced = |peer: &ClusterName| {
-            let Some(cluster) = self.topology.id_of(peer) else { return false };
-            let mut shards = self.topology.overlapping_shards(self.id, cluster).peekable();
-            // A peer's shard count is known as soon as it connects.
-            shards.peek().is_some()
-                && shards.all(|shard| {
-                    let target = self.receiver.target(StreamKey { cluster, shard, role: StreamRole::Target });
-                    target.is_some_and(|target| target.is_quiesced(id, namespace.failover_version))
-                })
-        };
+        let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
+        let is_quiesced =
+            |peer: &ClusterName| self.topology.id_of(peer).is_some_and(|peer| streams.is_quiesced(peer, namespace));
         let others = namespace.members().filter(|name| *name != self.topology.current() && **name != namespace.active);
         others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }

@@ -13,7 +13,7 @@ use proto::temporal::api::{
 use super::{
     find, queries,
     savepoint::Savepoint,
-    start_activity,
+    stale_cache, start_activity,
     start_workflow_task::{self, INLINE_REQUEST_ID},
     terminate, updates,
 };
@@ -44,6 +44,10 @@ pub(super) fn handle(
     let run = find::run(draft, request)?;
     let task = find::started_task(&draft.runs[&run].state, claim)?.clone();
     check_fields(completion)?;
+    if let Some(worker) = sticky(completion).filter(|worker| stale_cache::is_suspect(draft, run, worker)) {
+        stale_cache::evict(&mut draft.transition(run).expect("the run is loaded"), worker);
+        return Err(find::no_task());
+    }
     let has_build = worker(completion).is_some_and(|worker| worker.deployment().is_empty());
     if (is_versioned(completion) || has_build) && draft.runs[&run].state.execution.versioning.is_none() {
         draft.require_feature(Feature::WorkerVersions)?;

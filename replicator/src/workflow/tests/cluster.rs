@@ -102,6 +102,7 @@ impl Cluster {
             namespaces: &BTreeMap::new(),
             topology: &self.topology,
             peer_features: &self.announced,
+            peers: &Quiesced,
             limits: &self.limits,
             endpoints: &BTreeMap::new(),
             routing: crate::routing::Routing::NONE,
@@ -531,6 +532,7 @@ pub(super) fn namespace() -> Namespace {
         clusters: ["a".into(), "b".into()].into(),
         replication_state: crate::namespace::ReplicationState::Normal,
         config_version: 0,
+        stamps: crate::namespace::Stamps::default(),
         failover_version: FailoverVersion(1),
         failover_history: Vec::new(),
     }
@@ -562,4 +564,14 @@ pub(super) fn event_summary(closed: &ClosedDraft) -> String {
         events.collect::<Vec<_>>().join(" ")
     });
     batches.collect::<Vec<_>>().join(" | ")
+}
+
+/// Peers whose writes have all arrived.
+#[derive(Debug)]
+struct Quiesced;
+
+impl crate::workflow::transaction::draft::Quiescence for Quiesced {
+    fn is_quiesced(&self, _: crate::ids::ClusterId, _: &Namespace) -> bool {
+        true
+    }
 }

@@ -20,14 +20,14 @@ use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
     history::{EventRange, HistoryBatch, LoadedRanges, event::HistoryEvent},
-    ids::{EventId, NamespaceId, RunId, TaskId, WorkflowKey},
+    ids::{ClusterId, EventId, NamespaceId, RunId, TaskId, WorkflowKey},
     io::{Failure, Reply, Report, RequestId},
     namespace::Namespace,
     nexus::Endpoints,
     routing::Routing,
     task::HistoryTask,
     time::Timestamp,
-    version::{AnnouncedFeatures, Base, ClusterName, FailoverVersion, Feature, Gap, Topology},
+    version::{AnnouncedFeatures, Base, FailoverVersion, Feature, Gap, Topology},
     workflow::{
         MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::size::RowSizes,
     },
@@ -46,6 +46,8 @@ pub struct Draft<'a> {
     pub topology: &'a Topology,
     /// The features that the other clusters have announced.
     pub peer_features: &'a AnnouncedFeatures,
+    /// Which of them have stopped writing.
+    pub peers: &'a dyn Quiescence,
     /// The limits that apply to changes made by this cluster.
     pub limits: &'a RunLimits,
     /// The Nexus endpoints that runs may call.
@@ -86,6 +88,13 @@ pub struct Draft<'a> {
     pub reports: Vec<Report>,
 }
 
+/// Tells whether a peer's writes have all arrived.
+pub trait Quiescence: core::fmt::Debug {
+    /// Whether the peer has stopped writing for the namespace as of its present failover version, and this shard has
+    /// everything that the peer wrote for it.
+    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool;
+}
+
 /// Data that must be read before a decision can be made.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Need {
@@ -113,6 +122,12 @@ pub struct Run {
 }
 
 impl Run {
+    /// Note a change of cluster-local state, which is no state transition.
+    pub fn note_bookkeeping(&mut self) {
+        self.changes.is_bookkeeping |= !self.changes.is_touched();
+        self.changes.changed = true;
+    }
+
     /// The requests that are waiting in memory for this run.
     pub fn callers(&self) -> impl Iterator<Item = RequestId> {
         let queries = self.queries.values().map(|query| query.request);
@@ -260,22 +275,30 @@ pub struct Transition<'d> {
 }
 
 impl Transition<'_> {
-    /// A cluster of the namespace that does not support a feature, or has not announced support yet. While there is
-    /// one, the feature's events must not be written.
+    /// Names a cluster of the namespace that does not support a feature, or has not announced its features yet, in a
+    /// sentence for callers. While there is one, the feature's events must not be written.
     #[must_use]
-    pub fn cluster_lacking(&self, feature: Feature) -> Option<&ClusterName> {
+    pub fn cluster_lacking(&self, feature: Feature) -> Option<String> {
         cluster_lacking(self.namespace, self.topology, self.peer_features, feature)
     }
 }
 
-fn cluster_lacking<'n>(
-    namespace: &'n Namespace,
+fn cluster_lacking(
+    namespace: &Namespace,
     topology: &Topology,
     peer_features: &AnnouncedFeatures,
     feature: Feature,
-) -> Option<&'n ClusterName> {
+) -> Option<String> {
     let mut others = namespace.members().filter(|name| *name != topology.current());
-    others.find(|name| topology.id_of(name).is_none_or(|id| !peer_features.supports(id, feature)))
+    let cluster = others.find(|name| topology.id_of(name).is_none_or(|id| !peer_features.supports(id, feature)))?;
+    Some(if topology.id_of(cluster).is_some_and(|id| peer_features.contains(id)) {
+        format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it")
+    } else {
+        format!(
+            "cluster {cluster} of the namespace has not announced whether it supports {feature}: connect it, or remove \
+             it from the namespace"
+        )
+    })
 }
 
 impl Draft<'_> {
@@ -285,11 +308,8 @@ impl Draft<'_> {
     ///
     /// [`Failure::FailedPrecondition`], naming a cluster that does not.
     pub fn require_feature(&self, feature: Feature) -> Result<(), Failure> {
-        let Some(cluster) = cluster_lacking(self.namespace, self.topology, self.peer_features, feature) else {
-            return Ok(());
-        };
-        let text = format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it");
-        Err(Failure::FailedPrecondition(text))
+        let refusal = cluster_lacking(self.namespace, self.topology, self.peer_features, feature);
+        refusal.map_or(Ok(()), |text| Err(Failure::FailedPrecondition(text)))
     }
 
     /// Require that this cluster may write for the namespace.
@@ -319,6 +339,21 @@ impl Draft<'_> {
         let Some(last) = last.filter(is_newer) else { return Ok(()) };
         let owner = self.topology.owner(last).and_then(|owner| self.topology.name_of(owner));
         Err(self.not_active(owner.map_or_else(String::new, |name| name.as_str().into())))
+    }
+
+    /// Whether this shard has everything that was written under a failover version, and will ever receive.
+    #[must_use]
+    pub fn has_all_writes_of(&self, version: FailoverVersion) -> bool {
+        let mut writers =
+            self.namespace.peers(self.topology).filter(|peer| self.topology.owner(version) == Some(*peer));
+        writers.all(|peer| self.peers.is_quiesced(peer, self.namespace))
+    }
+
+    /// Whether events may have been written under an earlier version that this shard does not have.
+    #[must_use]
+    pub fn may_lack_writes(&self) -> bool {
+        self.namespace.resumed_in.is_some()
+            || self.namespace.peers(self.topology).any(|peer| !self.peers.is_quiesced(peer, self.namespace))
     }
 
     fn not_active(&self, active: String) -> Failure {
