@@ -16,7 +16,7 @@ impl Shard {
     pub fn handle_call_outcome(&mut self, now: Timestamp, id: CallId, outcome: Option<CallOutcome>) {
         match outcome {
             Some(outcome) => self.park_and_advance(now, id.run.workflow.clone(), Work::CallCompleted(id, outcome)),
-            None => self.outbound.calls.retry(now, id),
+            None => self.retry_call(now, id),
         }
         if let Some(run) = self.outbound.calls.next_waiter() {
             self.park_and_advance(now, run.workflow.clone(), Work::CheckOutbound(run));
@@ -55,6 +55,11 @@ impl Shard {
         if let Some(attempt) = self.outbound.archiving.add(now, namespace, key, &self.queues) {
             self.storage.emit(attempt);
         }
+    }
+
+    /// Retries a call with backoff, because its response is unknown or could not be handled.
+    pub(in crate::shard) fn retry_call(&mut self, now: Timestamp, id: CallId) {
+        self.outbound.calls.retry(now, id);
     }
 
     /// Retries the outbound work whose backoff is over.

@@ -7,16 +7,17 @@ use proto::temporal::api::{
         Command, SignalExternalWorkflowExecutionCommandAttributes, StartChildWorkflowExecutionCommandAttributes,
         command::Attributes,
     },
-    common::v1::{WorkflowExecution, WorkflowType},
+    common::v1::{Payload, Payloads, WorkflowExecution, WorkflowType},
     enums::v1::{CommandType, ParentClosePolicy},
     taskqueue::v1::TaskQueue,
     workflowservice::v1 as api,
 };
 
-use super::world::{A, B, World, command, continue_as_new, done, signal_call, workflow};
+use super::world::{A, B, Wire, World, command, continue_as_new, done, signal_call, workflow};
 use crate::{
     ids::{RunKey, WorkflowKey},
     io::{Call, CallId, CallOutcome, Failure, Request, Response},
+    stream::Incoming,
     workflow::{MutableState, external::external_request},
 };
 
@@ -370,4 +371,35 @@ fn a_throttled_run_makes_its_calls_when_capacity_is_freed_later() {
     let pending =
         keys.iter().map(|key| current(&world, A, key).map(|caller| caller.pending_externals.needing_call().count()));
     assert_eq!(pending.collect::<Vec<_>>(), [Some(0); 11]);
+}
+
+/// The parent's shard has replicated the start of the child, and the child's shard has replicated nothing.
+#[test]
+fn a_child_that_a_failover_lost_is_started_again() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    let mut command = start_child(ParentClosePolicy::Terminate);
+    let input = Some(Payloads { payloads: vec![Payload { data: "order".into(), ..Default::default() }] });
+    if let Some(Attributes::StartChildWorkflowExecutionCommandAttributes(child)) = &mut command.attributes {
+        child.input.clone_from(&input);
+    }
+    world.work(A, vec![command]);
+    world.tick(100);
+    let first = current(&world, A, &child_key()).expect("the child is there").run.run;
+    let is_of_child = |wire: &mut Wire| Incoming::parse(&wire.task).is_ok_and(|task| task.run.run == first);
+    let late: Vec<Wire> = world.wires.extract_if(.., is_of_child).collect();
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.tick(1_000);
+    world.tick_far(31);
+    world.tick_far(11);
+    let second = current(&world, B, &child_key()).expect("the child is started again");
+    assert_ne!(second.run.run, first);
+    assert_eq!(second.execution.start.attributes.input, input);
+
+    world.wires.extend(late);
+    world.deliver_all();
+    work_on(&mut world, B, &child_key(), vec![done()]);
+    world.tick(100);
+    assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
 }

@@ -105,6 +105,7 @@ impl Shard {
             Some(Work::Resync(run, to)) => self.on_resync_run_unreadable(now, run, to, problem),
             // The task is still in its queue.
             Some(Work::Task(_)) => self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_RETRY_DELAY),
+            Some(Work::CallCompleted(id, _)) => self.retry_call(now, id),
             other => slot.parked.extend(other),
         }
         self.advance(now, key);

@@ -1,8 +1,11 @@
 //! The effects of failovers and of conflicts between clusters on a run.
 
 pub mod clock;
+pub mod compensations;
+pub mod evictions;
 pub mod failover;
 pub mod input_outcomes;
 mod origins;
 pub mod reapplied;
 pub mod rebuild;
+pub mod settings;

@@ -8,7 +8,9 @@
 use alloc::{
     boxed::Box,
     string::{String, ToString},
+    vec::Vec,
 };
+use core::time::Duration;
 
 use proto::{
     meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
@@ -29,9 +31,13 @@ use proto::{
             RequestCancelWorkflowExecutionRequest, SignalWorkflowExecutionRequest, StartWorkflowExecutionRequest,
         },
     },
+    temporal::server::api::history::v1 as history,
 };
 
-use super::pending::{Child, ExternalKind, PendingExternal};
+use super::{
+    lost_children::{self, Postponed},
+    pending::{Child, ExternalKind, PendingExternal},
+};
 use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
@@ -39,6 +45,7 @@ use crate::{
     namespace::Namespace,
     routing::inherit_priority,
     schedule,
+    time::Timestamp,
     version::FailoverVersion,
     workflow::{
         EventMeta, MutableState,
@@ -61,22 +68,20 @@ pub fn build_request(
     external: &PendingExternal,
 ) -> Request {
     let writer = state.lineage.original_run(state.run.run, event);
-    let from = Sender {
-        namespace: namespace.name.clone(),
-        namespace_id: namespace.id.to_string(),
-        execution: Some(execution(state.run.workflow.workflow.as_str(), &writer.to_string())),
-        event_id: event.0,
-        version: external.version.0,
-    };
+    let from = sender(state, namespace, event, external.version);
     let request_id = request_id(writer, event, external.version);
     let (namespace_id, name) = target_namespace(state, namespace, &external.kind);
     let (to, body) = match &external.kind {
+        ExternalKind::Compensation(compensation) => {
+            let (to, errand) = (compensation.target.clone(), compensation.request.clone());
+            return request_to(namespace_id, &to.unwrap_or_default(), errand.unwrap_or_default());
+        }
         ExternalKind::Child(child) if external.is_after_close => {
             let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
             let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
             (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(CloseChild { asks }))
         }
-        ExternalKind::Child(Child { attributes, started: Some((_, run)), .. }) => {
+        ExternalKind::Child(Child { attributes, started: Some((_, run)), restart: None, .. }) => {
             (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(AskChild {}))
         }
         ExternalKind::Child(child) => start_child(state, child, name, request_id, namespace_id == namespace.id),
@@ -126,10 +131,44 @@ pub fn build_request(
         }
         ExternalKind::NotifyParent(closed) => notify_parent(state, closed),
     };
+    let wait_until = wait_until(state, namespace, &body);
+    request_to(namespace_id, &to, Errand { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) })
+}
+
+/// Until when the target asks for a retry if it may still receive the child from another cluster.
+fn wait_until(state: &MutableState, namespace: &Namespace, body: &errand::What) -> Option<Timestamp> {
+    match (body, state.execution.close()) {
+        (errand::What::AskChild(_), _) => lost_children::wait_until(namespace),
+        (errand::What::CloseChild(_), Some(close)) => {
+            let last_change = close.time.max(state.local.suppressed_by.map_or(close.time, |winner| winner.time));
+            lost_children::wait_until(namespace).max(Some(last_change + MAX_WAIT_FOR_TARGET))
+        }
+        _ => None,
+    }
+}
+
+/// The sender of the request that an event of the run initiated.
+pub(in crate::workflow) fn sender(
+    state: &MutableState,
+    namespace: &Namespace,
+    event: EventId,
+    version: FailoverVersion,
+) -> Sender {
+    let writer = state.lineage.original_run(state.run.run, event);
+    Sender {
+        namespace: namespace.name.clone(),
+        namespace_id: namespace.id.to_string(),
+        execution: Some(execution(state.run.workflow.workflow.as_str(), &writer.to_string())),
+        event_id: event.0,
+        version: version.0,
+    }
+}
+
+fn request_to(namespace: NamespaceId, to: &WorkflowExecution, errand: Errand) -> Request {
     Request {
-        workflow: WorkflowKey { namespace: namespace_id, workflow: to.workflow_id.as_str().into() },
+        workflow: WorkflowKey { namespace, workflow: to.workflow_id.as_str().into() },
         run: RunId::parse(&to.run_id).ok(),
-        call: Call::ExternalRequest(Box::new(Errand { from: Some(from), what: Some(body) })),
+        call: Call::ExternalRequest(Box::new(errand)),
     }
 }
 
@@ -143,6 +182,14 @@ fn start_child(
     request_id: String,
     is_same_namespace: bool,
 ) -> TargetAndBody {
+    // A child that has started has dropped its input.
+    let lost = child.restart.as_ref().and_then(|event| match &event.attributes {
+        Some(Attributes::StartChildWorkflowExecutionInitiatedEventAttributes(attributes)) => {
+            Some(Child { user_metadata: event.user_metadata.clone(), ..Child::initiated(attributes.clone()) })
+        }
+        _ => None,
+    });
+    let child = lost.as_ref().unwrap_or(child);
     let mut request = start_request(name, child, request_id);
     if schedules::is_initiated_by_schedule(child.attributes.workflow_task_completed_event_id) {
         request.request_id.clone_from(&child.attributes.control);
@@ -154,8 +201,19 @@ fn start_child(
         root: Some(state.root_execution()),
         versioning: state.execution.versioning_for(&child.attributes).filter(|_| is_same_namespace),
         parent_task_queue: state.execution.start.task_queue().into(),
+        parent_history: history_for_adoption(state, child),
+        is_restart: lost.is_some(),
     };
     (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
+}
+
+/// The parent's branch, by which the target recognises a child of a losing branch. Empty if there can be none, or if
+/// another pending start of that id may have adopted it.
+fn history_for_adoption(state: &MutableState, child: &Child) -> Vec<history::VersionHistoryItem> {
+    let current = state.histories.current();
+    let mut same_id =
+        state.pending_externals.children_with_id(&child.attributes.namespace_id, &child.attributes.workflow_id);
+    if current.versions.items().len() < 2 || same_id.nth(1).is_some() { Vec::new() } else { current.to_wire().items }
 }
 
 fn notify_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, request_id: String) -> TargetAndBody {
@@ -197,6 +255,8 @@ fn target_namespace<'a>(state: &'a MutableState, own: &'a Namespace, kind: &'a E
             let start = &state.execution.start.attributes;
             (&start.parent_workflow_namespace_id, &start.parent_workflow_namespace)
         }
+        // Its request is complete, and needs no name.
+        ExternalKind::Compensation(compensation) => (&compensation.namespace_id, &own.name),
     };
     match NamespaceId::parse(id) {
         Ok(id) if id != own.id => (id, name),
@@ -235,57 +295,64 @@ fn start_request(namespace: &str, child: &Child, request_id: String) -> StartWor
 }
 
 /// Handle the other workflow's response. `was_after_close`: the run had already closed when the call was made.
-pub fn handle_response(draft: &mut Draft<'_>, run: RunId, event: EventId, was_after_close: bool, outcome: CallOutcome) {
-    if draft.require_active_for(run).is_err() {
-        return;
-    }
-    let Some(entry) = draft.runs.get_mut(&run) else { return };
-    let Some(external) = entry
-        .state
-        .pending_externals
-        .table
-        .get(&event)
-        .filter(|external| external.needs_call() && external.is_after_close == was_after_close)
+///
+/// # Errors
+///
+/// What must happen first. Nothing was changed.
+pub fn handle_response(
+    draft: &mut Draft<'_>,
+    run: RunId,
+    event: EventId,
+    was_after_close: bool,
+    outcome: CallOutcome,
+) -> Result<(), Postponed> {
+    let is_awaited = |external: &&PendingExternal| external.needs_call() && external.is_after_close == was_after_close;
+    let entry = draft.runs.get(&run).filter(|_| draft.require_active_for(run).is_ok());
+    let Some(external) =
+        entry.and_then(|entry| entry.state.pending_externals.table.get(&event)).filter(is_awaited).cloned()
     else {
-        return;
+        return Ok(());
     };
+    let entry = draft.runs.get_mut(&run).expect("it was just read");
     if was_after_close {
         entry.state.pending_externals.table.remove(&event);
-        entry.changes.is_bookkeeping |= !entry.changes.is_touched();
-        entry.changes.changed = true;
-        return;
+        entry.note_bookkeeping();
+        return Ok(());
     }
     if !entry.state.execution.is_running() {
-        return;
+        return Ok(());
     }
     let attributes = match &external.kind {
-        ExternalKind::Child(Child { attributes, started: Some(started), .. }) => match outcome {
-            CallOutcome::Refused(RefusalReason::NotFound) => removed_child_event(event, attributes, *started),
-            // The child is still running, or will report its close.
-            CallOutcome::Done(None) | CallOutcome::Refused(RefusalReason::Limit) => {
-                return entry.clear_child_recheck(event);
+        ExternalKind::Child(Child { attributes, started: Some(started), restart, .. }) => match (outcome, restart) {
+            (CallOutcome::Refused(RefusalReason::NotFound), None) => {
+                (!lost_children::restart(draft, run, event)?).then(|| removed_child_event(event, attributes, *started))
+            }
+            (CallOutcome::Refused(_), Some(_)) => Some(removed_child_event(event, attributes, *started)),
+            // The child is running, or will report its close.
+            (CallOutcome::Done(None) | CallOutcome::Refused(RefusalReason::Limit), None)
+            | (CallOutcome::Done(_), Some(_)) => {
+                entry.clear_child_recheck(event);
+                None
             }
             // A late response to the child's start.
-            CallOutcome::Done(Some(_)) | CallOutcome::Refused(RefusalReason::AlreadyExists) => return,
+            (CallOutcome::Done(Some(_)) | CallOutcome::Refused(RefusalReason::AlreadyExists), None) => None,
         },
-        _ => match outcome_event(&entry.state, draft.namespace, event, external, outcome) {
-            Some(attributes) => attributes,
-            None => return,
-        },
+        _ => outcome_event(&entry.state, draft.namespace, event, &external, outcome),
     };
+    let Some(attributes) = attributes else { return Ok(()) };
     let mut transition = draft.transition(run).expect("the run is loaded");
     failover::on_version_change(&mut transition);
     transition.record_or_buffer(attributes, EventMeta::default());
     request::enforce_limit(draft, run);
     request::release_callers(draft, run);
+    Ok(())
 }
 
 impl Run {
     /// Schedule a recheck of a child that may have closed and may never report it.
     pub(crate) fn recheck_child(&mut self, initiated: EventId) {
         if self.state.pending_externals.recheck_child(initiated) {
-            self.changes.is_bookkeeping |= !self.changes.is_touched();
-            self.changes.changed = true;
+            self.note_bookkeeping();
         }
     }
 
@@ -294,9 +361,8 @@ impl Run {
         if let Some(PendingExternal { kind: ExternalKind::Child(child), .. }) =
             self.state.pending_externals.table.get_mut(&initiated)
         {
-            child.needs_recheck = false;
-            self.changes.is_bookkeeping |= !self.changes.is_touched();
-            self.changes.changed = true;
+            (child.needs_recheck, child.restart) = (false, None);
+            self.note_bookkeeping();
         }
     }
 }
@@ -387,8 +453,8 @@ fn outcome_event(
                 ),
             }
         }
-        // A closed run writes no events.
-        ExternalKind::NotifyParent(_) => return None,
+        // Neither has an event that could record a response.
+        ExternalKind::NotifyParent(_) | ExternalKind::Compensation(_) => return None,
     })
 }
 
@@ -427,3 +493,8 @@ pub(in crate::workflow) fn child_start_event(
         ),
     })
 }
+
+/// How long a request that closes a child, or undoes an effect, waits for its target's events. They come from the cluster
+/// that has just sent the sender's, on another stream. A peer without Meridian's protocol extension never says that it has
+/// sent everything.
+pub(in crate::workflow) const MAX_WAIT_FOR_TARGET: Duration = Duration::from_secs(120);

@@ -1,4 +1,5 @@
 //! Child workflows, and signals and cancel requests to other workflows.
 
 pub mod external_request;
+pub mod lost_children;
 pub mod pending;

@@ -24,7 +24,7 @@ use proto::{
 use crate::{
     defects::{Defect, planted},
     history::event::{self, Attributes, ExternalEvent, HistoryEvent},
-    ids::{EventId, RunId},
+    ids::{EventId, RunId, TaskId},
     io::ItemKind,
     time::Timestamp,
     version::FailoverVersion,
@@ -44,7 +44,7 @@ use crate::{
 /// The run's pending externals.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingExternals {
-    /// By initiating event.
+    /// By initiating event. A compensation has a negative key.
     pub table: Table<EventId, PendingExternal>,
 }
 
@@ -55,13 +55,14 @@ pub struct PendingExternal {
     pub version: FailoverVersion,
     /// The kind of interaction, with its attributes.
     pub kind: ExternalKind,
-    /// Whether the run has closed and this work remains. Each cluster completes it independently.
+    /// Whether the run has closed, or a branch has lost, and this work remains. Each cluster completes it independently.
     pub is_after_close: bool,
     /// Whether the other workflow's response is buffered. Cluster-local.
     pub is_response_buffered: bool,
 }
 
 /// The kind of a pending external.
+#[expect(clippy::large_enum_variant, reason = "most entries are children")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExternalKind {
     /// A child workflow.
@@ -72,6 +73,8 @@ pub enum ExternalKind {
     Cancel(Arc<RequestCancelExternalWorkflowExecutionInitiatedEventAttributes>),
     /// The run is itself a child and closed with this event. Its parent must be notified.
     NotifyParent(Arc<HistoryEvent>),
+    /// A request that undoes an effect of a losing branch (`conflicts/compensations.rs`). Cluster-local.
+    Compensation(Arc<wire::Compensation>),
 }
 
 /// A pending child workflow.
@@ -86,6 +89,8 @@ pub struct Child {
     /// Whether the child may have closed and reported that only to an earlier run, to a losing branch, or to a cluster
     /// that did not have this run yet.
     pub needs_recheck: bool,
+    /// The initiated event, while a child that was lost is being started again. Only in memory.
+    pub restart: Option<Arc<HistoryEvent>>,
 }
 
 impl Child {
@@ -97,7 +102,7 @@ impl Child {
     /// A child that is initiated but not started.
     #[must_use]
     pub fn initiated(attributes: StartChildWorkflowExecutionInitiatedEventAttributes) -> Self {
-        Self { attributes: attributes.into(), user_metadata: None, started: None, needs_recheck: false }
+        Self { attributes: attributes.into(), user_metadata: None, started: None, needs_recheck: false, restart: None }
     }
 }
 
@@ -126,12 +131,28 @@ impl PendingExternals {
         }
     }
 
+    /// The children that have started, as their initiated and started events.
+    pub fn started_children(&self) -> impl Iterator<Item = (EventId, EventId)> + '_ {
+        self.table.keys().filter_map(|initiated| Some((*initiated, self.child(*initiated)?.started?.0)))
+    }
+
     /// The number of pending externals of the selected kind.
     pub(in crate::workflow) fn count(&self, is_selected: fn(&ExternalKind) -> bool) -> usize {
         self.table.iter().filter(|(_, external)| is_selected(&external.kind)).count()
     }
 
     pub(in crate::workflow) fn add(&mut self, at: EventContext, kind: ExternalKind) {
+        // This start adopts the child that a losing branch left under the same id.
+        if let ExternalKind::Child(child) = &kind {
+            let is_adopted = |orphan: &wire::Compensation| {
+                let target = orphan.target.as_ref().map(|target| &target.workflow_id);
+                (&orphan.namespace_id, target) == (&child.attributes.namespace_id, Some(&child.attributes.workflow_id))
+            };
+            let adopted = self.compensations().filter(|(_, _, orphan)| is_adopted(orphan)).map(|(key, ..)| key);
+            for key in adopted.collect::<Vec<_>>() {
+                self.table.remove(&key);
+            }
+        }
         self.table.insert(
             at.event,
             PendingExternal { version: at.version, kind, is_after_close: false, is_response_buffered: false },
@@ -211,9 +232,42 @@ impl PendingExternals {
         );
     }
 
-    /// Remove all entries, because another run of the workflow takes them over.
+    /// The events that initiated a pending child with this namespace id and workflow id.
+    pub fn children_with_id<'a>(&'a self, namespace: &'a str, workflow: &'a str) -> impl Iterator<Item = EventId> + 'a {
+        let has_id =
+            move |child: &Child| child.attributes.namespace_id == namespace && child.attributes.workflow_id == workflow;
+        self.table.keys().copied().filter(move |initiated| self.child(*initiated).is_some_and(has_id))
+    }
+
+    /// Add a compensation. `unique` has not been used for another.
+    pub(in crate::workflow) fn add_compensation(
+        &mut self,
+        unique: TaskId,
+        version: FailoverVersion,
+        request: wire::Compensation,
+    ) {
+        let kind = ExternalKind::Compensation(Arc::new(request));
+        let external = PendingExternal { version, kind, is_after_close: true, is_response_buffered: false };
+        self.table.insert(EventId(-unique.0), external);
+    }
+
+    /// Keep the compensations of the state that this one was rebuilt from.
+    pub(in crate::workflow) fn carry_over_compensations(&mut self, old: &Self) {
+        for (key, external, _) in old.compensations() {
+            self.table.insert(key, external.clone());
+        }
+    }
+
+    fn compensations(&self) -> impl Iterator<Item = (EventId, &PendingExternal, &wire::Compensation)> {
+        self.table.iter().map_while(|(key, external)| match &external.kind {
+            ExternalKind::Compensation(request) => Some((*key, external, &**request)),
+            _ => None,
+        })
+    }
+
+    /// Remove the entries of events, because another run of the workflow takes them over.
     pub(in crate::workflow) fn clear(&mut self) {
-        for key in self.table.keys().copied().collect::<Vec<_>>() {
+        for key in self.table.keys().copied().filter(|key| *key > EventId::NONE).collect::<Vec<_>>() {
             self.table.remove(&key);
         }
     }
@@ -248,6 +302,7 @@ impl ItemCollection for PendingExternals {
             ExternalKind::Signal(signal) => (wire::tie::What::Signal(signal.as_ref().clone()), None),
             ExternalKind::Cancel(cancel) => (wire::tie::What::Cancel(cancel.as_ref().clone()), None),
             ExternalKind::NotifyParent(closed) => (wire::tie::What::Closed(closed.as_ref().clone()), None),
+            ExternalKind::Compensation(request) => (wire::tie::What::Compensation(request.as_ref().clone()), None),
         };
         let value = wire::Tie {
             version: external.version.0,
@@ -272,11 +327,13 @@ impl ItemCollection for PendingExternals {
                     user_metadata: external.user_metadata,
                     started: started.zip(run),
                     needs_recheck: external.is_unsure,
+                    restart: None,
                 })
             }
             wire::tie::What::Signal(signal) => ExternalKind::Signal(signal.into()),
             wire::tie::What::Cancel(cancel) => ExternalKind::Cancel(cancel.into()),
             wire::tie::What::Closed(closed) => ExternalKind::NotifyParent(closed.into()),
+            wire::tie::What::Compensation(request) => ExternalKind::Compensation(request.into()),
         };
         let version = FailoverVersion(external.version);
         Ok((
@@ -349,6 +406,7 @@ impl Item<EventId> for PendingExternal {
             ExternalKind::Signal(signal) => payloads(signal.input.as_ref(), signal.encoded_len()),
             ExternalKind::Cancel(cancel) => cancel.encoded_len(),
             ExternalKind::NotifyParent(closed) => size::PAYLOAD_OVERHEAD + closed.encoded_len(),
+            ExternalKind::Compensation(request) => size_of::<wire::Compensation>() + request.encoded_len(),
         }
     }
 }

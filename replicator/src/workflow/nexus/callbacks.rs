@@ -99,7 +99,8 @@ impl Callbacks {
     }
 
     /// Whether an update, or the workflow, has this callback.
-    pub(in crate::workflow) fn has(&self, update: Option<&str>, callback: &common::Callback) -> bool {
+    #[must_use]
+    pub fn has(&self, update: Option<&str>, callback: &common::Callback) -> bool {
         self.table.iter().any(|(_, known)| update_of(known) == update && known.callback.as_ref() == Some(callback))
     }
 

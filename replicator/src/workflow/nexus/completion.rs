@@ -15,6 +15,7 @@ use proto::{
                 CanceledFailureInfo, Failure, TerminatedFailureInfo, TimeoutFailureInfo, failure::FailureInfo,
             },
             history::v1::WorkflowExecutionOptionsUpdatedEventAttributes,
+            update::v1::Request as UpdateRequest,
         },
         server::api::replication::v1::SyncActivityTaskAttributes,
     },
@@ -25,7 +26,7 @@ use super::{
     events::failure,
 };
 use crate::{
-    history::event::Attributes,
+    history::event::{Attributes, HistoryEvent},
     ids::{ClusterId, EventId},
     io,
     task::ReplicationTask,
@@ -34,7 +35,8 @@ use crate::{
     workflow::{
         EventMeta, ExecutionKind, MutableState,
         conflicts::failover,
-        transaction::draft::{Draft, Transition},
+        state::event_context::EventContext,
+        transaction::draft::{Draft, Run, Transition},
     },
 };
 
@@ -149,5 +151,27 @@ impl Transition<'_> {
             EventMeta::default(),
         );
         true
+    }
+}
+
+impl Run {
+    /// Complete the callbacks that only a losing branch or run had accepted: those of the workflow get this run's outcome,
+    /// and those of `updates` fail. `close` is the event that closed this run. It can have no further event, so only this
+    /// cluster knows of them.
+    pub fn add_late_callbacks(
+        &mut self,
+        callbacks: &[common::Callback],
+        updates: &[&UpdateRequest],
+        close: &HistoryEvent,
+    ) {
+        let at = EventContext::from_event(close, EventId(close.event_id));
+        let (Ok(at), Some(attributes)) = (at, &close.attributes) else { return };
+        let (before, outcome) = (self.state.callbacks.table.len(), self.state.outcome(attributes));
+        self.state.callbacks.register(at, "", callbacks, None);
+        self.state.callbacks.schedule(None, at.time, outcome);
+        updates.iter().for_each(|update| self.state.fail_lost_update(at, update));
+        if before < self.state.callbacks.table.len() {
+            self.note_bookkeeping();
+        }
     }
 }

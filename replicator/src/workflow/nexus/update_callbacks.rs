@@ -15,7 +15,10 @@ use super::{Callbacks, callbacks::update_of};
 use crate::{
     history::event::Attributes,
     time::Timestamp,
-    workflow::{MutableState, messages::updates_in_memory::id_of, state::event_context::EventContext},
+    workflow::{
+        MutableState, messages::updates_in_memory::id_of, request::closed_before_completion,
+        state::event_context::EventContext,
+    },
 };
 
 impl MutableState {
@@ -57,6 +60,12 @@ impl MutableState {
     pub(in crate::workflow) fn withdraw_rejections(&mut self) {
         let updates = &self.updates.table;
         self.callbacks.unschedule(|id| updates.get(&id.into()).is_some_and(|update| !update.is_completed()));
+    }
+
+    /// Fail the callbacks of an update that only a losing branch accepted, and that this closed run will never get.
+    pub(in crate::workflow) fn fail_lost_update(&mut self, at: EventContext, request: &Request) {
+        self.register(at, Some(request));
+        self.callbacks.fail_update(id_of(request), at.time, closed_before_completion());
     }
 
     fn register(&mut self, at: EventContext, request: Option<&Request>) {

@@ -5,16 +5,17 @@ use alloc::{collections::BTreeSet, format};
 use proto::{
     meridian::errand::v1::{Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
     temporal::api::{
-        enums::v1::{RetryState, WorkflowExecutionStatus},
+        enums::v1::{RetryState, WorkflowExecutionStatus, WorkflowIdReusePolicy},
         history::v1::{
             ChildWorkflowExecutionCanceledEventAttributes, ChildWorkflowExecutionCompletedEventAttributes,
             ChildWorkflowExecutionFailedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
             ChildWorkflowExecutionTimedOutEventAttributes, WorkflowExecutionCancelRequestedEventAttributes,
         },
+        workflowservice::v1::StartWorkflowExecutionRequest,
     },
 };
 
-use super::{Handled, cancel, find, signal, start, terminate};
+use super::{Handled, cancel, compensation, find, signal, start, terminate};
 use crate::{
     history::{
         EventRange,
@@ -23,14 +24,12 @@ use crate::{
     ids::{EventId, NamespaceId, RunId},
     io::{CallOutcome, Failure, Request, Response},
     schedule,
+    time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         conflicts::failover,
-        external::{
-            external_request::child_start_event,
-            pending::{Child, ExternalKind, PendingExternal},
-        },
+        external::{external_request::child_start_event, pending::Child},
         identity::SERVER,
         kinds::schedules,
         transaction::draft::{Draft, Need, Transition},
@@ -43,9 +42,21 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
         Some(errand::What::StartChild(body)) => start_child(draft, from, body),
         Some(errand::What::Signal(body)) => receive_signal(draft, request, from, body),
         Some(errand::What::Cancel(body)) => receive_cancel(draft, request, from, body),
-        Some(errand::What::CloseChild(body)) => close_child(draft, from, *body),
+        Some(errand::What::CloseChild(body)) => close_child(draft, errand, from, *body),
         Some(errand::What::ChildClosed(closed)) => child_closed(draft, request, from, closed),
-        Some(errand::What::AskChild(_)) => return handle_recheck(draft, request, from),
+        Some(errand::What::AskChild(_)) => {
+            let may_wait = errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until));
+            return match handle_recheck(draft, request, from) {
+                Err(Failure::NotFound(_)) if may_wait && draft.may_lack_writes() => {
+                    Err(Failure::Unavailable("the child may still arrive from the old active cluster".into()))
+                }
+                handled => handled,
+            };
+        }
+        Some(errand::What::CloseOrphan(body)) => compensation::close_orphan(draft, errand, from, *body),
+        Some(errand::What::RetractClose(body)) => {
+            return compensation::retract_close(draft, request, errand, from, *body);
+        }
         None => Err(missing("errand.what")),
     };
     response.map(Handled::Replied)
@@ -53,9 +64,37 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
 
 fn start_child(draft: &mut Draft<'_>, from: &Sender, body: &StartChild) -> Result<Response, Failure> {
     let request = body.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
+    if body.is_restart && !may_restart(draft, from) {
+        return Err(Failure::NotFound("the child was removed, or another run has its workflow id".into()));
+    }
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
-    start::start(draft, request, parent)
+    let Some(orphan) = compensation::find_orphan(draft, from, body) else {
+        return start::start(draft, request, parent);
+    };
+    // The start adopts a running orphan, whose close then reaches it as that of a twin. Any other orphan makes way.
+    let transition = draft.transition(orphan).expect("the run is loaded");
+    if transition.run.state.execution.is_running() {
+        if !transition.cancel_requested() {
+            return Ok(start::started_response(draft, orphan, false));
+        }
+        start::check(request)?;
+        start::with_types(draft.namespace, request)?;
+        compensation::terminate_orphan(draft, orphan);
+    }
+    let workflow_id_reuse_policy = WorkflowIdReusePolicy::AllowDuplicate.into();
+    start::start(draft, &StartWorkflowExecutionRequest { workflow_id_reuse_policy, ..request.clone() }, parent)
+}
+
+/// Whether a child that its parent could not find may be started again, or is here and will report its close.
+fn may_restart(draft: &Draft<'_>, from: &Sender) -> bool {
+    if let Some(run) = current_child(draft, from) {
+        return draft.runs[&run].state.execution.close().is_none_or(|close| !close.lost && close.next_run.is_none());
+    }
+    let is_deleted = draft.tombstoned_version.is_some() || draft.runs.values().any(|run| run.state.local.is_deleted);
+    // An earlier child may have had the same id. A run that started later has superseded the lost one.
+    let is_superseded = |run: RunId| from.version < draft.runs[&run].state.execution.start.version.0;
+    !is_deleted && !draft.resolve(None).is_some_and(is_superseded)
 }
 
 fn receive_signal(draft: &mut Draft<'_>, request: &Request, from: &Sender, body: &Signal) -> Result<Response, Failure> {
@@ -103,6 +142,12 @@ fn scheduled_run(draft: &Draft<'_>, from: &Sender) -> Option<RunId> {
     draft.resolve(None).filter(|run| is_schedule(from) && is_parent(&draft.runs[run].state, from))
 }
 
+/// The current run, if the sender's event initiated it. A child that was started again has another first run than the
+/// one that its parent knows.
+fn current_child(draft: &Draft<'_>, from: &Sender) -> Option<RunId> {
+    draft.resolve(None).filter(|run| compensation::is_initiated_by(&draft.runs[run].state, from))
+}
+
 /// Whether the sender is the run's parent, or the schedule that started it.
 fn is_parent(state: &MutableState, from: &Sender) -> bool {
     if is_schedule(from) {
@@ -119,7 +164,7 @@ fn is_schedule(from: &Sender) -> bool {
 
 /// Apply the parent close policy. In the meantime the child may have continued as new, or been replaced by an unrelated
 /// run.
-fn close_child(draft: &mut Draft<'_>, from: &Sender, body: CloseChild) -> Result<Response, Failure> {
+fn close_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: CloseChild) -> Result<Response, Failure> {
     let is_child = |run: &RunId| {
         let state = &draft.runs[run].state;
         let start = &state.execution.start.attributes;
@@ -129,6 +174,9 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, body: CloseChild) -> Result
         let is_twin = start.parent_initiated_event_version != from.version;
         state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
     };
+    if current_child(draft, from).is_none() && !draft.resolve(None).is_some_and(|run| is_child(&run)) {
+        return compensation::wait_for_writer(draft, errand, from);
+    }
     let Some(run) = draft.resolve(None).filter(is_child) else { return Ok(Response::Done) };
     if body.asks {
         let attributes = WorkflowExecutionCancelRequestedEventAttributes {
@@ -151,8 +199,16 @@ fn close_child(draft: &mut Draft<'_>, from: &Sender, body: CloseChild) -> Result
 /// Handle a parent's recheck of this child. An open child reports its close when it happens; a closed child reports it
 /// again.
 fn handle_recheck(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result<Handled, Failure> {
+    let named = scheduled_run(draft, from).map_or_else(|| find::run(draft, request), Ok);
+    match (named.and_then(|first| report_close(draft, request, from, first)), current_child(draft, from)) {
+        (Err(Failure::NotFound(_)), Some(current)) => report_close(draft, request, from, current),
+        (handled, _) => handled,
+    }
+}
+
+/// Follow a child's chain from the run `last` on, and report its close again if it has closed.
+fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut last: RunId) -> Result<Handled, Failure> {
     let done = Ok(Handled::Replied(Response::Done));
-    let mut last = scheduled_run(draft, from).map_or_else(|| find::run(draft, request), Ok)?;
     let mut visited = BTreeSet::new();
     let close = loop {
         let state = &draft.runs[&last].state;
@@ -227,7 +283,7 @@ fn child_closed(
             .child(initiated_at.event_id)
             .filter(|child| is_sender(child))
             .map(|_| initiated_at.event_id);
-        own.or_else(|| find_twin(state, from, initiated_at)).map(|initiated| (run, initiated))
+        own.or_else(|| find_twin(state, from, initiated_at, closed)).map(|initiated| (run, initiated))
     };
     let named = request.run.filter(|run| draft.runs.contains_key(run));
     let Some((run, initiated)) = named.into_iter().chain(*draft.current).find_map(waiting) else {
@@ -270,19 +326,21 @@ fn child_closed(
 
 /// The pending child that is the twin of one initiated by a losing branch of the parent, and so receives its close.
 /// Both had the same workflow id, and only one of them could continue.
-fn find_twin(state: &MutableState, from: &Sender, initiated_at: VersionHistoryItem) -> Option<EventId> {
+fn find_twin(
+    state: &MutableState,
+    from: &Sender,
+    initiated_at: VersionHistoryItem,
+    closed: &ChildClosed,
+) -> Option<EventId> {
     if initiated_at.version.0 == 0 || state.histories.current().versions.contains(initiated_at) {
         return None;
     }
-    let child = from.execution.as_ref()?;
-    let externals = state.pending_externals.table.iter();
-    let is_twin = |external: &PendingExternal| match &external.kind {
-        ExternalKind::Child(twin) => {
-            twin.attributes.workflow_id == child.workflow_id && twin.attributes.namespace_id == from.namespace_id
-        }
-        _ => false,
-    };
-    externals.filter(|(_, external)| is_twin(external)).map(|(event, _)| *event).next()
+    let twin =
+        state.pending_externals.children_with_id(&from.namespace_id, &from.execution.as_ref()?.workflow_id).next()?;
+    // An orphan that was terminated makes way for the twin, unless the twin had already adopted it.
+    let started = state.pending_externals.child(twin)?.started;
+    let is_adopted = started.is_some_and(|(_, run)| RunId::parse(&closed.first_run_id).is_ok_and(|first| first == run));
+    (is_adopted || !closed.event.as_ref().is_some_and(compensation::is_orphan_termination)).then_some(twin)
 }
 
 /// Whether the child's close event is buffered.

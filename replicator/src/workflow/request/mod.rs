@@ -1,13 +1,14 @@
 //! The requests of callers and workers on one workflow, one file per request.
 //!
-//! A handler validates first and mutates afterwards. Three rejections do change the run, because the change is the
-//! result: a bad completion fails its workflow task, a late one times it out, and a task that lost its updates is
-//! discarded. Every change is self-contained, and is written when the draft closes, whether or not the request was
-//! rejected.
+//! A handler validates first and mutates afterwards. Four rejections do change the run, because the change is the
+//! result: a bad completion fails its workflow task, so does one from a stale cache, a late one times it out, and a task
+//! that lost its updates is discarded. Every change is self-contained, and is written when the draft closes, whether or
+//! not the request was rejected.
 
 mod buffered;
 mod cancel;
 mod cancel_activity;
+mod compensation;
 mod complete_activity;
 mod complete_operation;
 mod complete_workflow_task;
@@ -29,6 +30,7 @@ mod reset_sticky;
 mod savepoint;
 pub(super) mod signal;
 mod signal_with_start;
+mod stale_cache;
 pub(super) mod start;
 mod start_activity;
 mod start_workflow_task;
@@ -44,6 +46,7 @@ pub(crate) use buffered::enforce_limit;
 pub(crate) use delete::quietly_deleted;
 pub(super) use fail_activity::decide as decide_activity;
 pub(super) use history_limit::{enforce, guard};
+pub(crate) use pause::record as record_pause;
 pub(super) use start::Timeouts;
 pub use start::check as check_start;
 pub(super) use start_workflow_task::start as start_pending;

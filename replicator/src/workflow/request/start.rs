@@ -432,7 +432,7 @@ fn already_started(state: &MutableState, run: RunId, message: String) -> Failure
     Failure::AlreadyStarted { message, start_request_id: start.public_request_id(), run, first_run: start.first_run }
 }
 
-fn started_response(draft: &Draft<'_>, run: RunId, started: bool) -> Response {
+pub(super) fn started_response(draft: &Draft<'_>, run: RunId, started: bool) -> Response {
     Response::Started(Box::new(start_response(draft, run, started)))
 }
 

@@ -1,0 +1,183 @@
+//! Handles the requests that undo what another workflow's losing branch did to this one (`conflicts/compensations.rs`).
+
+use alloc::vec::Vec;
+
+use proto::{
+    meridian::errand::v1::{CloseOrphan, Errand, RetractClose, Sender, StartChild},
+    temporal::api::history::v1::{
+        WorkflowExecutionCancelRequestedEventAttributes, WorkflowExecutionOptionsUpdatedEventAttributes,
+    },
+};
+
+use super::{Handled, cancel, terminate};
+use crate::{
+    history::{
+        HistoryBatch,
+        event::{self, Attributes, ExternalEvent, HistoryEvent},
+    },
+    ids::{EventId, RunId},
+    io::{Failure, Report, Request, Response},
+    time::Timestamp,
+    version::{FailoverVersion, VersionHistoryItem},
+    workflow::{
+        EventMeta, MutableState,
+        chains::reset,
+        conflicts::{compensations::ORPHAN_REASON, failover},
+        identity::SERVER,
+        transaction::draft::{Draft, Need},
+    },
+};
+
+/// Close the child that the sender's event initiated. It may have continued as new, or have lost to another run.
+pub(super) fn close_orphan(
+    draft: &mut Draft<'_>,
+    errand: &Errand,
+    from: &Sender,
+    body: CloseOrphan,
+) -> Result<Response, Failure> {
+    let is_orphan = |run: &RunId| is_initiated_by(&draft.runs[run].state, from);
+    let Some(run) = draft.resolve(None).filter(is_orphan) else { return wait_for_writer(draft, errand, from) };
+    if !draft.runs[&run].state.execution.is_running() {
+        return Ok(Response::Done);
+    }
+    if body.asks {
+        let attributes = WorkflowExecutionCancelRequestedEventAttributes {
+            external_workflow_execution: from.execution.clone(),
+            identity: SERVER.into(),
+            ..WorkflowExecutionCancelRequestedEventAttributes::default()
+        };
+        return cancel::cancel(draft, run, attributes, EventMeta::default());
+    }
+    terminate_orphan(draft, run);
+    Ok(Response::Done)
+}
+
+/// Whether the sender's event initiated the run's chain.
+pub(super) fn is_initiated_by(state: &MutableState, from: &Sender) -> bool {
+    let start = &state.execution.start.attributes;
+    start.parent_workflow_execution == from.execution
+        && (start.parent_initiated_event_id, start.parent_initiated_event_version) == (from.event_id, from.version)
+}
+
+/// The current run, if the parent that is starting a child initiated it on an older branch that has lost.
+pub(super) fn find_orphan(draft: &Draft<'_>, from: &Sender, body: &StartChild) -> Option<RunId> {
+    let run = draft.resolve(None)?;
+    let start = &draft.runs[&run].state.execution.start.attributes;
+    let (event, version) = (start.parent_initiated_event_id, start.parent_initiated_event_version);
+    let on_branch = body.parent_history.iter().find(|item| event <= item.event_id).map(|item| item.version);
+    let is_older = 0 < version && version < body.parent_history.last()?.version;
+    (start.parent_workflow_execution == from.execution && is_older && on_branch != Some(version)).then_some(run)
+}
+
+/// Terminate a running orphan.
+pub(super) fn terminate_orphan(draft: &mut Draft<'_>, run: RunId) {
+    let termination = terminate::Termination {
+        reason: ORPHAN_REASON.into(),
+        details: None,
+        identity: SERVER.into(),
+        links: Vec::new(),
+    };
+    terminate::terminate(&mut draft.transition(run).expect("the run is loaded"), termination);
+}
+
+/// Whether an event is the termination of an orphan.
+pub(super) fn is_orphan_termination(event: &HistoryEvent) -> bool {
+    matches!(&event.attributes, Some(Attributes::WorkflowExecutionTerminatedEventAttributes(it))
+        if it.identity == SERVER && it.reason == ORPHAN_REASON)
+}
+
+/// A child's close has lost. If this run recorded it, it forks before that event and waits for the child again. That is
+/// possible only while no worker has acted on the close, and the run has no event of the present version: a version has
+/// one branch.
+pub(super) fn retract_close(
+    draft: &mut Draft<'_>,
+    request: &Request,
+    errand: &Errand,
+    from: &Sender,
+    body: RetractClose,
+) -> Result<Handled, Failure> {
+    let done = Ok(Handled::Replied(Response::Done));
+    let initiated = VersionHistoryItem {
+        event_id: EventId(body.initiated_event_id),
+        version: FailoverVersion(body.initiated_event_version),
+    };
+    let Some(id) = request.run.and_then(|run| draft.resolve(Some(run))) else {
+        return wait_for_writer(draft, errand, from).map(Handled::Replied);
+    };
+    let run = &draft.runs[&id];
+    let state = &run.state;
+    let is_unwritten = state.newest_version() < draft.namespace.failover_version && state.local.buffered.is_empty();
+    if !state.execution.is_running() || !is_unwritten {
+        return done;
+    }
+    if !state.histories.current().versions.contains(initiated)
+        || state.pending_externals.child(initiated.event_id).is_some()
+    {
+        return wait_for_writer(draft, errand, from).map(Handled::Replied);
+    }
+    if run.changes.changed || run.changes.has_speculative_task {
+        return Ok(Handled::AfterWrite);
+    }
+    let range = reset::required_range(run);
+    let read = draft.loaded_ranges;
+    let Some(batches) = read.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
+    if let Some(shared) = batches_before_close(state, batches, initiated.event_id, FailoverVersion(from.version)) {
+        fork(draft, id, shared)?;
+    }
+    done
+}
+
+/// The batches before the one that recorded the child's close under `version`, if the run can continue from there.
+fn batches_before_close<'a>(
+    state: &MutableState,
+    batches: &'a [HistoryBatch],
+    initiated: EventId,
+    version: FailoverVersion,
+) -> Option<&'a [HistoryBatch]> {
+    let is_close = |event: &HistoryEvent| {
+        event.attributes.as_ref().and_then(event::external_event) == Some((initiated, ExternalEvent::ChildClosed))
+    };
+    let index = batches.iter().position(|batch| batch.version() == version && batch.events().iter().any(is_close))?;
+    let first = batches[index].first();
+    let is_after_reset = state.lineage.resets().last().is_none_or(|reset| reset.event < first);
+    (state.workflow_task.last_completed < first && is_after_reset).then_some(&batches[..index])
+}
+
+/// Continue the run on a new branch after `shared`. The old branch loses, and its inputs are reapplied.
+fn fork(draft: &mut Draft<'_>, id: RunId, shared: &[HistoryBatch]) -> Result<(), Failure> {
+    let Some(last) = shared.last() else { return Ok(()) };
+    let after = VersionHistoryItem { event_id: last.last(), version: last.version() };
+    let mut run = draft.runs[&id].clone();
+    let state = &mut run.state;
+    let (lost, size) = (state.histories.current().versions.clone(), state.local.history_size);
+    let index = state.histories.fork(state.histories.current_index(), after, draft.entropy);
+    state.local.pending_reapplications.set_reapplied_through(index, after.event_id);
+    state.local.branch_checksums.recompute(index, shared);
+    run.rebuild_from_branch(index, shared, false).map_err(Failure::InvalidArgument)?;
+    run.changes.passive = false;
+    run.state.local.conflict_resolved_at = Some(draft.now);
+    run.state.pending_externals.recheck_children();
+    draft.runs.insert(id, run);
+    let mut transition = draft.transition(id).expect("it was just replaced");
+    // A branch wins by its last event. Workers ignore this one, and it changes nothing.
+    if !failover::on_version_change(&mut transition) {
+        let nothing = WorkflowExecutionOptionsUpdatedEventAttributes { identity: SERVER.into(), ..Default::default() };
+        transition.record(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(nothing));
+    }
+    let state = &draft.runs[&id].state;
+    let (events, bytes) = (lost.last().event_id.0 - after.event_id.0, size - state.local.history_size);
+    draft.reports.extend([
+        Report::Conflict { run: state.run.clone(), won: state.histories.current().versions.clone(), lost },
+        Report::EventsLost { run: state.run.clone(), events, bytes },
+    ]);
+    Ok(())
+}
+
+/// There is nothing to undo here, unless events of the sender's version are still to arrive.
+pub(super) fn wait_for_writer(draft: &Draft<'_>, errand: &Errand, from: &Sender) -> Result<Response, Failure> {
+    let may_wait = errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until));
+    if may_wait && !draft.has_all_writes_of(FailoverVersion(from.version)) {
+        return Err(Failure::Unavailable("events of the losing cluster may still arrive".into()));
+    }
+    Ok(Response::Done)
+}
