@@ -2,10 +2,15 @@
 //! current, and which run of a workflow is current.
 //!
 //! The decisions are pure functions over version histories and clocks (`preparation`, `policy`), and their table-driven
-//! tests list the rules. `resolution`, `placement` and `reapplication` apply the decisions to a draft.
+//! tests list the rules. `resolution`, `placement` and `reapplication` apply the decisions to a draft. `reapplication`
+//! settles what has lost: its runs (`chains`), its inputs (`inputs`, `predecessors`) and its other effects (`effects`).
 
+mod chains;
+mod effects;
+mod inputs;
 pub mod placement;
 pub mod policy;
+mod predecessors;
 pub mod preparation;
 pub mod reapplication;
 pub mod resolution;

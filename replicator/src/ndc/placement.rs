@@ -7,6 +7,7 @@ use super::{
     policy::{self, CurrentRun, Placement, RunUpdate},
 };
 use crate::{
+    defects::{Defect, planted},
     divergence::Suppression,
     ids::RunId,
     version::{FailoverVersion, Topology, VersionHistoryItem},
@@ -56,7 +57,9 @@ pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
 
 /// Decide whether a run is current after its history was extended or rebuilt.
 pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
-    let run = draft.runs.get(&id).expect("the run was just updated");
+    let run = draft.runs.get_mut(&id).expect("the run was just updated");
+    // Another branch may not lead to the run with which this one lost.
+    run.state.local.pending_reapplications.lost_with_chain &= !rebuilt;
     let clock = RunClock::from_state(&run.state);
     let survives_deletion = match run.state.execution.close() {
         None => draft.tombstoned_version.is_some_and(|buried| buried <= clock.version),
@@ -313,26 +316,55 @@ fn undo_loss(draft: &mut Draft<'_>, id: RunId) {
 /// If the run closed and another run followed it, its inputs have taken effect. That is possible even while the run is
 /// still open here, because its close event may be in flight. The run has therefore definitely lost only if:
 /// - it was terminated because it lost;
-/// - it is open and started after the current run, by version: a cluster that starts a run knows all earlier runs of
+/// - it started after the current run, by version: a cluster that starts a run knows all earlier runs of
 ///   that version; or
-/// - this cluster started the current run without knowing this one.
+/// - this cluster started the current run without knowing this one;
+/// - another run of its chain has lost (`chains.rs`); or
+/// - two clusters each started a chain for the same request, such as one time of a schedule.
 fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
     let Some(current) = draft.current.filter(|current| *current != id) else { return };
     let (Some(run), Some(other)) = (draft.runs.get(&id), draft.runs.get(&current)) else { return };
-    let (start, winner) = (RunClock::at_start(&run.state), RunClock::at_start(&other.state));
-    let lost = match &run.state.execution.phase {
+    let (state, other) = (&run.state, &other.state);
+    let (start, winner) = (RunClock::at_start(state), RunClock::at_start(other));
+    let pending = &state.local.pending_reapplications;
+    let overlaps = start > winner && state.execution.close().is_some_and(|close| !close.lost);
+    let with_chain = (pending.lost_with_chain || overlaps || is_repeated_start(state, other))
+        && other.descends_from(state) == Some(false)
+        && !planted(Defect::DescendantDoesNotLose);
+    let lost = match &state.execution.phase {
         Phase::Running => false,
-        Phase::Closed(close) => close.lost,
-        Phase::Zombie => start > winner || draft.topology.is_mine(winner.version) && start.version < winner.version,
+        Phase::Closed(close) => close.lost || with_chain,
+        Phase::Zombie => {
+            with_chain || start > winner || draft.topology.is_mine(winner.version) && start.version < winner.version
+        }
     };
-    if let Some(run) = draft.runs.get_mut(&id)
-        && run.state.local.pending_reapplications.run_lost != lost
-    {
+    let is_replacement = !state.is_same_chain(other) || state.lineage.reset_that_created(id).is_some();
+    let newest_loser = other.local.newest_loser.max(Some(state.start_clock()).filter(|_| lost && is_replacement));
+    let version = if start > winner { other.last_write_version() } else { winner.version };
+    let run = draft.runs.get_mut(&id).expect("it was just read");
+    if run.state.local.pending_reapplications.run_lost != lost {
         run.state.set_lost(lost);
-        let winner = Suppression { run: current, version: winner.version, time: draft.now, shared: None };
-        run.state.local.suppressed_by = lost.then_some(winner);
+        run.state.local.suppressed_by =
+            lost.then_some(Suppression { run: current, version, time: draft.now, shared: None });
         run.changes.changed = true;
     }
+    let pending = &mut run.state.local.pending_reapplications;
+    run.changes.changed |= core::mem::replace(&mut pending.lost_with_chain, lost && with_chain) != (lost && with_chain);
+    let other = draft.runs.get_mut(&current).expect("it was just read");
+    if other.state.is_open() && other.state.local.newest_loser != newest_loser {
+        other.state.local.newest_loser = newest_loser;
+        other.changes.passive |= !other.changes.is_touched();
+        other.note_bookkeeping();
+    }
+}
+
+/// Whether one request started both chains, under different versions.
+fn is_repeated_start(one: &MutableState, other: &MutableState) -> bool {
+    let (first, second) = (&one.execution.start, &other.execution.start);
+    !first.request_id.is_empty()
+        && first.request_id == second.request_id
+        && first.first_run != second.first_run
+        && first.version != second.version
 }
 
 /// Termination reason for a run that a reconnecting cluster still has open, but that was closed and removed elsewhere.

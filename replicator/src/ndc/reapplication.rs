@@ -1,443 +1,307 @@
-//! Event reapplication: the active cluster reapplies the inputs of losing branches and runs to the workflow's current
-//! run.
+//! Settles the losing branches and runs of a workflow: the active cluster reapplies their inputs to the current run, and
+//! undoes their effects on other workflows.
 //!
-//! When a branch loses, every cluster records its inputs as pending reapplication and adds a task, in the same
-//! transaction. The active cluster executes the task immediately. A standby keeps the task, and executes it if it is
-//! promoted first, so no cluster depends on another for reapplication. The current run's events show which inputs have
-//! already been reapplied (`workflow/conflicts/reapplied.rs`).
+//! When a branch loses, every cluster records its events as pending and adds a task, in the same transaction. The active
+//! cluster executes the task immediately. A standby keeps it until the winner shows that nothing is left to reapply, and
+//! executes it if it is promoted first, so no cluster depends on another. The current run's events show which inputs
+//! have already been reapplied (`workflow/conflicts/reapplied.rs`).
 
-use alloc::{collections::BTreeSet, vec::Vec};
+use alloc::vec::Vec;
 
-use proto::temporal::api::common::v1::Link;
-
+use super::{
+    chains,
+    effects::{self, Effect},
+    inputs::{Loser, is_stop_request},
+    predecessors,
+};
 use crate::{
     defects::{Defect, planted},
-    divergence::{InputOutcome, InputResolution, Origin},
+    divergence::{InputOutcome, InputResolution},
     history::{
-        EventRange, HistoryBatch,
-        event::{self, Attributes, ExternalEvent, HistoryEvent, event_type, next_run},
+        EventRange, HistoryBatch, LoadedRanges,
+        event::{self, Attributes, HistoryEvent},
     },
     ids::{EventId, RunId},
     namespace::ClosedRuns,
-    ndc::RunClock,
     version::FailoverVersion,
     workflow::{
-        EventMeta, MutableState,
         chains::reset,
-        conflicts::{
-            failover,
-            reapplied::{is_input, reapplied_attributes},
-        },
-        request::{self, terminate},
-        state::execution::Phase,
-        transaction::draft::{Draft, Need, Transition},
+        conflicts::reapplied::is_input,
+        request,
+        transaction::draft::{Draft, Need},
     },
 };
 
-/// The result of reapplying a run's pending inputs.
+/// The result of settling a run's pending events.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReapplyOutcome {
     /// Nothing is pending: the task is stale.
     NothingPending,
     /// Another cluster is active; the task stays queued.
     NotActive,
-    /// A read is required first. Nothing was changed.
+    /// A read is required first.
     Needs(Need),
     /// The draft's changes must be written first.
     AfterWrite,
-    /// All pending inputs were processed.
+    /// The outcome depends on what the losing cluster wrote next, which may not have arrived.
+    AwaitsWriter,
+    /// All pending inputs of a run were processed.
     Done {
+        /// That run: the task's own, or an earlier one whose inputs come first.
+        source: RunId,
         /// The run to which the inputs were reapplied.
         target: Option<RunId>,
         /// Number of inputs reapplied.
         reapplied: usize,
         /// Number of inputs that the run already had.
         duplicates: usize,
-        /// Number of inputs that can no longer be reapplied: the workflow is closed, and its namespace is not
-        /// configured to reset closed runs.
+        /// Number of inputs that can no longer be reapplied.
         discarded: usize,
     },
 }
 
-/// An event range whose inputs are pending reapplication.
+/// An event range that is pending.
 struct PendingRange {
     branch: usize,
     range: EventRange,
 }
 
-/// Reapply a run's pending inputs to the workflow's current run.
-pub fn reapply(draft: &mut Draft<'_>, source: RunId) -> ReapplyOutcome {
-    if planted(Defect::DebtIsForgotten) {
-        return ReapplyOutcome::NothingPending;
-    }
-    let Some(run) = draft.runs.get(&source) else { return ReapplyOutcome::NothingPending };
-    let histories = &run.state.histories;
-    let pending: Vec<PendingRange> = run
-        .state
-        .local
-        .pending_reapplications
-        .ranges(histories)
-        .map(|(branch, first, end)| {
-            let range = EventRange { branch: histories.all()[branch].branch.clone(), first, end };
-            PendingRange { branch, range }
-        })
-        .collect();
-    if pending.is_empty() {
+/// Settle a run's pending events. `may_wait`: [`ReapplyOutcome::AwaitsWriter`] is allowed.
+pub fn reapply(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> ReapplyOutcome {
+    if planted(Defect::DebtIsForgotten) || pending_ranges(draft, source).is_empty() {
         return ReapplyOutcome::NothingPending;
     }
     let current = *draft.current;
-    let active = current.map_or_else(|| draft.require_active(), |current| draft.require_active_for(current));
-    if active.is_err() {
-        return ReapplyOutcome::NotActive;
+    if current.map_or_else(|| draft.require_active(), |current| draft.require_active_for(current)).is_ok() {
+        let first = chains::lose_predecessors(draft, source).map(|earlier| earlier.unwrap_or(source));
+        return first.and_then(|first| settle(draft, first, may_wait)).unwrap_or_else(ReapplyOutcome::Needs);
     }
-    if let Some(missing) = pending.iter().find(|entry| !draft.loaded_ranges.contains_key(&entry.range)) {
-        return ReapplyOutcome::Needs(Need::Events(missing.range.clone()));
+    // What a standby notes is written alone, so that nothing is decided or replicated with it.
+    if draft.runs.values().any(|run| run.changes.is_touched()) {
+        return ReapplyOutcome::AfterWrite;
     }
-    let predecessors = match find_predecessors(draft, source, current) {
-        Ok(predecessors) => predecessors,
-        Err(need) => return ReapplyOutcome::Needs(need),
+    let read = chains::lose_predecessors(draft, source).and_then(|_| settle_on_standby(draft, source));
+    let mut outcome = read.map_or_else(ReapplyOutcome::Needs, |()| ReapplyOutcome::NotActive);
+    for run in draft.runs.values_mut().filter(|run| run.changes.is_touched()) {
+        run.changes.passive = true;
+        outcome = ReapplyOutcome::AfterWrite;
+    }
+    outcome
+}
+
+fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<ReapplyOutcome, Need> {
+    let (pending, events) = read_losing_events(draft, source)?;
+    let inputs = inputs(&events);
+    let loser = loser(draft, source, &events, &inputs)?;
+    // A schedule's later events show which of its inputs were carried out.
+    let is_schedule = draft.runs[&source].state.is_schedule();
+    let awaits_writer = |event: &HistoryEvent| {
+        (is_schedule || is_stop_request(event))
+            && !draft.has_all_writes_of(FailoverVersion(event.version))
+            && loser.judge(draft, event).is_ok()
     };
-    recheck_closed_children(draft, &pending, current);
-    let inputs = collect_inputs(draft, &pending, current);
-    let had_effect = inputs_that_took_effect(draft, source, &inputs, &predecessors);
-    match reset_if_closed(draft, source, &inputs, &had_effect) {
-        ResetOutcome::Proceed => {}
-        ResetOutcome::NeedsEvents(range) => return ReapplyOutcome::Needs(Need::Events(range)),
-        ResetOutcome::AfterWrite => return ReapplyOutcome::AfterWrite,
+    if may_wait && inputs.iter().any(awaits_writer) {
+        return Ok(ReapplyOutcome::AwaitsWriter);
     }
-    // The run that the inputs were intended for. A reset may just have replaced it.
-    let intended_run = current;
+    let callbacks = effects::accepted_callbacks(&draft.runs[&source].state, &events);
+    let has_callbacks =
+        !callbacks.is_empty() || inputs.iter().any(|event| effects::update_with_callbacks(event).is_some());
+    if has_callbacks {
+        effects::final_close(draft, source)?;
+    }
+    if !reset_if_closed(draft, &loser, &inputs)? {
+        return Ok(ReapplyOutcome::AfterWrite);
+    }
     let current = *draft.current;
     let (mut reapplied, mut duplicates, mut discarded) = (0, 0, 0);
+    let mut lost_updates = Vec::new();
     for event in &inputs {
-        let outcome = reapply_input(draft, source, intended_run, event, &had_effect);
+        let outcome = loser.reapply(draft, event);
         match outcome {
             InputOutcome::Reapplied => reapplied += 1,
             InputOutcome::Known => duplicates += 1,
-            InputOutcome::WorkflowClosed | InputOutcome::NotApplicable => discarded += 1,
+            InputOutcome::WorkflowClosed
+            | InputOutcome::NotApplicable
+            | InputOutcome::Overridden
+            | InputOutcome::Replaced => discarded += 1,
         }
-        let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
-        let origin = run.state.origin(event);
-        run.state.record_input_outcome(origin, InputResolution { outcome, into: current });
+        lost_updates.extend(effects::update_with_callbacks(event).filter(|_| outcome == InputOutcome::WorkflowClosed));
+        record_outcome(draft, source, event, outcome);
     }
-    let nexus_changed = current.is_some_and(|current| reapply_nexus(draft, source, &pending, current));
+    effects::compensate(draft, source, &events);
+    let nexus_changed = current.is_some_and(|current| effects::reapply_nexus(draft, source, &events, current));
     if let Some(current) = current.filter(|_| reapplied > 0 || nexus_changed) {
         request::enforce_limit(draft, current);
         request::release_callers(draft, current);
     }
+    if has_callbacks && let Ok(Some((run, close))) = effects::final_close(draft, source) {
+        draft.runs.get_mut(&run).expect("its close was just found").add_late_callbacks(
+            &callbacks,
+            &lost_updates,
+            &close,
+        );
+    }
+    clear_pending(draft, source, &pending);
     let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
-    for entry in pending {
-        run.state.local.pending_reapplications.set_reapplied_through(entry.branch, entry.range.end.previous());
-    }
-    run.changes.changed = true;
     run.changes.is_bookkeeping |= reapplied == 0 || current != Some(source);
-    ReapplyOutcome::Done { target: current, reapplied, duplicates, discarded }
+    Ok(ReapplyOutcome::Done { source, target: current, reapplied, duplicates, discarded })
 }
 
-/// Whether reapplication can proceed after [`reset_if_closed`], or needs a read or a write first.
-enum ResetOutcome {
-    Proceed,
-    NeedsEvents(EventRange),
-    AfterWrite,
-}
-
-/// Reset the current run if it is closed, the namespace is configured for that, and there are inputs to reapply.
-fn reset_if_closed(
-    draft: &mut Draft<'_>,
-    source: RunId,
-    inputs: &[HistoryEvent],
-    had_effect: &BTreeSet<Origin>,
-) -> ResetOutcome {
-    let Some(current) = *draft.current else { return ResetOutcome::Proceed };
-    if draft.namespace.closed_runs() != ClosedRuns::Reset {
-        return ResetOutcome::Proceed;
-    }
-    let run = &draft.runs[&source];
-    let origins = inputs.iter().map(|event| (run.state.origin(event), event));
-    let origins: Vec<_> = origins.filter(|(origin, _)| !had_effect.contains(origin)).collect();
-    let is_superseded = started_earlier(draft, source, Some(current));
-    let Some(transition) = draft.transition(current) else { return ResetOutcome::Proceed };
-    let state = &transition.run.state;
-    // Do not reset a run only to terminate it.
-    let is_missing = |(origin, event): &(Origin, &HistoryEvent)| {
-        let is_applicable = is_message(event) || !is_superseded && is_cancel(event);
-        is_applicable && !is_duplicate(&transition, *origin, event)
+/// Clear the pending events if the active cluster could do nothing more with them. Otherwise a promotion would reapply
+/// them long after the runs that have them are out of reach.
+fn settle_on_standby(draft: &mut Draft<'_>, source: RunId) -> Result<(), Need> {
+    let (pending, events) = read_losing_events(draft, source)?;
+    let inputs = inputs(&events);
+    let loser = loser(draft, source, &events, &inputs)?;
+    let Some(winner) = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state) else {
+        return Ok(());
     };
-    let finish_event = state.workflow_task.last_completed;
-    if state.execution.close().is_none() || finish_event == EventId::NONE || !origins.iter().any(is_missing) {
-        return ResetOutcome::Proceed;
+    // A closed workflow may be reset or started again, and a run that has lost may be revived.
+    let is_final = |outcome: &InputOutcome| !matches!(outcome, InputOutcome::WorkflowClosed | InputOutcome::Replaced);
+    let outcomes = inputs.iter().map(|event| loser.judge(draft, event).err().filter(is_final));
+    let Some(outcomes) = outcomes.collect::<Option<Vec<_>>>() else { return Ok(()) };
+    let has_responses = events.iter().any(|event| matches!(effects::effect(event), Some(Effect::OperationProgressed)));
+    let callbacks = effects::accepted_callbacks(&draft.runs[&source].state, &events);
+    if has_responses && !winner.operations.table.is_empty()
+        || !callbacks.iter().all(|callback| winner.callbacks.has(None, callback))
+    {
+        return Ok(());
     }
-    let changes = &transition.run.changes;
-    if !changes.batches.is_empty() || !changes.events.is_empty() {
-        return ResetOutcome::AfterWrite;
+    // The report finds reapplied inputs in the winner.
+    let state = &draft.runs[&source].state;
+    let unseen =
+        inputs.iter().zip(outcomes).filter(|(event, _)| winner.reapplied.table.get(&state.origin(event)).is_none());
+    for (event, outcome) in unseen.collect::<Vec<_>>() {
+        record_outcome(draft, source, event, outcome);
     }
-    let range = reset::required_range(transition.run);
+    effects::compensate(draft, source, &events);
+    clear_pending(draft, source, &pending);
+    draft.runs.get_mut(&source).expect("reapplication removes no run").changes.is_bookkeeping = true;
+    Ok(())
+}
+
+/// The pending ranges and their losing events. Marks the runs that those events started as lost.
+fn read_losing_events<'a>(
+    draft: &mut Draft<'a>,
+    source: RunId,
+) -> Result<(Vec<PendingRange>, Vec<&'a HistoryEvent>), Need> {
+    chains::restore_ancestor(draft, source);
+    let pending = pending_ranges(draft, source);
+    if let Some(missing) = pending.iter().find(|entry| !draft.loaded_ranges.contains_key(&entry.range)) {
+        return Err(Need::Events(missing.range.clone()));
+    }
+    let events = losing_events(draft.loaded_ranges, &pending, *draft.current);
+    for event in &events {
+        if let Some(Effect::StartedRun(successor)) = effects::effect(event) {
+            chains::lose_successor(draft, successor)?;
+        }
+    }
+    Ok((pending, events))
+}
+
+fn pending_ranges(draft: &Draft<'_>, source: RunId) -> Vec<PendingRange> {
+    let Some(state) = draft.runs.get(&source).map(|run| &run.state) else { return Vec::new() };
+    let range = |(branch, first, end): (usize, EventId, EventId)| PendingRange {
+        branch,
+        range: EventRange { branch: state.histories.all()[branch].branch.clone(), first, end },
+    };
+    state.local.pending_reapplications.ranges(&state.histories).map(range).collect()
+}
+
+/// The events of the pending ranges, in the order in which they were written. A branch that the current run succeeds is
+/// skipped, because it took effect.
+fn losing_events<'a>(
+    read: &'a LoadedRanges,
+    pending: &[PendingRange],
+    current: Option<RunId>,
+) -> Vec<&'a HistoryEvent> {
+    let starts_current_run = |batches: &&Vec<HistoryBatch>| {
+        let end = batches.last().and_then(|batch| batch.events().last());
+        matches!(end.and_then(effects::effect), Some(Effect::StartedRun(next)) if Some(next) == current)
+    };
+    let ranges = pending.iter().filter_map(|entry| read.get(&entry.range));
+    let batches = ranges.filter(|batches| !starts_current_run(batches)).flatten();
+    let mut events: Vec<&HistoryEvent> = batches.flat_map(|batch| batch.events().iter()).collect();
+    // Each version was written on only one branch, so this is the write order.
+    events.sort_by_key(|event| (event.version, event.event_id));
+    events
+}
+
+fn inputs(events: &[&HistoryEvent]) -> Vec<HistoryEvent> {
+    events.iter().copied().filter(|event| event.attributes.as_ref().is_some_and(is_input)).cloned().collect()
+}
+
+fn loser<'a>(
+    draft: &Draft<'_>,
+    source: RunId,
+    events: &'a [&'a HistoryEvent],
+    inputs: &[HistoryEvent],
+) -> Result<Loser<'a>, Need> {
+    let predecessors = if inputs.is_empty() { Vec::new() } else { predecessors::find(draft, source, *draft.current)? };
+    let consumed = predecessors::inputs_that_took_effect(draft, source, inputs, &predecessors);
+    Ok(Loser { source, intended_run: *draft.current, events, consumed })
+}
+
+fn record_outcome(draft: &mut Draft<'_>, source: RunId, event: &HistoryEvent, outcome: InputOutcome) {
+    let state = &mut draft.runs.get_mut(&source).expect("reapplication removes no run").state;
+    state.record_input_outcome(state.origin(event), InputResolution { outcome, into: *draft.current });
+}
+
+fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange]) {
+    for entry in pending {
+        let batches = draft.loaded_ranges.get(&entry.range);
+        let end = batches.and_then(|batches| batches.last()?.events().last());
+        let survives =
+            |next: RunId| draft.runs.get(&next).is_some_and(|run| !run.state.local.pending_reapplications.run_lost);
+        let is_continued = matches!(end.and_then(effects::effect), Some(Effect::StartedRun(next)) if survives(next));
+        let state = &mut draft.runs.get_mut(&source).expect("reapplication removes no run").state;
+        let (pending, last) = (&mut state.local.pending_reapplications, entry.range.end.previous());
+        match is_continued {
+            true => pending.set_continued(entry.branch, last),
+            false => pending.set_reapplied_through(entry.branch, last),
+        }
+    }
+    draft.runs.get_mut(&source).expect("reapplication removes no run").changes.changed = true;
+}
+
+/// Reset the current run if it is closed, the namespace is configured for that, and it lacks an input. Returns `false` if
+/// the draft must be written first.
+fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEvent]) -> Result<bool, Need> {
+    let current = draft.current.filter(|_| draft.namespace.closed_runs() == ClosedRuns::Reset);
+    let Some((current, run)) = current.and_then(|current| Some((current, draft.runs.get(&current)?))) else {
+        return Ok(true);
+    };
+    // Do not reset a run only to terminate it, or to change a setting.
+    let is_missing = |event: &HistoryEvent| {
+        let is_cancel =
+            matches!(event.attributes, Some(Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)));
+        (is_message(event) || is_cancel) && matches!(loser.judge(draft, event), Err(InputOutcome::WorkflowClosed))
+    };
+    let finish_event = run.state.workflow_task.last_completed;
+    if run.state.execution.close().is_none() || finish_event == EventId::NONE || !inputs.iter().any(is_missing) {
+        return Ok(true);
+    }
+    if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
+        return Ok(false);
+    }
+    let range = reset::required_range(run);
     if !draft.loaded_ranges.contains_key(&range) {
-        return ResetOutcome::NeedsEvents(range);
+        return Err(Need::Events(range));
     }
     let id = draft.entropy.run_id_at(draft.now);
     let order = reset::ResetParams { base: current, finish_event, reason: RESET_REASON, request_id: "" };
     // A run that cannot be reset stays closed, and its discarded inputs are reported.
     if reset::reset(draft, order, id).is_ok() {
         reset::reapply_events(draft, id, &[(current, range)], finish_event, |event| {
-            is_message(event) || is_nexus_operation_event(event)
+            is_message(event) || event.attributes.as_ref().and_then(event::operation_event).is_some()
         });
     }
-    ResetOutcome::Proceed
+    Ok(true)
 }
 
 fn is_message(event: &HistoryEvent) -> bool {
     event.attributes.as_ref().is_some_and(event::is_message)
 }
-
-fn is_nexus_operation_event(event: &HistoryEvent) -> bool {
-    event.attributes.as_ref().and_then(event::operation_event).is_some()
-}
-
-fn is_cancel(event: &HistoryEvent) -> bool {
-    matches!(event.attributes, Some(Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)))
-}
-
-/// Whether run `by` started later than the run in which the inputs were written.
-fn started_earlier(draft: &Draft<'_>, source: RunId, by: Option<RunId>) -> bool {
-    let starts = [Some(source), by].map(|run| draft.runs.get(&run?).map(|run| RunClock::at_start(&run.state)));
-    starts[0] < starts[1]
-}
-
-/// A child reports its close only once. If only a losing branch recorded it, the current run must recheck the child.
-fn recheck_closed_children(draft: &mut Draft<'_>, pending: &[PendingRange], current: Option<RunId>) {
-    let Some(run) = current.and_then(|current| draft.runs.get_mut(&current)) else { return };
-    let ranges = pending.iter().filter_map(|entry| draft.loaded_ranges.get(&entry.range));
-    let events = ranges.flatten().flat_map(|batch| batch.events());
-    for (initiated, kind) in events.filter_map(|event| event::external_event(event.attributes.as_ref()?)) {
-        if kind == ExternalEvent::ChildClosed {
-            run.recheck_child(initiated);
-        }
-    }
-}
-
-/// Reapply Nexus events and callbacks. A handler calls back only once, so if only a losing branch recorded the
-/// callback, the current run takes it from there. The winner also takes over the completion callbacks of a run that
-/// lost. Returns whether the current run changed.
-fn reapply_nexus(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange], current: RunId) -> bool {
-    let read = draft.loaded_ranges;
-    let loser = draft.runs.get(&source).filter(|run| run.state.local.pending_reapplications.run_lost);
-    let callbacks = loser.map(|run| run.state.callbacks.waiting()).unwrap_or_default();
-    let Some(mut transition) = draft.transition(current) else { return false };
-    let mut nexus_changed = transition.take_over_callbacks(callbacks);
-    let events = pending.iter().filter_map(|entry| read.get(&entry.range)).flatten().flat_map(|batch| batch.events());
-    for event in events.filter(|_| !planted(Defect::CompletionIsLeftBehind)) {
-        nexus_changed |= transition.reapply_operation_event(event);
-    }
-    nexus_changed
-}
-
-/// The inputs in the pending ranges, in the order in which they were written. A branch that the current run succeeds is
-/// skipped, because its inputs took effect there.
-fn collect_inputs(draft: &Draft<'_>, pending: &[PendingRange], current: Option<RunId>) -> Vec<HistoryEvent> {
-    let starts_current_run = |batches: &&Vec<HistoryBatch>| {
-        let end = batches.last().and_then(|batch| batch.events().last()).and_then(|event| event.attributes.as_ref());
-        let next = end.and_then(next_run).and_then(|run| RunId::parse(run).ok());
-        next.is_some() && next == current
-    };
-    let ranges = pending.iter().filter_map(|entry| draft.loaded_ranges.get(&entry.range));
-    let batches = ranges.filter(|batches| !starts_current_run(batches)).flatten();
-    let events = batches.flat_map(|batch| batch.events().iter());
-    let mut inputs: Vec<HistoryEvent> =
-        events.filter(|event| event.attributes.as_ref().is_some_and(is_input)).cloned().collect();
-    // Each version was written on only one branch, so this is the write order.
-    inputs.sort_by_key(|event| (event.version, event.event_id));
-    inputs
-}
-
-/// Reapply one input to the current run, unless that run or a predecessor already has it. `intended_run`: the run that was
-/// current before any reset.
-fn reapply_input(
-    draft: &mut Draft<'_>,
-    source: RunId,
-    intended_run: Option<RunId>,
-    event: &HistoryEvent,
-    had_effect: &BTreeSet<Origin>,
-) -> InputOutcome {
-    let Some(current) = *draft.current else { return InputOutcome::WorkflowClosed };
-    let origin = draft.runs[&source].state.origin(event);
-    let (namespace, workflow) = (draft.namespace.name.clone(), draft.key.workflow.clone());
-    // A cancellation or termination applies to the run of that time, not to one started later. A signal or an update
-    // applies to both.
-    let is_superseded = !is_message(event) && started_earlier(draft, source, intended_run);
-    let Some(mut transition) = draft.transition(current) else { return InputOutcome::WorkflowClosed };
-    if had_effect.contains(&origin) || is_duplicate(&transition, origin, event) {
-        return InputOutcome::Known;
-    }
-    if is_superseded {
-        return InputOutcome::NotApplicable;
-    }
-    if transition.run.state.execution.phase != Phase::Running {
-        return InputOutcome::WorkflowClosed;
-    }
-    failover::on_version_change(&mut transition);
-    let Some(attributes) = event.attributes.clone() else { return InputOutcome::WorkflowClosed };
-    let kind = event_type(&attributes).unwrap_or_default();
-    let mut links: Vec<Link> = event.links.clone();
-    if Origin::from_links(event).is_none() {
-        links.push(origin.link(&namespace, workflow.as_str(), kind));
-    }
-    let meta = EventMeta { user_metadata: event.user_metadata.clone(), links };
-    match attributes {
-        Attributes::WorkflowExecutionTerminatedEventAttributes(a) => {
-            let order = terminate::Termination {
-                reason: a.reason,
-                details: a.details,
-                identity: a.identity,
-                links: meta.links,
-            };
-            terminate::terminate(&mut transition, order);
-        }
-        Attributes::WorkflowExecutionCancelRequestedEventAttributes(_) => {
-            transition.record_or_buffer(attributes, meta);
-            if !transition.is_buffering() {
-                transition.schedule_workflow_task_ignoring_backoff();
-            }
-        }
-        attributes => transition.record_or_buffer(reapplied_attributes(attributes), meta),
-    }
-    InputOutcome::Reapplied
-}
-
-/// The runs that led to the current run. Their inputs have already taken effect.
-type Predecessors = Vec<(RunId, ClosingBranch)>;
-
-/// The branch of a predecessor that started the next run.
-enum ClosingBranch {
-    /// The current branch.
-    Current,
-    /// A non-current branch that ends with this version. If there are several, it is unknown which.
-    Other(FailoverVersion),
-}
-
-/// The retained runs that the current run continues, plus the source run unless it lost to another run. If it lost, its
-/// reset base runs may count instead.
-fn find_predecessors(draft: &Draft<'_>, source: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
-    let is_lost = draft.runs.get(&source).is_none_or(|run| run.state.local.pending_reapplications.run_lost);
-    let mut predecessors =
-        if is_lost { continued_base_runs(draft, source)? } else { [(source, ClosingBranch::Current)].into() };
-    let mut later = current;
-    for _ in 0..MAX_PREDECESSORS {
-        let Some(run) = later.and_then(|run| draft.runs.get(&run)) else { break };
-        let start = &run.state.execution.start;
-        let Ok(before) = RunId::parse(&start.attributes.continued_execution_run_id) else { break };
-        let Some(state) = draft.runs.get(&before).map(|run| &run.state) else {
-            // The run was removed when its retention expired.
-            if draft.absent.contains(&before) {
-                break;
-            }
-            return Err(Need::Run(before));
-        };
-        // The earlier run names the run that it started. A reset of that run has a different id.
-        let started_run = run.state.lineage.original_run(run.state.run.run, EventId::FIRST);
-        let closed_on_current_branch = state.execution.close().and_then(|close| close.next_run) == Some(started_run);
-        // A run closes in the transaction that starts the next run, so both events have the same version.
-        predecessors.push((
-            before,
-            if closed_on_current_branch { ClosingBranch::Current } else { ClosingBranch::Other(start.version) },
-        ));
-        later = Some(before);
-    }
-    Ok(predecessors)
-}
-
-/// The base runs of a losing reset that another cluster continued under a higher version. That cluster knew their
-/// inputs: it either consumed them or excluded them in a reset of its own.
-fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors, Need> {
-    let mut bases = Predecessors::new();
-    let Some(run) = draft.runs.get(&source).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
-        return Ok(bases);
-    };
-    let (start_version, _) = run.state.start_clock();
-    let ids = run.state.lineage.resets().iter().rev().take(MAX_PREDECESSORS).map(|reset| reset.base);
-    for id in ids.filter(|id| !draft.absent.contains(id)) {
-        let base = &draft.runs.get(&id).ok_or(Need::Run(id))?.state;
-        if start_version < base.last_write_version() && !base.local.pending_reapplications.run_lost {
-            bases.push((id, ClosingBranch::Current));
-        }
-    }
-    Ok(bases)
-}
-
-/// The inputs that already took effect in a predecessor of the current run. An input that was itself reapplied is also
-/// looked up by the position of the event that it became.
-fn inputs_that_took_effect(
-    draft: &Draft<'_>,
-    source: RunId,
-    inputs: &[HistoryEvent],
-    predecessors: &[(RunId, ClosingBranch)],
-) -> BTreeSet<Origin> {
-    let Some(state) = draft.runs.get(&source).map(|run| &run.state) else { return BTreeSet::new() };
-    let origins = |event: &HistoryEvent| {
-        let writer = state.lineage.original_run(source, EventId(event.event_id));
-        [Origin::of(writer, event), Origin::position(writer, event)]
-    };
-    let had_effect = inputs.iter().filter(|event| {
-        origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
-            || was_retried(draft, source, predecessors, event)
-    });
-    had_effect.map(|event| origins(event)[0]).collect()
-}
-
-/// Whether the caller retried the input on the winning side, where one of the predecessors has it.
-fn was_retried(
-    draft: &Draft<'_>,
-    source: RunId,
-    predecessors: &[(RunId, ClosingBranch)],
-    event: &HistoryEvent,
-) -> bool {
-    let runs = predecessors.iter().filter(|(_, by)| matches!(by, ClosingBranch::Current));
-    let states = runs.filter_map(|(run, _)| Some(&draft.runs.get(run)?.state));
-    // Callers may use an ID again in the next run. In a run from before the conflict it names another request.
-    let mut concurrent = states.filter(|state| state.run.run == source || event.version < state.start_clock().0.0);
-    concurrent.any(|state| has_message(state, event)) && !planted(Defect::InputIsGivenTwice)
-}
-
-/// Whether the event is a signal or an update, and the run has one with the same ID.
-fn has_message(state: &MutableState, event: &HistoryEvent) -> bool {
-    match &event.attributes {
-        Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => {
-            state.has_signal_request(&signal.request_id)
-        }
-        other => other.as_ref().and_then(event::delivered_update_id).is_some_and(|id| state.has_update(id)),
-    }
-}
-
-/// Whether one of the predecessors has the input, which then took effect there.
-fn took_effect(draft: &Draft<'_>, predecessors: &[(RunId, ClosingBranch)], origin: Origin) -> bool {
-    let mut runs = predecessors.iter().filter_map(|(run, by)| Some((&draft.runs.get(run)?.state, by)));
-    let has_input = |(state, by): (&MutableState, &ClosingBranch)| match by {
-        ClosingBranch::Current => state.has_input(origin),
-        ClosingBranch::Other(version) => state.had_input_on_losing_branch(origin, *version),
-    };
-    runs.any(has_input) && !planted(Defect::InputIsGivenTwice)
-}
-
-/// Whether the run already has the input: as an event on its own branch, through an earlier reapplication, or because
-/// the caller retried it with the same request id.
-fn is_duplicate(transition: &Transition<'_>, origin: Origin, event: &HistoryEvent) -> bool {
-    if planted(Defect::InputIsGivenTwice) {
-        return false;
-    }
-    let state = &transition.run.state;
-    let is_same_request = match &event.attributes {
-        Some(Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)) => transition.cancel_requested(),
-        Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options)) => {
-            request::is_attached(state, &options.attached_request_id)
-        }
-        _ => has_message(state, event),
-    };
-    let is_buffered = || state.local.buffered.iter().any(|waiting| Origin::from_links(waiting) == Some(origin));
-    is_same_request || state.has_input(origin) || is_buffered()
-}
-
-/// Maximum number of predecessors searched for an input. Older runs have usually been removed.
-const MAX_PREDECESSORS: usize = 16;
 
 /// Reset reason for a closed workflow that is reopened to reapply inputs.
 const RESET_REASON: &str = "inputs came from a cluster in which the workflow was active, too";

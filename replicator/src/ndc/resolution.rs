@@ -7,14 +7,17 @@ use alloc::{
     vec::Vec,
 };
 
-use super::preparation::{BatchSpan, Preparation, PrepareError, prepare};
+use super::{
+    effects,
+    preparation::{BatchSpan, Preparation, PrepareError, prepare},
+};
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    history::{EventRange, HistoryBatch, LoadedRanges, event},
+    history::{EventRange, HistoryBatch, LoadedRanges},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
-    workflow::{conflicts::reapplied::is_input, transaction::draft::Run},
+    workflow::transaction::draft::Run,
 };
 
 /// How to apply the batches of a replication task to an existing run.
@@ -106,8 +109,8 @@ pub fn backfill(
         let item = VersionHistoryItem { event_id: batch.last(), version: batch.version() };
         let before = run.state.histories.all()[index].versions.last().event_id;
         let pending = &mut run.state.local.pending_reapplications;
-        // A batch without inputs needs no reapplication. Record that here, so that the batch need not be read back.
-        if pending.reapplied_through().get(index) == Some(&before) && !contains_input(batch) {
+        // A batch without inputs and effects needs no settling. Record that here, so that the batch need not be read back.
+        if pending.reapplied_through().get(index) == Some(&before) && !batch.events().iter().any(effects::must_settle) {
             pending.set_reapplied_through(index, batch.last());
         }
         run.state.histories.append_to(index, item);
@@ -123,11 +126,6 @@ pub fn range_after_fork(run: &Run, target: &TargetBranch) -> Option<EventRange> 
     let history = &run.state.histories.all()[target.branch];
     let (first, end) = (target.fork?.event_id.next(), history.versions.last().event_id.next());
     (first < end).then(|| EventRange { branch: history.branch.clone(), first, end })
-}
-
-fn contains_input(batch: &HistoryBatch) -> bool {
-    let mut all = batch.events().iter().filter_map(|event| event.attributes.as_ref());
-    all.any(|attributes| is_input(attributes) || event::operation_event(attributes).is_some())
 }
 
 /// The stored events that [`switch_branch`] needs to rebuild the mutable state: the whole branch so far.

@@ -6,11 +6,14 @@
 //!
 //! The only exception is the tasks of a speculative workflow task, which exist only while their run is in memory.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
 use crate::{
     ids::{NamespaceId, RunKey, WorkflowKey},
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
+    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
 };
 
@@ -25,12 +28,17 @@ pub struct Queues {
     fired: BTreeMap<TaskKey, HistoryTask>,
     /// The tasks in the three maps above that are not persisted.
     speculative: BTreeMap<WorkflowKey, Vec<HistoryTask>>,
+    /// The reapplication tasks among the transfer tasks.
+    reapplications: BTreeMap<WorkflowKey, BTreeSet<TaskKey>>,
 }
 
 impl Queues {
     /// Adds a task that a transaction wrote or that was loaded from the store. Other kinds are ignored: `stream` holds
     /// replication tasks, `quarantine` holds peers' tasks, and diverged runs are looked up in the store.
     pub fn add(&mut self, task: HistoryTask) {
+        if task.kind == TaskKind::Transfer(TransferTask::Reapply) {
+            self.reapplications.entry(task.run.workflow.clone()).or_default().insert(task.key);
+        }
         match task.kind {
             TaskKind::Transfer(_) => self.transfer.insert(task.key, task),
             TaskKind::Timer(_) => self.timers.insert(task.key, task),
@@ -45,7 +53,7 @@ impl Queues {
     /// Removes a task that a transaction made obsolete.
     pub fn remove(&mut self, category: Category, key: TaskKey) -> Option<HistoryTask> {
         match category {
-            Category::Transfer => self.transfer.remove(&key),
+            Category::Transfer => self.remove_transfer(key),
             Category::Timer => self.fired.remove(&key).or_else(|| self.timers.remove(&key)),
             Category::Replication
             | Category::Visibility
@@ -53,6 +61,28 @@ impl Queues {
             | Category::Divergence
             | Category::Tombstone => None,
         }
+    }
+
+    fn remove_transfer(&mut self, key: TaskKey) -> Option<HistoryTask> {
+        let task = self.transfer.remove(&key)?;
+        let workflow = &task.run.workflow;
+        if self.reapplications.get_mut(workflow).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
+            self.reapplications.remove(workflow);
+        }
+        Some(task)
+    }
+
+    /// The reapplication tasks of all workflows.
+    #[must_use]
+    pub fn reapplications(&self) -> Vec<HistoryTask> {
+        self.reapplications.keys().flat_map(|workflow| self.reapplications_of(workflow)).collect()
+    }
+
+    /// The reapplication tasks of a workflow, oldest first.
+    #[must_use]
+    pub fn reapplications_of(&self, workflow: &WorkflowKey) -> Vec<HistoryTask> {
+        let keys = self.reapplications.get(workflow).into_iter().flatten();
+        keys.filter_map(|key| self.transfer.get(key).cloned()).collect()
     }
 
     /// Replaces the set of a workflow's tasks that exist only in memory.
@@ -111,11 +141,6 @@ impl Queues {
                 && matches!(task.kind, TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { .. }))
         };
         self.fired.values().chain(self.timers.values()).filter(is_timeout).map(|task| &task.run)
-    }
-
-    /// All transfer tasks.
-    pub fn transfers(&self) -> impl Iterator<Item = &HistoryTask> {
-        self.transfer.values()
     }
 
     /// The number of pending tasks.

@@ -5,13 +5,14 @@ use alloc::{boxed::Box, vec::Vec};
 use super::{
     Shard,
     in_flight::InFlightWrite,
+    tasks::is_local,
     timers::{RECORD_WRITE_DELAY, RETRY_DELAY, Timer},
     work::Work,
 };
 use crate::{
     defects::{Defect, planted},
     io::{Failure, Output, Report, TransactionId},
-    task::{Category, HistoryTask, TaskKind, TransferTask},
+    task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
 };
 
@@ -30,10 +31,9 @@ impl Shard {
                     self.tombstones.add(&task);
                     self.send_late_removal(&task.run);
                 }
-                TaskKind::Transfer(kind) => {
-                    let is_internal = matches!(kind, TransferTask::Reapply | TransferTask::Delete);
+                TaskKind::Transfer(_) => {
                     // The namespace may have become active here while the write was in flight.
-                    if is_internal || in_flight.is_undispatched {
+                    if is_local(&task.kind) || in_flight.is_undispatched {
                         immediate.push(task.clone());
                     }
                     self.queues.add(task);
@@ -59,7 +59,7 @@ impl Shard {
             self.workflows.on_committed(&key, id);
             self.check_buffer_flushed(&key);
             let is_active = self.is_active(key.namespace);
-            let is_due = |task: &HistoryTask| is_active || task.kind == TaskKind::Transfer(TransferTask::Delete);
+            let is_due = |task: &HistoryTask| is_active || is_local(&task.kind);
             for task in immediate.into_iter().filter(is_due) {
                 if !self.defer_reapplication(now, &task) {
                     self.park_work(&key, Work::Task(Box::new(task)));

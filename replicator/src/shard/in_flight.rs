@@ -19,7 +19,7 @@ pub(super) struct InFlightWrite {
     pub(super) min_task_id: TaskId,
     /// Tasks that enter the queues once the write is durable.
     pub(super) tasks: Vec<HistoryTask>,
-    /// Whether the namespace was active elsewhere at decision time, so that the tasks were not dispatched to matching.
+    /// Whether the namespace or the run was active elsewhere at decision time, so that the tasks were not dispatched.
     pub(super) is_undispatched: bool,
     /// Tasks that the write removes from the queues.
     pub(super) completed: Vec<(Category, TaskKey)>,

@@ -38,8 +38,7 @@ impl Shard {
         match task.kind {
             TaskKind::Transfer(_) if self.defer_reapplication(now, &task) => {}
             TaskKind::Transfer(_) => {
-                let is_deletion = task.kind == TaskKind::Transfer(TransferTask::Delete);
-                if is_deletion || self.is_active(namespace) {
+                if is_local(&task.kind) || self.is_active(namespace) {
                     self.park_and_advance(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
                 }
             }
@@ -55,6 +54,9 @@ impl Shard {
 }
 
 /// Whether every cluster executes the task itself, active or not.
-fn is_local(kind: &TaskKind) -> bool {
-    matches!(kind, TaskKind::Timer(TimerTask::Retention))
+pub(super) fn is_local(kind: &TaskKind) -> bool {
+    matches!(
+        kind,
+        TaskKind::Timer(TimerTask::Retention) | TaskKind::Transfer(TransferTask::Delete | TransferTask::Reapply)
+    )
 }

@@ -11,6 +11,7 @@ mod gates;
 mod handovers;
 mod pausing;
 mod promoting;
+mod quiescence;
 mod reapplications;
 mod reapplying;
 mod recoveries;
@@ -18,6 +19,7 @@ mod recovering;
 
 use proto::meridian::persistence::v1::ShardRecord;
 
+pub(crate) use self::quiescence::InboundStreams;
 use self::{
     confirmations::Confirmations,
     gates::Gates,
@@ -125,6 +127,11 @@ impl Failover {
     /// Records that the namespace's resync has ended. Returns whether reapplications may have been waiting for it.
     pub(crate) fn on_resync_complete(&mut self, namespace: NamespaceId) -> bool {
         self.reapplications.on_resync_complete(namespace)
+    }
+
+    /// Whether the workflow's reapplications may still wait for the writer of a losing branch.
+    pub(crate) fn may_wait_for_writer(&self, now: Timestamp, workflow: &WorkflowKey) -> bool {
+        self.reapplications.writer_deadlines.get(workflow).is_none_or(|deadline| now < *deadline)
     }
 
     /// Restores the state from the shard record.

@@ -18,11 +18,18 @@ pub(super) struct Reapplications {
     pub(super) blocked_by_quarantine: BTreeMap<WorkflowKey, BlockedTasks>,
     /// The maximum delay in either case.
     pub(super) max_delay: Duration,
+    /// Until when each workflow's reapplications wait for the writer of a losing branch to quiesce.
+    pub(super) writer_deadlines: BTreeMap<WorkflowKey, Timestamp>,
 }
 
 impl Default for Reapplications {
     fn default() -> Self {
-        Self { resync_deadlines: BTreeMap::new(), blocked_by_quarantine: BTreeMap::new(), max_delay: MAX_REAPPLY_DELAY }
+        Self {
+            resync_deadlines: BTreeMap::new(),
+            blocked_by_quarantine: BTreeMap::new(),
+            max_delay: MAX_REAPPLY_DELAY,
+            writer_deadlines: BTreeMap::new(),
+        }
     }
 }
 
@@ -50,6 +57,7 @@ impl Reapplications {
     pub(super) fn retain_pending(&mut self, pending: &[HistoryTask]) {
         let workflows: BTreeSet<&WorkflowKey> = pending.iter().map(|task| &task.run.workflow).collect();
         self.blocked_by_quarantine.retain(|workflow, _| workflows.contains(workflow));
+        self.writer_deadlines.retain(|workflow, _| workflows.contains(workflow));
     }
 
     /// Records that the resync has ended. Returns whether a reapplication may have been waiting for it.

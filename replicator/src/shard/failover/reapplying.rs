@@ -1,12 +1,14 @@
 //! Schedules the reapplication of losing branches' inputs to the winner.
 
-use alloc::vec::Vec;
+use alloc::boxed::Box;
+use core::time::Duration;
 
 use crate::{
-    ids::WorkflowKey,
+    ids::{NamespaceId, WorkflowKey},
     shard::{
         Shard,
         timers::{REAPPLY_RETRY_DELAY, Timer},
+        work::Work,
     },
     task::{HistoryTask, TaskKind, TransferTask},
     time::Timestamp,
@@ -40,13 +42,49 @@ impl Shard {
         }
     }
 
+    /// Records whether the workflow's reapplications wait for the writer of a losing branch.
+    pub(in crate::shard) fn set_waiting_for_writer(
+        &mut self,
+        now: Timestamp,
+        workflow: &WorkflowKey,
+        is_waiting: bool,
+    ) {
+        let deadlines = &mut self.failover.reapplications.writer_deadlines;
+        if is_waiting {
+            deadlines.entry(workflow.clone()).or_insert(now + MAX_WAIT_FOR_WRITER);
+            self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_RETRY_DELAY);
+        } else {
+            deadlines.remove(workflow);
+        }
+    }
+
+    /// A peer has quiesced: retries the reapplications that may have been waiting for it.
+    pub(in crate::shard) fn resume_waits_for_writer(&mut self, now: Timestamp, namespace: NamespaceId) {
+        if self.failover.reapplications.writer_deadlines.keys().any(|workflow| workflow.namespace == namespace) {
+            self.timers.set(Timer::Reapply, now);
+        }
+    }
+
+    /// Parks the workflow's pending reapplication tasks. A standby checks them whenever the workflow gets a new run,
+    /// while the run that may have the inputs is still among the latest.
+    pub(in crate::shard) fn recheck_reapplications(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        for task in self.queues.reapplications_of(workflow) {
+            if !self.defer_reapplication(now, &task) {
+                self.park_work(workflow, Work::Task(Box::new(task)));
+            }
+        }
+    }
+
     /// Reprocesses all pending reapplication tasks.
     pub(in crate::shard) fn retry_reapplications(&mut self, now: Timestamp) {
-        let pending = self.queues.transfers().filter(|task| task.kind == TaskKind::Transfer(TransferTask::Reapply));
-        let pending: Vec<HistoryTask> = pending.cloned().collect();
+        let pending = self.queues.reapplications();
         self.failover.reapplications.retain_pending(&pending);
         for task in pending {
             self.reprocess_task(now, task);
         }
     }
 }
+
+/// A caller that replaces a run stops it and starts the next one within seconds. The writer of a losing branch may never
+/// learn of the failover.
+const MAX_WAIT_FOR_WRITER: Duration = Duration::from_secs(10);

@@ -179,7 +179,7 @@ fn a_retried_signal_is_not_reapplied_after_continue_as_new_and_failback() {
 }
 
 #[test]
-fn a_request_id_from_before_the_conflict_names_another_signal() {
+fn a_request_id_from_an_earlier_run_names_the_same_signal_on_both_sides() {
     let mut world = World::new(2);
     world.start(A, 0);
     world.signal(A, "same");
@@ -189,7 +189,7 @@ fn a_request_id_from_before_the_conflict_names_another_signal() {
     world.signal(A, "same");
     world.signal(B, "won");
     world.deliver_all();
-    assert_eq!(current_signals(&world, B), "won same~");
+    assert_eq!(current_signals(&world, B), "won");
 }
 
 fn current_signals(world: &World, cluster: usize) -> std::string::String {
@@ -217,12 +217,17 @@ fn a_request_to_cancel_and_to_terminate_reaches_the_winner() {
     world.cancel(A);
     world.signal(B, "won");
     world.deliver_all();
+    assert!(world.state(B, run).execution.cancel_requested.is_none(), "a run that replaces it may still arrive");
+    world.tick_far(10);
+    world.deliver_all();
     world.assert_converged();
     assert!(world.state(B, run).execution.cancel_requested.is_some());
 
     let (mut world, run) = split_brain(2);
     world.terminate(A);
     world.signal(B, "won");
+    world.deliver_all();
+    world.tick_far(10);
     world.deliver_all();
     world.assert_converged();
     assert_eq!(world.phase(B, run), "terminated");

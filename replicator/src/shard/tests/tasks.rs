@@ -94,7 +94,7 @@ fn the_cost_of_a_rebuild_is_the_length_of_the_branch() {
         world.deliver_to(A);
         assert_eq!(world.state(A, run).next_event_id(), EventId(length + 4));
         let read = i64::try_from(world.clusters[A].store.batches_read).unwrap();
-        assert_eq!(read, length + 1, "the start and each signal");
+        assert_eq!(read, length + 2, "the start and each signal, and the losing batch");
     }
 }
 

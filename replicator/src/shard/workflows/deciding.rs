@@ -14,7 +14,9 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, RunId, RunKey, TaskId},
-    io::{BacklogTask, CallId, Dispatch, OutboundId, Output, Reply, Report, RequestId, Response, StreamKey},
+    io::{
+        BacklogTask, CallId, CallOutcome, Dispatch, OutboundId, Output, Reply, Report, RequestId, Response, StreamKey,
+    },
     ndc::{
         RunClock, placement,
         reapplication::{self, ReapplyOutcome},
@@ -34,7 +36,10 @@ use crate::{
     version::{Gap, VersionHistoryItem},
     workflow::{
         conflicts::failover,
-        external::external_request,
+        external::{
+            external_request,
+            lost_children::{self, Postponed},
+        },
         nexus,
         request::{self, Handled},
         tasks::{
@@ -136,11 +141,19 @@ pub(super) struct Turn {
     pub(super) completed_deliveries: Vec<OutboundId>,
     /// New outbound calls and requests of both kinds.
     pub(super) outbound: Vec<Output>,
+    /// Whether a reapplication may wait for the writer of a losing branch.
+    may_wait_for_writer: bool,
+    /// Whether one waits for it; `None` if none was decided.
+    pub(super) awaits_writer: Option<bool>,
     /// Why the turn stopped early, if it did.
     pub(super) stop: Option<StopReason>,
 }
 
 impl Turn {
+    pub(super) fn new(may_wait_for_writer: bool) -> Self {
+        Self { may_wait_for_writer, ..Self::default() }
+    }
+
     /// Decides parked work in order, until an item needs a read or a write first.
     pub(super) fn decide_parked(
         &mut self,
@@ -254,11 +267,9 @@ impl Turn {
                 flush_buffered_events(draft, run.run);
                 self.work_to_retry.push(Work::FlushBuffer(run));
             }
-            Work::CallCompleted(id, answer) => {
+            Work::CallCompleted(id, outcome) => {
                 self.mode = mode;
-                external_request::handle_response(draft, id.run.run, id.event, id.is_after_close, answer);
-                self.completed_calls.push(id.clone());
-                self.work_to_retry.push(Work::CallCompleted(id, answer));
+                self.complete_call(draft, id, outcome);
             }
             Work::DeliveryCompleted(id, delivery) => {
                 self.mode = mode;
@@ -272,6 +283,19 @@ impl Turn {
                 placement::terminate_own_zombie(draft, run.run);
                 self.resync_run(draft, run, to, mode);
             }
+        }
+    }
+
+    fn complete_call(&mut self, draft: &mut Draft<'_>, id: CallId, outcome: CallOutcome) {
+        match external_request::handle_response(draft, id.run.run, id.event, id.is_after_close, outcome) {
+            Ok(()) => {
+                self.completed_calls.push(id.clone());
+                self.work_to_retry.push(Work::CallCompleted(id, outcome));
+            }
+            Err(Postponed::Needs(need)) => {
+                self.stop = Some(StopReason::NeedsRead(Work::CallCompleted(id, outcome), need))
+            }
+            Err(Postponed::AfterWrite) => self.stop = Some(StopReason::NeedsWrite(Work::CallCompleted(id, outcome))),
         }
     }
 
@@ -301,7 +325,9 @@ impl Turn {
             TaskKind::Timer(TimerTask::Retention | TimerTask::Archive) | TaskKind::Transfer(TransferTask::Delete)
         );
         let may_decide = draft.require_active_for(task.run.run).is_ok() && !draft.namespace.is_removed();
-        if !may_decide && !is_local {
+        // A standby settles what needs no decision.
+        let is_settled_here = task.kind == TaskKind::Transfer(TransferTask::Reapply) && !draft.namespace.is_removed();
+        if !may_decide && !is_local && !is_settled_here {
             return;
         }
         match task.kind {
@@ -319,6 +345,10 @@ impl Turn {
                 self.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Transfer(TransferTask::Reapply) => self.reapply(draft, task),
+            TaskKind::Transfer(TransferTask::Call) => {
+                lost_children::recheck(draft, task.run.run);
+                self.work_to_retry.push(Work::Task(task));
+            }
             TaskKind::Transfer(_) => {
                 let run = draft.runs.get(&task.run.run);
                 self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
@@ -346,20 +376,26 @@ impl Turn {
     }
 
     fn reapply(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
-        match reapplication::reapply(draft, task.run.run) {
+        match reapplication::reapply(draft, task.run.run, self.may_wait_for_writer) {
             ReapplyOutcome::NothingPending => {
-                let run = draft.runs.get_mut(&task.run.run);
+                let is_active = draft.require_active_for(task.run.run).is_ok();
+                let run = draft.runs.get_mut(&task.run.run).filter(|_| is_active);
                 if let Some(run) = run.filter(|run| run.state.local.outstanding.reapply == Some(task.key)) {
                     run.changes.changed = true;
                 }
             }
             ReapplyOutcome::NotActive => {}
+            ReapplyOutcome::AwaitsWriter => self.awaits_writer = Some(true),
             ReapplyOutcome::Needs(need) => self.stop = Some(StopReason::NeedsRead(Work::Task(task), need)),
             ReapplyOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
-            ReapplyOutcome::Done { target: into, reapplied: given, duplicates: known, discarded: lost } => {
-                let from = task.run.clone();
+            ReapplyOutcome::Done { source, target: into, reapplied: given, duplicates: known, discarded: lost } => {
+                self.awaits_writer.get_or_insert(false);
+                let from = RunKey { workflow: draft.key.clone(), run: source };
                 self.reports.push(Report::Reapplied { from, into, given, known, lost });
-                self.work_to_retry.push(Work::Task(task));
+                match source == task.run.run {
+                    true => self.work_to_retry.push(Work::Task(task)),
+                    false => self.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
+                }
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::{
     ids::{RunId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
     routing::Routing,
-    shard::{Shard, in_flight::InFlightWrite, work::Work},
+    shard::{Shard, failover::InboundStreams, in_flight::InFlightWrite, work::Work},
     stream::{survivor, tail},
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
@@ -83,7 +83,7 @@ impl Shard {
         let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
         slot.needed_run = None;
         let quarantined = self.quarantine.recent_runs(key);
-        let mut turn = Turn::default();
+        let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key));
         let mut directives = DirectiveSnapshot::capture(&runs);
         let mut draft = Draft {
             key,
@@ -91,6 +91,7 @@ impl Shard {
             namespaces: &self.namespaces,
             topology: &self.topology,
             peer_features: self.sender.peer_features(),
+            peers: &InboundStreams::new(self.id, &self.topology, &self.receiver),
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),
@@ -144,11 +145,7 @@ impl Shard {
             slot.loaded_ranges = loaded_ranges;
         }
         let transaction = self.build_transaction(now, key, closed, &mut turn);
-        let to_quarantine = core::mem::take(&mut turn.to_quarantine);
         self.finish_turn(now, key, min_task_id, transaction, turn, stop);
-        for inbound in to_quarantine {
-            self.quarantine_inbound(now, inbound, String::new());
-        }
     }
 
     /// Writes the turn's transaction, or emits its outputs immediately if there is nothing to write.
@@ -161,6 +158,7 @@ impl Shard {
         turn: Turn,
         stop: Option<StopReason>,
     ) {
+        let has_new_run = closed.as_ref().is_some_and(|(transaction, _)| transaction.current.is_some());
         let outputs = turn.replies.into_iter().map(|(id, reply)| Output::Reply(id, Box::new(reply)));
         let outputs = outputs.chain(turn.dispatches.into_iter().map(Output::Dispatch)).chain(turn.outbound);
         let outputs = outputs.chain(turn.reports.into_iter().map(|report| Output::Report(Box::new(report))));
@@ -176,11 +174,14 @@ impl Shard {
                 }
             }
             Some((transaction, after_commit)) => {
+                // Nothing is sent for a run that has seen a later failover than this cluster.
+                let version = self.namespaces[&key.namespace].failover_version;
+                let is_ahead = transaction.tasks.iter().any(|task| version < task.version);
                 let in_flight = InFlightWrite {
                     workflow: Some(key.clone()),
                     min_task_id,
                     tasks: transaction.tasks.clone(),
-                    is_undispatched: !self.is_active(key.namespace),
+                    is_undispatched: is_ahead || !self.is_active(key.namespace),
                     completed: transaction.completed.clone(),
                     replication_tasks: replication_tasks(&transaction, turn.resync_tasks),
                     applied: turn.applied,
@@ -207,9 +208,18 @@ impl Shard {
         {
             slot.evict_predecessors();
         }
+        if let Some(is_waiting) = turn.awaits_writer {
+            self.set_waiting_for_writer(now, key, is_waiting);
+        }
+        if has_new_run && !self.is_active(key.namespace) {
+            self.recheck_reapplications(now, key);
+        }
         self.handle_turn_stop(now, key, stop);
         self.workflows.update_size(key);
         self.evict_some();
+        for inbound in turn.to_quarantine {
+            self.quarantine_inbound(now, inbound, String::new());
+        }
     }
 
     /// Starts the read or fetch that the turn stopped for, and requeues the work that needs it.

@@ -192,13 +192,7 @@ impl<'d> Completion<'_, 'd> {
 
     /// Reject the command if a cluster of the namespace does not support `feature`.
     fn require(&self, feature: Feature, cause: Cause) -> Result<(), Refusal> {
-        match self.transition.cluster_lacking(feature) {
-            None => Ok(()),
-            Some(cluster) => {
-                let detail = format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it");
-                Err(Refusal::new(cause, detail))
-            }
-        }
+        self.transition.cluster_lacking(feature).map_or(Ok(()), |detail| Err(Refusal::new(cause, detail)))
     }
 
     /// The namespace that a command targets: the workflow's own, unless the command names another.

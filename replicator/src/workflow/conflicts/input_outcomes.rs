@@ -27,10 +27,12 @@ pub fn has_diverged(state: &MutableState) -> bool {
 }
 
 impl MutableState {
-    /// Record the outcome of an input on a losing branch of this run. Only the first `MAX_INPUT_OUTCOMES` inputs are recorded.
+    /// Record the outcome of an input on a losing branch of this run. Beyond `MAX_INPUT_OUTCOMES`, only discarded
+    /// inputs are recorded, because the winner shows the others. The limit on a run's events bounds their number.
     pub fn record_input_outcome(&mut self, origin: Origin, resolution: InputResolution) {
         let outcomes = &mut self.local.input_outcomes;
-        if outcomes.len() < MAX_INPUT_OUTCOMES || outcomes.get(&origin).is_some() {
+        let is_in_winner = matches!(resolution.outcome, InputOutcome::Reapplied | InputOutcome::Known);
+        if !is_in_winner || outcomes.len() < MAX_INPUT_OUTCOMES || outcomes.get(&origin).is_some() {
             outcomes.insert(origin, resolution);
         }
     }
@@ -86,5 +88,5 @@ impl Item<Origin> for InputResolution {
     }
 }
 
-/// Maximum number of input outcomes stored per run.
+/// Number of input outcomes per run beyond which only discarded inputs are recorded.
 const MAX_INPUT_OUTCOMES: usize = 500;

@@ -22,7 +22,7 @@ use crate::{
     ids::EventId,
     io::ItemKind,
     time::Timestamp,
-    version::VersionHistories,
+    version::{FailoverVersion, VersionHistories, histories::BranchHistory},
     workflow::{
         identity::{RESETTER, SERVER},
         state::{
@@ -53,10 +53,12 @@ pub struct ReappliedInputs {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingReapplications {
     /// By branch index: the inputs up to this event have been reapplied or need no reapplication. Missing entries count
-    /// as 0.
+    /// as 0. The id after a closed branch's last event says that the branch took effect in the run that followed it.
     reapplied_through: Vec<EventId>,
     /// Whether the run lost to another run, so that its current branch needs reapplication too.
     pub run_lost: bool,
+    /// Whether it lost because of another run of its chain, so that it has lost even if it closes by itself.
+    pub lost_with_chain: bool,
 }
 
 impl ReappliedInputs {
@@ -82,8 +84,8 @@ impl ReappliedInputs {
 impl PendingReapplications {
     /// Read from storage.
     #[must_use]
-    pub fn new(reapplied_through: Vec<EventId>, run_lost: bool) -> Self {
-        Self { reapplied_through, run_lost }
+    pub fn new(reapplied_through: Vec<EventId>, run_lost: bool, lost_with_chain: bool) -> Self {
+        Self { reapplied_through, run_lost, lost_with_chain }
     }
 
     /// For each branch, the event up to which no reapplication is pending.
@@ -98,6 +100,26 @@ impl PendingReapplications {
             self.reapplied_through.resize(branch + 1, EventId::NONE);
         }
         self.reapplied_through[branch] = event;
+    }
+
+    /// Record that a closed branch needs no reapplication for as long as the run that followed it survives.
+    pub fn set_continued(&mut self, branch: usize, last: EventId) {
+        self.set_reapplied_through(branch, last.next());
+    }
+
+    /// A run that followed this one under `version` has lost. If a non-current branch took effect in it, that branch
+    /// becomes pending. Returns whether there is one.
+    pub fn lose_continued(&mut self, histories: &VersionHistories, version: FailoverVersion) -> bool {
+        let is_continued = |(index, branch): &(usize, &BranchHistory)| {
+            let last = branch.versions.last();
+            *index != histories.current_index()
+                && last.version == version
+                && self.reapplied_through.get(*index) == Some(&last.event_id.next())
+        };
+        let Some((index, branch)) = histories.all().iter().enumerate().find(is_continued) else { return false };
+        let fork = branch.versions.lowest_common_ancestor(&histories.current().versions);
+        self.set_reapplied_through(index, fork.map_or(EventId::NONE, |fork| fork.event_id));
+        true
     }
 
     /// Whether any branch has a pending reapplication.
@@ -170,6 +192,8 @@ pub fn is_input(attributes: &Attributes) -> bool {
         Attributes::WorkflowExecutionSignaledEventAttributes(_)
         | Attributes::WorkflowExecutionCancelRequestedEventAttributes(_)
         | Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(_)
+        | Attributes::WorkflowExecutionPausedEventAttributes(_)
+        | Attributes::WorkflowExecutionUnpausedEventAttributes(_)
         | Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(_) => true,
         // If the event has no request, the update's admitted event is the input.
         Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => {

@@ -48,6 +48,7 @@ impl Run {
         let shared = found.lowest_common_ancestor(&old.histories.current().versions);
 
         state.reset_request_id = old.reset_request_id.clone();
+        state.chain = old.chain.clone();
         state.histories = old.histories.clone();
         state.histories.switch(index);
         state.local = Local {
@@ -58,6 +59,7 @@ impl Run {
             pending_reapplications: old.local.pending_reapplications.clone(),
             input_outcomes: old.local.input_outcomes.clone(),
             suppressed_by: old.local.suppressed_by,
+            newest_loser: old.local.newest_loser,
             branch_checksums: old.local.branch_checksums.clone(),
             reset_run: old.local.reset_run,
             survived_deletion: old.local.survived_deletion,
@@ -70,10 +72,11 @@ impl Run {
         // The old current branch's inputs become pending reapplication, unless they took effect there and another run
         // followed.
         let had_effect = is_followed && old.execution.close().is_some_and(consumed_inputs);
-        let end = old.histories.current().versions.last();
-        let reapplied_through = if had_effect { Some(end) } else { shared };
-        let reapplied_through = reapplied_through.map_or(EventId::NONE, |item| item.event_id);
-        state.local.pending_reapplications.set_reapplied_through(old.histories.current_index(), reapplied_through);
+        let (pending, before) = (&mut state.local.pending_reapplications, old.histories.current_index());
+        match had_effect {
+            true => pending.set_continued(before, old.histories.current().versions.last().event_id),
+            false => pending.set_reapplied_through(before, shared.map_or(EventId::NONE, |item| item.event_id)),
+        }
         let lost = state.local.pending_reapplications.run_lost;
         state.set_lost(lost);
         for (origin, provenance) in old.reapplied.table.iter() {
@@ -81,6 +84,7 @@ impl Run {
                 state.reapplied.table.insert(*origin, *provenance);
             }
         }
+        state.pending_externals.carry_over_compensations(&old.pending_externals);
         state.carry_over_attempts(old);
         state.diff_against_stored(old);
         if state.is_open() && old.execution.is_zombie() {
@@ -130,6 +134,7 @@ impl MutableState {
     /// reapplication, including those shared with other branches. The winner skips the ones that it already has.
     pub fn set_lost(&mut self, lost: bool) {
         self.local.pending_reapplications.run_lost = lost;
+        self.local.pending_reapplications.lost_with_chain &= lost;
         if lost {
             self.local.pending_reapplications.set_reapplied_through(self.histories.current_index(), EventId::NONE);
         }

@@ -4,9 +4,9 @@ use alloc::boxed::Box;
 
 use super::find;
 use crate::{
-    divergence::{Input, InputOutcome, InputResolution, Suppression, View},
+    divergence::{Input, InputOutcome, InputResolution, Origin, Suppression, View},
     io::{Failure, Request, Response},
-    workflow::transaction::draft::Draft,
+    workflow::{MutableState, transaction::draft::Draft},
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
@@ -30,7 +30,12 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
 /// The outcome of each input: as this cluster decided it, or as the workflow's current run shows it.
 pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
     let id = find::run(draft, request)?;
-    let local = &draft.runs[&id].state.local;
+    let MutableState { local, lineage, .. } = &draft.runs[&id].state;
+    // The caller does not know which events a reset run shares with its base run.
+    let with_writer = |Input { origin, request_id }: &Input| {
+        let run = if origin.run == id { lineage.original_run(id, origin.event) } else { origin.run };
+        Input { origin: Origin { run, ..*origin }, request_id: request_id.clone() }
+    };
     let decided = &local.input_outcomes;
     // Events that only this cluster had when the run turned out to be closed remotely are not reapplied to any run.
     let is_closed_remotely = local.suppressed_by.is_some_and(|winner| winner.run == id);
@@ -39,14 +44,14 @@ pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Inp
     let current = draft.current.and_then(|current| Some((current, &draft.runs.get(&current)?.state)));
     let seen = |input: &Input| {
         let (run, state) = current?;
-        let is_known = || !input.request_id.is_empty() && state.signals.requests.get(&input.request_id).is_some();
         let outcome = match state.reapplied.table.get(&input.origin) {
             Some(_) => InputOutcome::Reapplied,
-            None if is_known() => InputOutcome::Known,
+            None if state.has_signal_request(&input.request_id) => InputOutcome::Known,
             None => return None,
         };
         Some(InputResolution { outcome, into: Some(run) })
     };
-    let outcomes = inputs.iter().map(|input| decided.get(&input.origin).copied().or(discarded).or_else(|| seen(input)));
+    let outcomes = inputs.iter().map(with_writer);
+    let outcomes = outcomes.map(|input| decided.get(&input.origin).copied().or(discarded).or_else(|| seen(&input)));
     Ok(Response::InputOutcomes(outcomes.collect()))
 }

@@ -1,0 +1,131 @@
+//! A run loses with its chain: with the branch that started it, and with the run that it started.
+//!
+//! A run that closed by itself is not suppressed, but the state that it passed on is lost, and so are its inputs. Each run
+//! that is marked here gets its own reapplication task, which carries the loss one step further.
+
+use super::{RunClock, predecessors::MAX_PREDECESSORS};
+use crate::{
+    defects::{Defect, planted},
+    divergence::Suppression,
+    ids::{EventId, RunId},
+    workflow::{
+        MutableState,
+        transaction::draft::{Draft, Need},
+    },
+};
+
+/// Mark the run that a losing branch or run started.
+pub(super) fn lose_successor(draft: &mut Draft<'_>, successor: RunId) -> Result<(), Need> {
+    if load(draft, successor)?.is_some() {
+        lose(draft, successor);
+    }
+    Ok(())
+}
+
+/// Mark the runs that led to `source`, if it has lost. Returns the oldest of them whose inputs are still pending, and
+/// come before those of `source`.
+pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
+    let (mut later, mut oldest) = (source, None);
+    for _ in 0..MAX_PREDECESSORS {
+        let state = &draft.runs[&later].state;
+        // A reset may target a chain that ended long before the conflict.
+        let has_lost = state.local.pending_reapplications.run_lost
+            && state.local.suppressed_by.is_none_or(|winner| winner.shared.is_none());
+        if !has_lost || state.lineage.reset_that_created(later).is_some() {
+            break;
+        }
+        let Ok(before) = RunId::parse(&state.execution.start.attributes.continued_execution_run_id) else { break };
+        let (started, version) = (state.lineage.original_run(later, EventId::FIRST), state.execution.start.version);
+        let Some(state) = load(draft, before)? else { break };
+        // The winning side may have known the chain, and have closed or deleted it before it started another.
+        let was_removed = draft.tombstoned_version.is_some() || state.local.suppressed_by.is_some();
+        if state.execution.close().is_some_and(|close| close.next_run == Some(started)) && !was_removed {
+            lose(draft, before);
+            lose_current_branch(draft, before);
+        }
+        let run = draft.runs.get_mut(&before).expect("it was just loaded");
+        if run.state.local.pending_reapplications.lose_continued(&run.state.histories, version) {
+            run.note_bookkeeping();
+        }
+        let state = &run.state;
+        if state.local.pending_reapplications.has_pending(&state.histories) {
+            oldest = Some(before);
+        }
+        later = before;
+    }
+    Ok(oldest)
+}
+
+/// Clear the mark of a run whose chain has won after all.
+pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) {
+    let Some(state) = draft.runs.get(&id).map(|run| &run.state) else { return };
+    let is_marked = state.local.pending_reapplications.lost_with_chain && !state.is_open();
+    let was_terminated = state.execution.close().is_some_and(|close| close.lost);
+    if is_marked && !was_terminated && current(draft).is_some_and(|current| current.descends_from(state) == Some(true))
+    {
+        let run = draft.runs.get_mut(&id).expect("it was just read");
+        run.state.set_lost(false);
+        run.state.local.suppressed_by = None;
+        run.note_bookkeeping();
+    }
+}
+
+/// Mark a loaded run as lost, if the current run certainly does not descend from it.
+fn lose(draft: &mut Draft<'_>, id: RunId) {
+    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return };
+    let is_marked = state.local.pending_reapplications.lost_with_chain;
+    if is_marked || winner.descends_from(state) != Some(false) || planted(Defect::DescendantDoesNotLose) {
+        return;
+    }
+    // The winner may be a run that both sides had, and that was started under an older version.
+    let version = if state.start_clock() < winner.start_clock() {
+        RunClock::at_start(winner)
+    } else {
+        RunClock::from_state(winner)
+    }
+    .version;
+    let winner = Suppression { run: winner.run.run, version, time: draft.now, shared: None };
+    let run = draft.runs.get_mut(&id).expect("it was just read");
+    if !run.state.local.pending_reapplications.run_lost {
+        run.state.set_lost(true);
+        run.state.local.suppressed_by = Some(winner);
+    }
+    run.state.local.pending_reapplications.lost_with_chain = true;
+    run.note_bookkeeping();
+}
+
+/// A run's current branch started a run that has lost. If the current run descends from another of its branches, the
+/// current branch has lost from the fork on, although it has the higher version.
+fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) {
+    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return };
+    let (histories, own) = (&state.histories, state.histories.current_index());
+    let others = histories.all().iter().enumerate().filter(|(index, _)| *index != own);
+    let forks = others.filter_map(|(_, other)| other.versions.lowest_common_ancestor(&histories.current().versions));
+    // If it is not known which branch survives, the winner skips the inputs that it has.
+    let Some(fork) = forks.min_by_key(|fork| fork.event_id) else { return };
+    if winner.descends_from(state) != Some(true)
+        || state.local.reset_run.is_some()
+        || planted(Defect::DescendantDoesNotLose)
+    {
+        return;
+    }
+    let winner =
+        Suppression { run: winner.run.run, version: winner.last_write_version(), time: draft.now, shared: Some(fork) };
+    let run = draft.runs.get_mut(&id).expect("it was just read");
+    run.state.set_lost(true);
+    run.state.local.pending_reapplications.set_reapplied_through(own, fork.event_id);
+    run.state.local.suppressed_by = Some(winner);
+    run.note_bookkeeping();
+}
+
+fn current<'a>(draft: &'a Draft<'_>) -> Option<&'a MutableState> {
+    draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state)
+}
+
+/// The run, or `None` if this cluster does not have it.
+fn load<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a MutableState>, Need> {
+    match draft.runs.get(&id) {
+        None if !draft.absent.contains(&id) => Err(Need::Run(id)),
+        run => Ok(run.map(|run| &run.state)),
+    }
+}

@@ -1,0 +1,132 @@
+//! The runs that led to the current run, and the inputs that have already taken effect in them.
+
+use alloc::{collections::BTreeSet, vec::Vec};
+
+use crate::{
+    defects::{Defect, planted},
+    divergence::Origin,
+    history::event::{self, Attributes, HistoryEvent},
+    ids::{EventId, RunId},
+    version::FailoverVersion,
+    workflow::{
+        MutableState,
+        transaction::draft::{Draft, Need},
+    },
+};
+
+/// The runs that led to the current run. Their inputs have already taken effect.
+pub(super) type Predecessors = Vec<(RunId, ClosingBranch)>;
+
+/// The branch of a predecessor that started the next run.
+pub(super) enum ClosingBranch {
+    /// The current branch.
+    Current,
+    /// A non-current branch that ends with this version. If there are several, it is unknown which.
+    Other(FailoverVersion),
+}
+
+/// The retained runs that the current run continues, plus the source run unless it lost to another run. If it lost, its
+/// reset base runs may count instead.
+pub(super) fn find(draft: &Draft<'_>, source: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
+    let is_lost = draft.runs.get(&source).is_none_or(|run| run.state.local.pending_reapplications.run_lost);
+    let mut predecessors =
+        if is_lost { continued_base_runs(draft, source)? } else { [(source, ClosingBranch::Current)].into() };
+    let mut later = current;
+    for _ in 0..MAX_PREDECESSORS {
+        let Some(run) = later.and_then(|run| draft.runs.get(&run)) else { break };
+        let start = &run.state.execution.start;
+        let Ok(before) = RunId::parse(&start.attributes.continued_execution_run_id) else { break };
+        let Some(state) = draft.runs.get(&before).map(|run| &run.state) else {
+            // The run was removed when its retention expired.
+            if draft.absent.contains(&before) {
+                break;
+            }
+            return Err(Need::Run(before));
+        };
+        // The earlier run names the run that it started. A reset of that run has a different id.
+        let started_run = run.state.lineage.original_run(run.state.run.run, EventId::FIRST);
+        let closed_on_current_branch = state.execution.close().and_then(|close| close.next_run) == Some(started_run);
+        // A run closes in the transaction that starts the next run, so both events have the same version.
+        predecessors.push((
+            before,
+            if closed_on_current_branch { ClosingBranch::Current } else { ClosingBranch::Other(start.version) },
+        ));
+        later = Some(before);
+    }
+    Ok(predecessors)
+}
+
+/// The base runs of a losing reset that another cluster continued under a higher version. That cluster knew their
+/// inputs: it either consumed them or excluded them in a reset of its own.
+fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors, Need> {
+    let mut bases = Predecessors::new();
+    let Some(run) = draft.runs.get(&source).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
+        return Ok(bases);
+    };
+    let (start_version, _) = run.state.start_clock();
+    let ids = run.state.lineage.resets().iter().rev().take(MAX_PREDECESSORS).map(|reset| reset.base);
+    for id in ids.filter(|id| !draft.absent.contains(id)) {
+        let base = &draft.runs.get(&id).ok_or(Need::Run(id))?.state;
+        if start_version < base.last_write_version() && !base.local.pending_reapplications.run_lost {
+            bases.push((id, ClosingBranch::Current));
+        }
+    }
+    Ok(bases)
+}
+
+/// The inputs that already took effect in a predecessor of the current run. An input that was itself reapplied is also
+/// looked up by the position of the event that it became.
+pub(super) fn inputs_that_took_effect(
+    draft: &Draft<'_>,
+    source: RunId,
+    inputs: &[HistoryEvent],
+    predecessors: &[(RunId, ClosingBranch)],
+) -> BTreeSet<Origin> {
+    let Some(state) = draft.runs.get(&source).map(|run| &run.state) else { return BTreeSet::new() };
+    let origins = |event: &HistoryEvent| {
+        let writer = state.lineage.original_run(source, EventId(event.event_id));
+        [Origin::of(writer, event), Origin::position(writer, event)]
+    };
+    let had_effect = inputs.iter().filter(|event| {
+        origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
+            || was_consumed(draft, source, predecessors, event)
+    });
+    had_effect.map(|event| origins(event)[0]).collect()
+}
+
+/// Whether the caller also sent the input to the winning side, and the surviving chain has consumed it. Each run answers
+/// for itself and, from its chain record, for the runs before it.
+fn was_consumed(
+    draft: &Draft<'_>,
+    source: RunId,
+    predecessors: &[(RunId, ClosingBranch)],
+    event: &HistoryEvent,
+) -> bool {
+    let earlier = predecessors.iter().filter(|(_, by)| matches!(by, ClosingBranch::Current)).map(|(run, _)| *run);
+    let has_consumed = |run: RunId| {
+        let Some(state) = draft.runs.get(&run).map(|run| &run.state) else { return false };
+        match &event.attributes {
+            Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => {
+                state.has_signal_request(&signal.request_id)
+            }
+            other => other.as_ref().and_then(event::delivered_update_id).is_some_and(|id| {
+                let is_same_run = run == source || Some(run) == *draft.current;
+                is_same_run && state.has_update(id) || state.has_update_after(id, FailoverVersion(event.version))
+            }),
+        }
+    };
+    earlier.chain(*draft.current).any(has_consumed) && !planted(Defect::InputIsGivenTwice)
+}
+
+/// Whether one of the predecessors has the input, which then took effect there.
+fn took_effect(draft: &Draft<'_>, predecessors: &[(RunId, ClosingBranch)], origin: Origin) -> bool {
+    let mut runs = predecessors.iter().filter_map(|(run, by)| Some((&draft.runs.get(run)?.state, by)));
+    let has_input = |(state, by): (&MutableState, &ClosingBranch)| match by {
+        ClosingBranch::Current => state.has_input(origin),
+        ClosingBranch::Other(version) => state.had_input_on_losing_branch(origin, *version),
+    };
+    runs.any(has_input) && !planted(Defect::InputIsGivenTwice)
+}
+
+/// Maximum number of predecessors that are loaded for one reapplication.
+pub(super) const MAX_PREDECESSORS: usize = 16;
