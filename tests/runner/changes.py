@@ -24,17 +24,18 @@ READERS = {
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate"],
+    "tests/chaos/": ["chaos"],
     "tests/compatibility/": ["compatibility"],
     "tests/fuzz/corpus/": ["fuzz-targets"],
     "tests/golden/": ["proto", "replicator-types", "frontend", "metadata", "fuzz-targets"],
     "tests/packaging/": ["compatibility"],
-    "tests/sdk/": ["tests", "compatibility"],
+    "tests/sdk/": ["tests", "compatibility", "chaos"],
     "tests/tests/house/": [],
 }
 
 # What runs a package's binary or library without linking it.
 USERS = {
-    "cluster": ["tests", "compatibility"],
+    "cluster": ["tests", "compatibility", "chaos"],
     "powercut": ["tests deployment crash"],
     "scratch-servers": ["compatibility"],
 }

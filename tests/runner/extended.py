@@ -13,6 +13,9 @@ from .steps import ROOT, Finished, Outcome, Step, by_exit_code, output_of
 # The commits of the earlier releases, which are upgraded under load.
 RELEASES = ("4c97147", "250960a6")
 
+CHAOS_MODES = ("graceful", "forced", "automatic", "remote")
+CHAOS_SEEDS = range(1, 6)
+
 FUZZ_SECONDS = 10
 
 # What cargo-fuzz passes to the compiler, without the sanitizers that need a nightly one.
@@ -23,7 +26,7 @@ Wanted = Callable[[Step], bool]
 
 
 def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for part in (packaging, cassandra, upgrades, simulations, fuzzing):
+    for part in (packaging, cassandra, upgrades, chaos, simulations, fuzzing):
         part(build, report, is_wanted)
 
 
@@ -71,6 +74,14 @@ def earlier_build(commit: str, source: Path, target: Path) -> Step:
     command = ["cargo", "build", "--locked", "--bin=meridian", f"--target-dir={target}"]
     flags = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_DEBUG": "false"}
     return Step(f"build {commit}", command, folder=source, variables=flags)
+
+
+def chaos(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    steps = [
+        suites.chaos(build, f"{mode} {seed}", mode, f"--seed={seed}") for mode in CHAOS_MODES for seed in CHAOS_SEEDS
+    ]
+    for step in filter(is_wanted, steps):
+        report.run(step)
 
 
 def simulations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:

@@ -9,6 +9,9 @@ from .steps import PYTHON_TOOLS, ROOT, Step
 # The product's Python that is older than its type check.
 UNTYPED = (Path("deploy/package"), Path("deploy/packaging/licences.py"))
 
+# The folders of tests that are type-checked like the product.
+TYPED_TESTS = (Path("tests/chaos"), Path("tests/runner"))
+
 NODE = ROOT / "tests/sdk/typescript"
 
 
@@ -56,5 +59,5 @@ def is_product(file: Path) -> bool:
 
 
 def needs_types(file: Path) -> bool:
-    is_runner = file.is_relative_to("tests/runner") and not file.name.startswith("test_")
-    return is_runner or (is_product(file) and file not in UNTYPED)
+    is_typed_test = file.parent in TYPED_TESTS and not file.name.startswith("test_")
+    return is_typed_test or (is_product(file) and file not in UNTYPED)

@@ -12,7 +12,16 @@ from .steps import PYTHON_TOOLS, ROOT, Finished, Outcome, Step, by_exit_code, ou
 FRESH_SEEDS = 2_000
 
 # The steps that take longest start first, so that none of them runs alone in the end.
-LONGEST = ("tests deployment", "compatibility", "tests api", "tests replication", "visibility", "store", "membership")
+LONGEST = (
+    "tests deployment",
+    "compatibility",
+    "tests api",
+    "tests replication",
+    "chaos",
+    "visibility",
+    "store",
+    "membership",
+)
 
 
 def longest_first(step: Step) -> tuple[int, str]:
@@ -63,10 +72,20 @@ def compatibility(build: Build) -> Iterator[Step]:
         yield python(file, under_test(build))
 
 
-def runner() -> Step:
-    """The runner's own tests."""
-    command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, "runner", "test_*.py"]
-    return Step("runner", command, read_python, "runner", ROOT / "tests")
+def chaos(build: Build, name: str, *options: str) -> Step:
+    command: list[str | Path] = [PYTHON_TOOLS / "python", "-m", "chaos", *options]
+    return Step(f"chaos {name}", command, subject="chaos", folder=ROOT / "tests", variables=under_test(build))
+
+
+def short_chaos(build: Build) -> Step:
+    """The seed has two forced failovers with writes on both sides, and a crash."""
+    return chaos(build, "short", "forced", "--seed=1", "--faults=3")
+
+
+def unit_tests(package: str) -> Step:
+    """The tests of a Python package in `tests/`."""
+    command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, package, "test_*.py"]
+    return Step(package, command, read_python, package, ROOT / "tests")
 
 
 def python(file: Path, variables: Mapping[str, str], name: str = "") -> Step:

@@ -22,6 +22,7 @@ import (
 	"go.temporal.io/sdk/log"
 	"go.temporal.io/sdk/temporal"
 	"go.temporal.io/sdk/worker"
+	"go.temporal.io/sdk/workflow"
 	"google.golang.org/grpc/metadata"
 )
 
@@ -34,6 +35,7 @@ type request struct {
 	Queue      string         `json:"queue"`
 	Cache      *int           `json:"cache"`
 	ID         string         `json:"id"`
+	Run        string         `json:"run"`
 	Workflow   string         `json:"workflow"`
 	Args       []any          `json:"args"`
 	Timeout    int            `json:"timeout"`
@@ -56,6 +58,7 @@ type request struct {
 // What a request can ask for.
 var operations = map[string]func(*driver, *request) (any, error){
 	"work":              (*driver).work,
+	"work_on_ledgers":   (*driver).workOnLedgers,
 	"stop":              (*driver).stop,
 	"renew":             (*driver).renew,
 	"start":             (*driver).start,
@@ -488,7 +491,7 @@ func (driver *driver) replay(request *request) (any, error) {
 	whole := &history.History{}
 	page := &workflowservice.GetWorkflowExecutionHistoryRequest{
 		Namespace: "default",
-		Execution: &common.WorkflowExecution{WorkflowId: request.ID},
+		Execution: &common.WorkflowExecution{WorkflowId: request.ID, RunId: request.Run},
 	}
 	for {
 		read, err := client.WorkflowService().GetWorkflowExecutionHistory(ctx, page)
@@ -502,7 +505,10 @@ func (driver *driver) replay(request *request) (any, error) {
 	}
 	replayer := worker.NewWorkflowReplayer()
 	register(replayer)
-	return nil, replayer.ReplayWorkflowHistory(logger(), whole)
+	replayer.RegisterWorkflow(Ledger)
+	execution := workflow.Execution{ID: request.ID, RunID: request.Run}
+	options := worker.ReplayWorkflowHistoryOptions{OriginalExecution: execution}
+	return nil, replayer.ReplayWorkflowHistoryWithOptions(logger(), whole, options)
 }
 
 func (driver *driver) describe(request *request) (*workflowservice.DescribeWorkflowExecutionResponse, error) {

@@ -50,6 +50,7 @@ from temporalio.worker import Replayer, UnsandboxedWorkflowRunner, Worker
 
 import activities
 import bank
+import ledger
 import rollout
 import workflows
 
@@ -102,6 +103,10 @@ class Driver:
             workflow_runner=UnsandboxedWorkflowRunner(),
             max_cached_workflows=cache,
         )
+        self.workers[name] = (worker, asyncio.create_task(worker.run()))
+
+    async def work_on_ledgers(self, name: str, address: str, queue: str) -> None:
+        worker = ledger.worker(await self.client(address), queue)
         self.workers[name] = (worker, asyncio.create_task(worker.run()))
 
     async def serve(self, name: str, address: str, queue: str) -> None:
@@ -222,10 +227,12 @@ class Driver:
         )
         return (await (await self.client(address)).workflow_service.reset_workflow_execution(request)).run_id
 
-    async def replay(self, address: str, id: str) -> None:
+    async def replay(self, address: str, id: str, run: str | None = None) -> None:
         """Replay the history that the server itself has; fails if the workflow would have done anything else."""
-        history = await (await self.handle(address, id)).fetch_history(rpc_metadata={"xdc-redirection": "false"})
-        replayer = Replayer(workflows=workflows.ALL, workflow_runner=UnsandboxedWorkflowRunner())
+        handle = (await self.client(address)).get_workflow_handle(id, run_id=run)
+        history = await handle.fetch_history(rpc_metadata={"xdc-redirection": "false"})
+        known = [*workflows.ALL, ledger.Ledger]
+        replayer = Replayer(workflows=known, workflow_runner=UnsandboxedWorkflowRunner(), debug_mode=True)
         await replayer.replay_workflow(history)
 
     async def status(self, address: str, id: str) -> str:
