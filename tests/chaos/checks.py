@@ -4,10 +4,15 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from .evidence import Evidence, Input, InputEvent, Ledger, Violation
+from .evidence import Evidence, Input, InputEvent, Ledger, RunKey, Violation
 
 LOST = "an acknowledged input is lost"
 DOUBLED = "an input was applied twice"
+
+# The causes for which the server fails a workflow task of a correct worker.
+SERVER_CAUSES = ("UNHANDLED_COMMAND", "FAILOVER_CLOSE_COMMAND", "FORCE_CLOSE_COMMAND", "RESET_STICKY_TASK_QUEUE")
+# The causes with which an SDK reports that a history does not fit its cache.
+WORKER_CAUSES = ("NON_DETERMINISTIC_ERROR", "WORKFLOW_WORKER_UNHANDLED_FAILURE")
 
 
 def violations(evidence: Evidence, schedule_seconds: int) -> Iterator[Violation]:
@@ -19,6 +24,7 @@ def violations(evidence: Evidence, schedule_seconds: int) -> Iterator[Violation]
             others = [event for event in ledger.others if event.name == one.name]
             if kind := check_input(evidence, one, surviving, others):
                 yield Violation(kind, one.name, f"{one}; surviving: {surviving}; elsewhere: {others}")
+    yield from check_task_failures(evidence)
     yield from check_schedules(evidence, schedule_seconds)
 
 
@@ -64,6 +70,17 @@ def check_result(name: str, ledger: Ledger) -> Iterator[Violation]:
 def check_children(evidence: Evidence, ledger: Ledger) -> Iterator[Violation]:
     for child in set(ledger.failed_children) - {workflow for workflow, _ in evidence.reported}:
         yield Violation("a child failed, and the report does not list it", child)
+
+
+def check_task_failures(evidence: Evidence) -> Iterator[Violation]:
+    """A worker with a losing branch in its cache may fail one task of the winner, and then evicts the run."""
+    evicted: set[tuple[RunKey, str, int]] = set()
+    for failure in (one for one in evidence.task_failures if one.cause not in SERVER_CAUSES):
+        key = (failure.run, failure.worker, failure.version)
+        was_forced = any(failure.first_version < version <= failure.version for version in evidence.forced_versions)
+        if not (failure.cause in WORKER_CAUSES and was_forced and failure.has_recovered and key not in evicted):
+            yield Violation("a workflow task failed", failure.run[0], str(failure))
+        evicted.add(key)
 
 
 def check_schedules(evidence: Evidence, seconds: int) -> Iterator[Violation]:

@@ -11,11 +11,8 @@ from temporalio.api.history.v1 import HistoryEvent
 from . import histories
 from .application import SCHEDULES
 from .deployment import CLUSTERS, Deployment
-from .evidence import InputEvent, Ledger, RunKey, Violation
+from .evidence import InputEvent, Ledger, RunKey, TaskFailure, Violation
 from .histories import Report, position, type_of
-
-# The causes for which the server fails a workflow task of a correct worker.
-EXPECTED_FAILURES = ("UNHANDLED_COMMAND", "FAILOVER_CLOSE_COMMAND", "FORCE_CLOSE_COMMAND", "RESET_STICKY_TASK_QUEUE")
 
 
 class Collector:
@@ -38,20 +35,26 @@ class Collector:
             if a[run] != "RUNNING" and both["a"] != both["b"]:
                 self.add("the clusters have different histories", run)
             self.histories[run] = both[self.active]
-            self.check_workflow_tasks(run)
             if run in self.report.runs:
                 self.losing_branches[run] = await histories.losing_branches(self.deployment, self.active, run)
 
     def add(self, kind: str, run: RunKey, details: str = "") -> None:
         self.violations.append(Violation(kind, " ".join(run), details))
 
-    def check_workflow_tasks(self, run: RunKey) -> None:
-        for event in self.histories[run]:
-            if type_of(event) == "WORKFLOW_TASK_FAILED":
-                failed = event.workflow_task_failed_event_attributes
-                cause = WorkflowTaskFailedCause.Name(failed.cause).removeprefix("WORKFLOW_TASK_FAILED_CAUSE_")
-                if cause not in EXPECTED_FAILURES:
-                    self.add("a workflow task failed", run, f"{position(event)} {cause} {failed.failure.message}")
+    def task_failures(self) -> Iterator[TaskFailure]:
+        for run, events in self.histories.items():
+            for index, event in enumerate(events):
+                if type_of(event) == "WORKFLOW_TASK_FAILED":
+                    failed = event.workflow_task_failed_event_attributes
+                    yield TaskFailure(
+                        run,
+                        cause=WorkflowTaskFailedCause.Name(failed.cause).removeprefix("WORKFLOW_TASK_FAILED_CAUSE_"),
+                        message=failed.failure.message,
+                        worker=failed.identity,
+                        first_version=events[0].version,
+                        version=event.version,
+                        has_recovered=any(type_of(later) == "WORKFLOW_TASK_COMPLETED" for later in events[index:]),
+                    )
 
     def check_logs(self) -> None:
         for server in self.deployment.servers:

@@ -6,6 +6,10 @@ from typing import Literal
 # A workflow ID and a run ID.
 RunKey = tuple[str, str]
 
+# What a mode promises about acknowledged inputs. `reported`: they survive, or the report lists them. `kept`: they
+# survive. `replicated`: they survive without reapplication.
+Promise = Literal["reported", "kept", "replicated"]
+
 
 @dataclass
 class Attempt:
@@ -55,16 +59,32 @@ class Ledger:
 
 
 @dataclass
+class TaskFailure:
+    """A workflow task that failed."""
+
+    run: RunKey
+    cause: str
+    message: str
+    worker: str
+    # The failover versions of the run's first event and of the failure.
+    first_version: int
+    version: int
+    # Whether a later task of the run completed.
+    has_recovered: bool
+
+
+@dataclass
 class Evidence:
-    # What the mode promises about acknowledged inputs. `reported`: they survive, or the report lists them. `kept`: they
-    # survive. `replicated`: they survive without reapplication.
-    promise: Literal["reported", "kept", "replicated"]
+    promise: Promise
     inputs: list[Input]
     ledgers: dict[str, Ledger]
     # The runs that each schedule has started, by their nominal time.
     schedules: dict[str, dict[int, list[RunKey]]]
     # The runs in the conflict report.
     reported: set[RunKey]
+    task_failures: list[TaskFailure] = field(default_factory=list)
+    # The failover versions that the namespace reached by other than a graceful failover.
+    forced_versions: set[int] = field(default_factory=set)
 
 
 @dataclass(frozen=True)

@@ -64,9 +64,8 @@ class Faults:
         self.deployment, self.load = deployment, load
         self.random = Random(f"faults {seed}")
         self.started = time.monotonic()
-        # Whether the namespace moved there and back during one fault. A graceful failover does that if the target does
-        # not confirm it, and the way back is a forced failover.
-        self.was_taken_back = False
+        # The failover versions that the namespace reached by other than a graceful failover.
+        self.forced_versions: set[int] = set()
 
     def log(self, text: str) -> None:
         print(f"{time.monotonic() - self.started:6.1f} s  {text}", flush=True)
@@ -82,11 +81,15 @@ class Faults:
                 # Without one, no cluster may take over.
                 await until("a synchronous replica", self.deployment.has_synchronous_replica)
             remaining = remaining or self.random.sample(faults, len(faults))
-            await self.play(remaining.pop())
+            fault = remaining.pop()
+            await self.play(fault)
             await self.deployment.agreement()
             await self.load.progress()
             before, (_, version) = version, await self.deployment.agreement()
-            self.was_taken_back |= version - before >= VERSION_INCREMENT
+            # If the target does not confirm a graceful failover, the old cluster takes the namespace back by force.
+            is_taken_back = version - before >= VERSION_INCREMENT
+            if version > before and (fault.failover != "graceful" or is_taken_back):
+                self.forced_versions.update(range(before + 1, version + 1))
 
     async def play(self, fault: Fault) -> None:
         active, _ = await self.deployment.agreement()

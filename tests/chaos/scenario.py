@@ -9,7 +9,7 @@ from . import application, checks, histories
 from .application import LEDGERS
 from .collect import Collector
 from .deployment import CLUSTERS, Deployment
-from .evidence import Evidence, Input, Violation
+from .evidence import Evidence, Input, Promise, Violation
 from .faults import Faults
 from .load import Load
 from .waiting import Failed, until
@@ -57,9 +57,15 @@ async def run(options: Options, folder: Path) -> list[Violation]:
             except Failed as error:
                 collector.add("a history does not replay", (name, run_id), str(error)[-500:])
 
-    evidence = Evidence("reported", load.inputs, ledgers, collector.schedules(), collector.report.runs)
-    if options.mode in ("graceful", "remote"):
-        evidence.promise = "kept" if options.mode == "graceful" and faults.was_taken_back else "replicated"
+    evidence = Evidence(
+        promise(options.mode, was_forced=bool(faults.forced_versions)),
+        load.inputs,
+        ledgers,
+        collector.schedules(),
+        collector.report.runs,
+        list(collector.task_failures()),
+        faults.forced_versions,
+    )
     faults.log(summary(evidence, len(collector.histories)))
     found += collector.violations
     found += without_planted(list(checks.violations(evidence, application.SCHEDULE_SECONDS)), *planted)
@@ -97,6 +103,12 @@ async def settle(deployment: Deployment) -> list[Violation]:
     return found
 
 
+def promise(mode: str, was_forced: bool) -> Promise:
+    if mode == "graceful":
+        return "kept" if was_forced else "replicated"
+    return "replicated" if mode == "remote" else "reported"
+
+
 def without_planted(found: list[Violation], dropped: Input, doubled: Input) -> list[Violation]:
     """The checks must find both planted violations."""
     planted = {(checks.LOST, dropped.name), (checks.DOUBLED, doubled.name)}
@@ -109,7 +121,9 @@ def summary(evidence: Evidence, runs: int) -> str:
     acknowledged = sum(one.acknowledged is not None for one in evidence.inputs)
     reapplied = sum(event.reapplied is not None for ledger in evidence.ledgers.values() for event in ledger.surviving)
     failed = sum(len(ledger.failed_children) for ledger in evidence.ledgers.values())
+    stale = sum(failure.cause in checks.WORKER_CAUSES for failure in evidence.task_failures)
     return (
         f"{len(evidence.inputs)} inputs, {acknowledged} acknowledged, {reapplied} reapplied; "
-        f"{runs} runs, {len(evidence.reported)} in the conflict report; {failed} children failed"
+        f"{runs} runs, {len(evidence.reported)} in the conflict report; "
+        f"{failed} children failed; workers failed {stale} workflow tasks"
     )

@@ -1,9 +1,10 @@
 """The checks find each kind of violation, and allow only what is documented."""
 
 import unittest
+from dataclasses import replace
 
 from .checks import DOUBLED, LOST, violations
-from .evidence import Attempt, Evidence, Input, InputEvent, Ledger
+from .evidence import Attempt, Evidence, Input, InputEvent, Ledger, TaskFailure
 
 ACKNOWLEDGED = 100
 
@@ -64,6 +65,17 @@ class Workflows(unittest.TestCase):
         for entries, count in [("xy", 0), ("x", 1), ("xyy", 1), ("xx", 1), ("yx", 1)]:
             ledger = Ledger(list(entries), [], [signal(), signal(name="y")], [])
             self.assertEqual(len(kinds(Evidence("reported", [], {"ledger": ledger}, {}, set()))), count, entries)
+
+    def test_a_worker_may_fail_one_task_after_a_forced_failover(self):
+        one = TaskFailure(("ledger", "run"), "NON_DETERMINISTIC_ERROR", "", "worker", 1, 2, has_recovered=True)
+        for failures, forced, count in [
+            ([one, replace(one, worker="other")], {2}, 0),
+            ([one, one], {2}, 1),
+            ([one], {11}, 1),
+            ([replace(one, first_version=2)], {2}, 1),
+            ([replace(one, has_recovered=False)], {2}, 1),
+        ]:
+            self.assertEqual(len(kinds(Evidence("reported", [], {}, {}, set(), failures, forced))), count, failures)
 
     def test_a_failed_child_is_reported(self):
         ledgers = {"ledger": Ledger([], ["child"], [], [])}
