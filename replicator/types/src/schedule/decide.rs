@@ -103,12 +103,15 @@ pub fn future_times(schedule: &Schedule, state: &State, seed: u64, now: Timestam
 
 impl Decision<'_> {
     /// Applies the inputs and returns the resulting plan.
-    pub fn decide(mut self, input: Vec<ScheduleInput>) -> Plan {
+    pub fn decide(self, inputs: Vec<ScheduleInput>) -> Plan {
+        self.decide_with(|decision| inputs.into_iter().for_each(|input| decision.apply(input)))
+    }
+
+    /// Like [`Decision::decide`], for a caller that applies the inputs itself.
+    pub fn decide_with(mut self, apply_inputs: impl FnOnce(&mut Self)) -> Plan {
         let mut plan = Plan::default();
         let is_behind = self.buffer_due_actions();
-        for input in input {
-            self.apply(input);
-        }
+        apply_inputs(&mut self);
         let is_behind = self.buffer_backfills() || is_behind;
         self.start_actions(&mut plan);
         self.forget_ended();
@@ -219,7 +222,7 @@ impl Decision<'_> {
     }
 
     /// Buffers an action. Whether it has to wait is decided later.
-    fn buffer_action(&mut self, action: Action) {
+    pub fn buffer_action(&mut self, action: Action) {
         if self.state.waiting.len() < MAX_BUFFERED {
             self.state.waiting.push(action);
         } else {
@@ -227,7 +230,8 @@ impl Decision<'_> {
         }
     }
 
-    fn apply(&mut self, input: ScheduleInput) {
+    /// Applies one input.
+    pub fn apply(&mut self, input: ScheduleInput) {
         match input {
             ScheduleInput::Patched(patch) => self.patch(patch),
             ScheduleInput::Updated(schedule) => {
@@ -275,6 +279,7 @@ impl Decision<'_> {
                 looked: Some(processed_until.into()),
                 end: end_time,
                 overlap_policy: policy,
+                ..Backfill::default()
             });
         }
         for (notes, paused) in [(patch.pause, true), (patch.unpause, false)] {
@@ -362,23 +367,27 @@ impl Decision<'_> {
         let ended = info.running_workflows.remove(index);
         self.state.stopping.retain(|run| *run != ended.run_id);
         self.state.terminating.retain(|run| *run != ended.run_id);
-        let (status, id) = (closed.status(), workflow.workflow_id.clone());
-        match status {
+        self.pause_on_failure(&closed);
+        match closed.status() {
             Status::Completed => (self.state.last_result, self.state.last_failure) = (closed.result, None),
-            Status::Failed | Status::TimedOut => {
-                let message = closed.failure.as_ref().map_or("", |failure| &failure.message);
-                let notes = match status {
-                    Status::Failed => format!("paused due to workflow failure: {id}: {message}"),
-                    _ => format!("paused due to workflow timeout: {id}"),
-                };
-                if self.schedule.policies.as_ref().is_some_and(|policies| policies.pause_on_failure) {
-                    let limits = self.limits();
-                    (limits.notes, limits.paused) = (notes, true);
-                    self.state.conflict_token += 1;
-                }
-                self.state.last_failure = closed.failure;
-            }
+            Status::Failed | Status::TimedOut => self.state.last_failure = closed.failure,
             _ => {}
+        }
+    }
+
+    /// Pauses the schedule if the workflow failed or timed out, and the schedule's policy says so.
+    pub fn pause_on_failure(&mut self, closed: &Closed) {
+        let id = closed.execution.as_ref().map_or("", |workflow| &workflow.workflow_id);
+        let message = closed.failure.as_ref().map_or("", |failure| &failure.message);
+        let notes = match closed.status() {
+            Status::Failed => format!("paused due to workflow failure: {id}: {message}"),
+            Status::TimedOut => format!("paused due to workflow timeout: {id}"),
+            _ => return,
+        };
+        if self.schedule.policies.as_ref().is_some_and(|policies| policies.pause_on_failure) {
+            let limits = self.limits();
+            (limits.notes, limits.paused) = (notes, true);
+            self.state.conflict_token += 1;
         }
     }
 
@@ -403,7 +412,9 @@ impl Decision<'_> {
                 .collect();
             for time in &due {
                 let (nominal, overlap_policy) = (Some(time.nominal.into()), policy.into());
-                self.buffer_action(Action { nominal, overlap_policy, is_manual: true, ..Action::default() });
+                let (request, part) = (backfill.request, backfill.part);
+                let action = Action { nominal, overlap_policy, is_manual: true, request, part, ..Action::default() };
+                self.buffer_action(action);
             }
             let processed_until = due.last().map_or(processed_until, |last| last.nominal);
             match times.search(processed_until) {
@@ -462,7 +473,10 @@ impl Decision<'_> {
             limits.remaining_actions -= i64::from(limits.limited_actions);
         }
         let nominal = action.nominal.as_ref().map_or(self.now, Timestamp::from);
-        action.workflow_id = format!("{}-{}", self.workflow_id(), format_time(nominal));
+        // An action that a losing branch was starting keeps its workflow id, under which it may be running already.
+        if action.workflow_id.is_empty() {
+            action.workflow_id = format!("{}-{}", self.workflow_id(), format_time(nominal));
+        }
         self.state.starting.push(action.clone());
         plan.starts.push(action);
     }
@@ -522,7 +536,7 @@ const MAX_BUFFERED_FOR_BACKFILL: usize = 100;
 pub const MAX_STARTING: usize = 20;
 
 /// The maximum number of recent actions that are listed.
-const MAX_RECENT_ACTIONS: usize = 10;
+pub const MAX_RECENT_ACTIONS: usize = 10;
 
 #[cfg(test)]
 mod tests;

@@ -4,19 +4,22 @@
 //! children: each has a request id that names the schedule ([`schedule::workflow_id_from_request`]) and signals the schedule when it
 //! closes. A schedule can therefore continue as new at any time.
 
+pub mod conflicts;
+mod inputs;
 pub(crate) mod requests;
+mod settings;
+mod signals;
 pub(super) mod state;
 
 use alloc::{
     borrow::Cow,
-    boxed::Box,
     format,
     string::{String, ToString},
 };
 
 use prost::Message;
 use proto::{
-    meridian::schedule::v1::{Action, Closed},
+    meridian::schedule::v1::{Action, Closed, Stamp},
     temporal::api::{
         common::v1::{Memo, Payload, Payloads, SearchAttributes, WorkflowExecution},
         enums::v1::{ContinueAsNewInitiator, ParentClosePolicy, WorkflowIdReusePolicy},
@@ -28,19 +31,19 @@ use proto::{
             WorkflowExecutionCompletedEventAttributes, WorkflowExecutionContinuedAsNewEventAttributes,
             WorkflowExecutionStartedEventAttributes,
         },
-        schedule::v1::{Schedule, SchedulePatch, schedule_action},
+        schedule::v1::{Schedule, schedule_action},
         workflow::v1::NewWorkflowExecutionInfo,
         workflowservice::v1::StartWorkflowExecutionRequest,
     },
 };
 
-use self::state::SchedulerState;
+use self::{inputs::Effects, state::SchedulerState};
 use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::{EventId, RunId},
     schedule::{
         self,
-        decide::{Decision, MAX_STARTING, Plan, ScheduleInput, format_time},
+        decide::{Decision, MAX_STARTING, Plan, format_time},
     },
     search::{
         Type,
@@ -120,7 +123,6 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     let is_long = is_long(&transition.run.state);
     // Each start holds a copy of the input.
     let capacity = (MAX_STARTING_BYTES / before.schedule.encoded_len().max(1)).clamp(1, MAX_STARTING);
-    let inputs = transition.run.changes.events.iter().filter_map(schedule_input).collect();
     let decision = Decision {
         schedule: &mut after.schedule,
         state: &mut after.state,
@@ -128,7 +130,12 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
         seed: seed(transition.run.state.execution.start.first_run),
         max_starting: if is_long { 0 } else { capacity },
     };
-    let plan = decision.decide(inputs);
+    let mut effects = Effects::default();
+    let events = &transition.run.changes.events;
+    let plan = decision.decide_with(|decision| {
+        events.iter().for_each(|event| inputs::apply(decision, event, &mut effects));
+    });
+    after.state.unclaimed.get_or_insert_default();
     let has_failed_over = after.state.version != transition.version.0;
     after.state.version = transition.version.0;
 
@@ -143,11 +150,16 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
         };
         transition.record(Attributes::UpsertWorkflowSearchAttributesEventAttributes(attributes));
     }
+    // The namespace may have lost a search attribute since a losing branch accepted it.
+    let search_attributes = settings::search_attributes_upsert(transition, effects.search_attributes.as_ref());
+    let memo = settings::memo_upsert(transition, effects.memo.as_ref());
+    settings::record_upserts(transition, search_attributes.unwrap_or_default(), memo);
     let SchedulerState { schedule, state } = after;
-    if has_failed_over {
+    for workflow in state.info.iter().flat_map(|info| &info.running_workflows) {
         // The previously active cluster may not have reported a workflow's close before the failover.
-        let running = state.info.iter().flat_map(|info| &info.running_workflows);
-        running.for_each(|workflow| request_close_report(transition, workflow));
+        if has_failed_over || effects.to_recheck.contains(&workflow.workflow_id) {
+            request_close_report(transition, workflow);
+        }
     }
     execute_plan(transition, &schedule, &plan, state.info.as_ref().map_or(0, |info| info.action_count));
     if plan.is_expired {
@@ -170,31 +182,6 @@ fn is_long(state: &MutableState) -> bool {
 #[must_use]
 pub fn paused(is_paused: bool) -> (String, Payload) {
     ("TemporalSchedulePaused".into(), value::typed_payload(Type::Bool, is_paused.to_string()))
-}
-
-/// The schedule input that an event carries, if any.
-fn schedule_input(event: &HistoryEvent) -> Option<ScheduleInput> {
-    match event.attributes.as_ref()? {
-        Attributes::WorkflowExecutionSignaledEventAttributes(signal) => {
-            let input = signal.input.as_ref()?.payloads.first()?.data.clone();
-            match signal.signal_name.as_str() {
-                schedule::PATCHED => SchedulePatch::decode(input).ok().map(ScheduleInput::Patched),
-                schedule::UPDATED => Schedule::decode(input).ok().map(Box::new).map(ScheduleInput::Updated),
-                schedule::CLOSED => Closed::decode(input).ok().map(Box::new).map(ScheduleInput::Closed),
-                _ => None,
-            }
-        }
-        Attributes::ChildWorkflowExecutionStartedEventAttributes(started) => {
-            started.workflow_execution.clone().map(ScheduleInput::Started)
-        }
-        Attributes::StartChildWorkflowExecutionFailedEventAttributes(failed) => {
-            Some(ScheduleInput::Refused(failed.workflow_id.clone()))
-        }
-        Attributes::SignalExternalWorkflowExecutionFailedEventAttributes(failed) => {
-            failed.workflow_execution.clone().map(ScheduleInput::Gone)
-        }
-        _ => None,
-    }
 }
 
 fn execute_plan(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Plan, earlier: i64) {
@@ -246,7 +233,8 @@ fn set_timer(transition: &mut Transition<'_>, time: Option<Timestamp>) {
     }
 }
 
-/// Start the workflow of an action. `earlier` is the number of earlier actions.
+/// Start the workflow of an action. `earlier`, the number of earlier actions, tells apart the manual actions that do
+/// not name their patch.
 fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, action: &Action, earlier: i64) {
     let state = &transition.run.state;
     let id = state.run.workflow.workflow.as_str();
@@ -255,9 +243,17 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
     let half = |name| {
         let digest = Digest::new(name).bytes(first_run.as_bytes()).time(nominal);
         // A caller may trigger a time that already had its action. That is a new request and starts another run.
-        if action.is_manual { digest.number(earlier) } else { digest }.finish()
+        match action.request {
+            0 if action.is_manual => digest.number(earlier),
+            0 => digest,
+            patch => Digest::new(name).number(patch.cast_signed()).number(action.part.into()).time(nominal),
+        }
+        .finish()
     };
-    let request = digest::uuid(half("action"), half("action again"));
+    let request_id = match action.start_request_id.as_str() {
+        "" => schedule::request_id(&digest::uuid(half("action"), half("action again")), id),
+        given => given.into(),
+    };
     let mut search_attributes = workflow.search_attributes.clone().unwrap_or_default();
     search_attributes.indexed_fields.extend([
         (
@@ -278,7 +274,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
         workflow_run_timeout: workflow.workflow_run_timeout,
         workflow_task_timeout: workflow.workflow_task_timeout,
         parent_close_policy: ParentClosePolicy::Abandon.into(),
-        control: schedule::request_id(&request, id),
+        control: request_id,
         workflow_id_reuse_policy: WorkflowIdReusePolicy::AllowDuplicate.into(),
         retry_policy: workflow.retry_policy.clone(),
         header: workflow.header.clone(),
@@ -356,6 +352,7 @@ pub(in crate::workflow) fn close_report(state: &MutableState, closed: &HistoryEv
         status: state.execution.status().into(),
         result,
         failure,
+        stamp: Some(Stamp { version: closed.version, time: closed.event_time.map_or(0, |at| Timestamp::from(at).0) }),
     };
     Payloads { payloads: [payload(&summary)].into() }
 }

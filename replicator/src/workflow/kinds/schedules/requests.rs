@@ -1,35 +1,36 @@
 //! API requests on schedules. Changes reach a schedule as signals, so a retried request is deduplicated in every
 //! cluster.
 
-use alloc::{format, string::String};
+use alloc::format;
 
-use proto::temporal::api::{
-    common::v1::{Payload, Payloads, SearchAttributes, WorkflowType},
-    history::v1::UpsertWorkflowSearchAttributesEventAttributes,
-    workflowservice::v1::{
-        CreateScheduleRequest, PatchScheduleRequest, StartWorkflowExecutionRequest, UpdateScheduleRequest,
+use proto::{
+    meridian::schedule::v1::{Change, Setting},
+    temporal::api::{
+        common::v1::{Payloads, WorkflowType},
+        schedule::v1::SchedulePatch,
+        workflowservice::v1::{
+            CreateScheduleRequest, PatchScheduleRequest, StartWorkflowExecutionRequest, UpdateScheduleRequest,
+        },
     },
 };
 
 use crate::{
-    history::event::Attributes,
+    divergence::Origin,
     ids::RunId,
     io::{Failure, Request, Response},
     schedule::{self, decide},
-    search::value,
     version::Feature,
     workflow::{
+        comparison::digest::Digest,
         kinds::{
             definition::KindState,
-            memo::payload,
-            schedules::{self, state::SchedulerState},
+            schedules::{self, settings, signals, state::SchedulerState},
         },
         request::{
             find,
             signal::{self, Signal},
             start,
         },
-        state::execution::Payloads as Fields,
         transaction::draft::{Draft, Transition},
     },
 };
@@ -71,7 +72,7 @@ pub(in crate::workflow) fn create(draft: &mut Draft<'_>, params: &CreateSchedule
     let run = start::create(draft, &request, None);
     if let Some(patch) = &params.initial_patch {
         let mut transition = draft.transition(run).expect("it was just created");
-        signal_schedule(&mut transition, schedule::PATCHED, payload(patch), (&params.identity, ""))?;
+        signal_patch(&mut transition, patch.clone(), (&params.identity, ""))?;
     }
     Ok(Response::Done)
 }
@@ -82,8 +83,8 @@ pub(in crate::workflow) fn update(
     change: &UpdateScheduleRequest,
 ) -> Result<Response, Failure> {
     let run = open_schedule(draft, request)?;
-    let scheduler = draft.runs[&run].state.kind_state::<SchedulerState>();
-    let token = scheduler.map_or(0, |scheduler| scheduler.state.conflict_token);
+    let scheduler = draft.runs[&run].state.kind_state::<SchedulerState>().unwrap_or_default();
+    let token = scheduler.state.conflict_token;
     let mut transition = draft.transition(run).expect("the run is loaded");
     if transition.run.state.has_signal_request(&change.request_id) {
         return Ok(Response::Done);
@@ -93,33 +94,19 @@ pub(in crate::workflow) fn update(
             "mismatched conflict token: the schedule was changed meanwhile".into(),
         ));
     }
-    let search_attributes = match &change.search_attributes {
-        None => None,
-        Some(given) => {
-            let start = StartWorkflowExecutionRequest {
-                search_attributes: Some(given.clone()),
-                ..StartWorkflowExecutionRequest::default()
-            };
-            let checked = start::with_types(transition.namespace, &start)?.search_attributes.clone();
-            Some(replacing(
-                &transition.run.state.execution.search_attributes,
-                checked.unwrap_or_default().indexed_fields,
-            ))
-        }
+    let search_attributes = settings::search_attributes_upsert(&transition, change.search_attributes.as_ref())?;
+    let memo = settings::memo_upsert(&transition, change.memo.as_ref());
+    let changed = settings::changed_by(&transition, &scheduler, change, search_attributes.as_ref(), memo.as_ref());
+    let accepted = Change {
+        stamp: Some(settings::next_stamp(&transition, &scheduler.state)),
+        memo: change.memo.clone().filter(|_| changed.contains(&Setting::Memo)),
+        search_attributes: change.search_attributes.clone().filter(|_| changed.contains(&Setting::SearchAttributes)),
+        settings: changed.into_iter().map(Into::into).collect(),
+        ..Change::default()
     };
-    let schedule = change.schedule.clone().unwrap_or_default();
-    signal_schedule(&mut transition, schedule::UPDATED, payload(&schedule), (&change.identity, &change.request_id))?;
-    if let Some(indexed_fields) = search_attributes.filter(|fields| !fields.is_empty()) {
-        let attributes = UpsertWorkflowSearchAttributesEventAttributes {
-            search_attributes: Some(SearchAttributes { indexed_fields }),
-            ..UpsertWorkflowSearchAttributesEventAttributes::default()
-        };
-        transition.record(Attributes::UpsertWorkflowSearchAttributesEventAttributes(attributes));
-    }
-    if let Some(memo) = &change.memo {
-        let fields = replacing(&transition.run.state.execution.memo, memo.fields.clone());
-        transition.upsert_memo(fields);
-    }
+    let input = signals::encode(&change.schedule.clone().unwrap_or_default(), &accepted);
+    signal_schedule(&mut transition, schedule::UPDATED, &input, (&change.identity, &change.request_id))?;
+    settings::record_upserts(&mut transition, search_attributes, memo);
     Ok(Response::Done)
 }
 
@@ -131,8 +118,31 @@ pub(in crate::workflow) fn patch(
     let run = open_schedule(draft, request)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
     let patch = params.patch.clone().unwrap_or_default();
-    signal_schedule(&mut transition, schedule::PATCHED, payload(&patch), (&params.identity, &params.request_id))?;
+    signal_patch(&mut transition, patch, (&params.identity, &params.request_id))?;
     Ok(Response::Done)
+}
+
+/// Accept a patch. That fixes the identity of its actions, and the time of its trigger.
+fn signal_patch(
+    transition: &mut Transition<'_>,
+    mut patch: SchedulePatch,
+    (identity, request_id): (&str, &str),
+) -> Result<(), Failure> {
+    let run = &transition.run.state;
+    let state = run.kind_state::<SchedulerState>().unwrap_or_default().state;
+    if let Some(trigger) = &mut patch.trigger_immediately {
+        trigger.scheduled_time.get_or_insert(transition.now.into());
+    }
+    let request = if request_id.is_empty() {
+        signals::request_at(Origin { run: run.run.run, event: run.next_event_id(), version: transition.version })
+    } else {
+        // A retry in another cluster names the same actions. A request id that is used again after they have run, and
+        // after the schedule has forgotten it, names new ones.
+        let digest = Digest::new("patch").bytes(run.execution.start.first_run.as_bytes()).text(request_id);
+        digest.number(state.info.as_ref().map_or(0, |info| info.action_count)).finish()
+    };
+    let accepted = Change { stamp: Some(settings::next_stamp(transition, &state)), request, ..Change::default() };
+    signal_schedule(transition, schedule::PATCHED, &signals::encode(&patch, &accepted), (identity, request_id))
 }
 
 fn open_schedule(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
@@ -144,24 +154,13 @@ fn open_schedule(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure>
 fn signal_schedule(
     transition: &mut Transition<'_>,
     name: &str,
-    input: Payload,
+    input: &Payloads,
     (identity, request_id): (&str, &str),
 ) -> Result<(), Failure> {
-    let input = Payloads { payloads: [input].into() };
-    let signal = Signal { name, input: Some(&input), identity, request_id, header: None, links: &[], sender: None };
+    let signal = Signal { name, input: Some(input), identity, request_id, header: None, links: &[], sender: None };
     if !signal.is_known(transition) {
         signal::check_count(transition)?;
         signal.receive(transition);
     }
     Ok(())
-}
-
-/// The upsert that replaces a schedule's fields with `given`, except for the schedule's own reserved fields.
-fn replacing(before: &Fields, mut given: Fields) -> Fields {
-    let is_reserved = |name: &String| name.starts_with("Temporal") || SchedulerState::reserves(name);
-    given.retain(|name, _| !is_reserved(name));
-    for name in before.keys().filter(|name| !is_reserved(name)) {
-        given.entry(name.clone()).or_insert_with(value::null_payload);
-    }
-    given
 }

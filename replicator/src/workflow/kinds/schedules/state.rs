@@ -3,6 +3,7 @@
 use proto::{meridian::schedule::v1::State, temporal::api::schedule::v1::Schedule};
 
 use crate::{
+    history::event::{Attributes, HistoryEvent},
     schedule,
     workflow::{
         kinds::{
@@ -48,6 +49,14 @@ impl SchedulerState {
     /// Whether an update of the schedule may neither set nor remove a field of this name.
     pub(super) fn reserves(name: &str) -> bool {
         name.starts_with(SCHEDULE.key)
+    }
+
+    /// The state that an event wrote, if it records a decision.
+    pub(super) fn written_by(event: &HistoryEvent) -> Option<State> {
+        let Some(Attributes::WorkflowPropertiesModifiedEventAttributes(modified)) = &event.attributes else {
+            return None;
+        };
+        STATE.decode(&modified.upserted_memo.as_ref()?.fields)
     }
 
     /// The memo entries that differ from those of an earlier state.
