@@ -264,6 +264,7 @@ fn namespace() -> Namespace {
         clusters: vec!["a".into()],
         replication_state: ReplicationState::Normal,
         config_version: 0,
+        stamps: replicator::namespace::Stamps::default(),
         failover_version: FailoverVersion(1),
         failover_history: Vec::new(),
     }

@@ -16,7 +16,9 @@ use replicator_types::{
     namespace::{
         Change, Federation, Namespace, Refusal,
         merge::{self, ExistingNamespaces},
-        recovery, removal, replication, stored,
+        recovery, removal, replication,
+        settings::{Cause, Overridden},
+        stored,
     },
     time::Timestamp,
     version::ClusterName,
@@ -211,8 +213,19 @@ impl Namespaces {
     /// `InvalidArgument` when it can never be merged. Any other error may be transient.
     pub async fn receive(&self, task: NamespaceTaskAttributes) -> Result<bool, Status> {
         let here = self.shared.clusters.own().name.clone();
-        let wrote = self.write(move |table, _| change_from_peer(table, &task, &here)).await?;
-        Ok(wrote.is_some())
+        // The merge may be decided several times; only the decision that is written is reported.
+        let overridden = Arc::new(SyncMutex::new(Vec::new()));
+        let found = overridden.clone();
+        let decide = move |table: &Table, _: &Federation| {
+            let (change, overridden) = change_from_peer(table, &task, &here)?;
+            *found.lock().unwrap_or_else(PoisonError::into_inner) = overridden;
+            Ok(change)
+        };
+        let Some(namespace) = self.write(decide).await? else { return Ok(false) };
+        for change in overridden.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            log_overridden(&namespace.name, change);
+        }
+        Ok(true)
     }
 
     /// Changes a namespace. `decide` gets the current record and returns the change. It is called again after a
@@ -515,17 +528,32 @@ impl Table {
     }
 }
 
-/// The change that results from a peer's record.
+/// The change that results from a peer's record, and the changes of settings that it overrides.
 fn change_from_peer(
     table: &Table,
     task: &NamespaceTaskAttributes,
     here: &ClusterName,
-) -> Result<Option<Change>, Refusal> {
+) -> Result<(Option<Change>, Vec<Overridden>), Refusal> {
     let by_id = NamespaceId::parse(&task.id).ok().and_then(|id| table.by_id.get(&id));
     let by_name = task.info.as_ref().and_then(|info| table.by_name(&info.name));
     let known = ExistingNamespaces { by_id: by_id.map(Arc::as_ref), by_name: by_name.map(Arc::as_ref) };
-    Ok(merge::merge(known, task, here)?
-        .map(|namespace| Change { publish: merge::operation_to_forward(known.by_id, &namespace), namespace }))
+    let Some(namespace) = merge::merge(known, task, here)? else { return Ok((None, Vec::new())) };
+    let change = Change { publish: merge::operation_to_forward(known.by_id, &namespace), namespace };
+    Ok((Some(change), known.by_id.map(|old| merge::overridden(old, task)).unwrap_or_default()))
+}
+
+/// Tells operators that a change of theirs is not in force.
+fn log_overridden(namespace: &str, Overridden { field, cluster, cause }: &Overridden) {
+    let changed_in = cluster.as_ref().map(ClusterName::as_str);
+    let cause = match cause {
+        Cause::LaterChange(by) => format!("cluster {by} changed it later, without knowing of this change"),
+        Cause::TooManySearchAttributes => "the clusters together registered too many attributes of its type".into(),
+        Cause::WholeRecord => {
+            "all settings were replaced by those of Temporal or an earlier release, which may not have had this change"
+                .into()
+        }
+    };
+    tracing::warn!(namespace, %field, changed_in, cause, "a change of a namespace setting was overridden");
 }
 
 /// Maximum attempts of a change on conflicts. Temporal tries a peer's record as often.

@@ -1,15 +1,20 @@
 //! Merges a namespace record received from a peer.
 //!
-//! A task contains the peer's whole record. Its two parts are merged independently, and the greater value of each wins:
-//! the settings by config version, the active cluster by failover version. Both orders are total, so clusters that
-//! received the same records agree, even if some arrived twice, late or out of order:
+//! A task contains the peer's whole record. Its two parts are merged independently, so that clusters that received the
+//! same records agree, even if some arrived twice, late or out of order:
 //!
 //! ```text
-//!   settings   (config version,   then the settings themselves)
-//!   failover   (failover version, then the history of failovers)
+//!   settings   of each field the greater stamp, and the later state
+//!   failover   the greater (failover version, then the history of failovers)
 //! ```
 //!
-//! Temporal compares only the versions, so two clusters that change settings concurrently would differ permanently.
+//! Temporal and earlier releases send no stamps, and replace all settings by those with a greater config version. Such
+//! a record does not show which fields its author changed, so it is merged whole too: the greater (config version, then
+//! the settings themselves) wins, and becomes the base of later stamps. Records of different bases are merged likewise.
+//!
+//! So that those peers accept the result of a merge by field, it gets the greater of the two config versions, or the
+//! next one if other settings have that. A whole merge creates no version: two clusters could otherwise keep raising it
+//! through a peer that drops their stamps.
 //!
 //! A namespace that any cluster removed stays removed, regardless of the versions ([`super::removal`]).
 
@@ -20,11 +25,12 @@ use prost::Message;
 use proto::temporal::server::api::{enums::v1::NamespaceOperation, replication::v1::NamespaceTaskAttributes};
 
 use super::{
-    Namespace, NamespaceState, ReplicationState,
+    Namespace, NamespaceState, ReplicationState, Stamps,
     federation::distinct,
     refusal::{Refusal, invalid},
     removal,
     replication::{parse_extra_config, parse_failover_history},
+    settings::{self, Overridden},
     stored,
 };
 use crate::{
@@ -53,7 +59,7 @@ pub fn merge(
     task: &NamespaceTaskAttributes,
     here: &ClusterName,
 ) -> Result<Option<Namespace>, Refusal> {
-    let received = parse(task)?;
+    let (received, has_stamps) = (parse(task)?, task.meridian.is_some());
     match known {
         // Ignore a new namespace that is only in other clusters; its name may be taken here. A namespace that exists
         // here is always merged, so that a cluster learns when it was removed from it.
@@ -64,15 +70,22 @@ pub fn merge(
             if (old.is_removed() || received.is_removed()) && !planted(Defect::RemovalIsForgotten) =>
         {
             let is_taken = |name: &str| by_name.is_some_and(|other| other.id != old.id && other.name == name);
-            let new = removal::merge_removed(old, merge_parts(old, received), is_taken);
+            let new = removal::merge_removed(old, merge_parts(old, received, has_stamps), is_taken);
             Ok((new != *old).then_some(new))
         }
         ExistingNamespaces { by_id: Some(old), by_name: Some(same) } if old.id == same.id => {
-            let new = merge_parts(old, received);
+            let new = merge_parts(old, received, has_stamps);
             Ok((new != *old).then_some(new))
         }
         _ => invalid("namespace replication encountered name / UUID collision"),
     }
+}
+
+/// The changes that are overridden when `task` is merged into `old`, for the report to operators. Of a conflict between
+/// two stamped changes, at least the first cluster that has both learns in this way.
+#[must_use]
+pub fn overridden(old: &Namespace, task: &NamespaceTaskAttributes) -> Vec<Overridden> {
+    parse(task).map(|received| merge_settings(old, &received, task.meridian.is_some()).1).unwrap_or_default()
 }
 
 /// Whether a merged record must be forwarded to the other clusters, and as which operation. New settings are forwarded
@@ -82,24 +95,14 @@ pub fn merge(
 pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
     // A namespace that is deleted only here is not replicated.
     let is_public = new.state != NamespaceState::Deleted || new.is_removed();
-    let has_newer_settings = old.is_some_and(|old| compare_settings(old, new) == Ordering::Less);
+    let has_newer_settings =
+        old.is_some_and(|old| compare_settings(old, new) == Ordering::Less || old.stamps != new.stamps);
     (is_public && has_newer_settings).then_some(NamespaceOperation::Update)
 }
 
-/// Merges two records by taking the greater value of each part.
-fn merge_parts(old: &Namespace, received: Namespace) -> Namespace {
-    let mut new = old.clone();
-    if compare_settings(old, &received) == Ordering::Less {
-        // A namespace that is deleted here stays deleted, even if the deletion was not replicated.
-        new.state = if old.state == NamespaceState::Deleted { old.state } else { received.state };
-        new.description = received.description;
-        new.owner_email = received.owner_email;
-        new.data = received.data;
-        new.retention = received.retention;
-        new.extra_config = received.extra_config;
-        new.clusters = received.clusters;
-        new.config_version = received.config_version;
-    }
+/// Merges the settings and the active cluster of two records.
+fn merge_parts(old: &Namespace, received: Namespace, has_stamps: bool) -> Namespace {
+    let (mut new, _) = merge_settings(old, &received, has_stamps);
     if old.failover_version < received.failover_version && !planted(Defect::FailoverIsNotBelieved) {
         new.is_global = true;
         new.active = received.active;
@@ -113,8 +116,36 @@ fn merge_parts(old: &Namespace, received: Namespace) -> Namespace {
     new
 }
 
-/// Orders two records by their settings. Equal versions are ordered by content, which every cluster compares in the
-/// same way.
+/// Merges the settings of two records. Also returns the changes that are overridden.
+fn merge_settings(old: &Namespace, received: &Namespace, has_stamps: bool) -> (Namespace, Vec<Overridden>) {
+    let is_stamped = !old.stamps.fields.is_empty() || !received.stamps.fields.is_empty();
+    if has_stamps && is_stamped && old.stamps.base == received.stamps.base {
+        let (mut new, overridden) = settings::merge(old, received);
+        new.state = old.state.max(received.state);
+        let version = old.config_version.max(received.config_version);
+        let is_taken = |by: &Namespace| by.config_version == version && !has_same_settings(by, &new);
+        new.config_version = version.saturating_add((is_taken(old) || is_taken(received)).into());
+        return (new, overridden);
+    }
+    // Of two records with the same settings, the one with the earlier base has more stamps.
+    let by_base = if has_stamps { received.stamps.base.cmp(&old.stamps.base) } else { Ordering::Equal };
+    if compare_settings(old, received).then(by_base) == Ordering::Less {
+        let (new, overridden) = settings::replace(old, received);
+        // A namespace that is deleted here stays deleted, even if the deletion was not replicated.
+        let state = if old.state == NamespaceState::Deleted { old.state } else { received.state };
+        return (Namespace { state, config_version: received.config_version, ..new }, overridden);
+    }
+    (old.clone(), Vec::new())
+}
+
+/// Whether two records have the same settings. A deletion does not depend on the config version, and is ignored.
+fn has_same_settings(one: &Namespace, another: &Namespace) -> bool {
+    let is_deleted = one.state.max(another.state) == NamespaceState::Deleted;
+    (is_deleted || one.state == another.state) && settings::values(one) == settings::values(another)
+}
+
+/// Orders two records by their whole settings. Equal versions are ordered by content, which every cluster and release
+/// compares in the same way.
 fn compare_settings(old: &Namespace, received: &Namespace) -> Ordering {
     // The state of a removed namespace is fixed, and must not decide which of the other settings win.
     let is_removed = old.is_removed() || received.is_removed();
@@ -177,6 +208,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         clusters,
         replication_state: ReplicationState::Normal,
         config_version: task.config_version,
+        stamps: Stamps::from_wire(task.meridian.as_ref(), task.config_version),
         failover_version: FailoverVersion(task.failover_version),
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
@@ -376,7 +408,7 @@ mod tests {
 
     proptest! {
         /// Any interleaving, reordering and duplication of the tasks of three clusters, including concurrent edits and
-        /// failovers, ends with equal records once each cluster has received everything.
+        /// failovers, ends with equal records once each cluster has received everything, also what was forwarded.
         #[test]
         fn clusters_that_received_the_same_tasks_agree(
             steps in proptest::collection::vec(any_step(), 0..40),
@@ -386,10 +418,17 @@ mod tests {
             for (now, step) in steps.into_iter().enumerate() {
                 world.step(step, at(now as i64));
             }
-            let received: Vec<_> = world.received.concat();
-            for by in 0..3 {
-                for index in last.iter().skip(by * 7).chain(&last).filter(|index| **index < received.len()) {
-                    world.receive(by, &received[*index]);
+            for round in 0.. {
+                let sent: Vec<_> = world.received.iter_mut().flat_map(core::mem::take).collect();
+                if sent.is_empty() {
+                    break;
+                }
+                prop_assert!(round < 20, "forwarding ends");
+                for by in 0..3 {
+                    let shuffled = last.iter().skip(by * 7).copied().filter(|index| *index < sent.len());
+                    for index in shuffled.chain(0..sent.len()) {
+                        world.receive(by, &sent[index]);
+                    }
                 }
             }
             let [a, b, c] = [0, 1, 2].map(|cluster| Namespace { kept_until: None, ..world.records[cluster].clone() });
@@ -471,6 +510,7 @@ mod tests {
             let known = ExistingNamespaces { by_id: Some(old), by_name: Some(old) };
             if let Some(new) = merge(known, task, &self.names[by]).unwrap() {
                 assert!(new.failover_version >= old.failover_version, "versions only grow");
+                self.received[by].extend(operation_to_forward(Some(old), &new).map(|_| attributes(&new)));
                 self.records[by] = new;
             }
         }

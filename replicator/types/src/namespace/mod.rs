@@ -4,11 +4,14 @@
 //! record and whether it is replicated ([`Change`]), or a [`Refusal`], in which case nothing has changed.
 
 pub mod closed_runs;
+pub mod stamps;
+
 pub mod record;
 pub mod refusal;
 
 pub mod archival;
 pub mod federation;
+pub mod settings;
 
 pub mod collision;
 
@@ -31,6 +34,7 @@ pub use federation::Federation;
 pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
 pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;
+pub use stamps::Stamps;
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
@@ -43,5 +47,7 @@ pub struct Change {
     pub publish: Option<NamespaceOperation>,
 }
 
+#[cfg(test)]
+mod settings_tests;
 #[cfg(test)]
 mod tests;

@@ -8,15 +8,14 @@ use proto::temporal::api::{
     namespace::v1::BadBinaryInfo,
 };
 
-use super::ClosedRuns;
+use super::{ClosedRuns, Stamps};
 use crate::{
     ids::{ClusterId, NamespaceId, StoreIncarnation},
     time::Timestamp,
     version::{ClusterName, FailoverVersion, Topology},
 };
 
-/// A namespace. Two counters order its changes: `config_version` those of its settings, `failover_version` those of its
-/// active cluster; clusters merge each part by its own counter.
+/// A namespace. Clusters merge its settings by `stamps`, and its active cluster by `failover_version`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Namespace {
     /// The same in every cluster.
@@ -43,8 +42,10 @@ pub struct Namespace {
     pub clusters: Vec<ClusterName>,
     /// Whether the active cluster accepts writes.
     pub replication_state: ReplicationState,
-    /// Counts changes of settings.
+    /// Grows with each change of settings. Orders records whose stamps are absent or not comparable.
     pub config_version: i64,
+    /// Orders the changes of each setting.
+    pub stamps: Stamps,
     /// Identifies `active`, and increases with each change of it.
     pub failover_version: FailoverVersion,
     /// The latest failovers, oldest first; at most [`Self::MAX_FAILOVER_HISTORY`].
@@ -132,6 +133,7 @@ impl Namespace {
             clusters: alloc::vec![cluster],
             replication_state: ReplicationState::Normal,
             config_version: 0,
+            stamps: Stamps::default(),
             failover_version: FailoverVersion::EMPTY,
             failover_history: Vec::new(),
             resumed_in: None,

@@ -47,7 +47,7 @@ pub fn remove(
     let namespace = Namespace {
         name: removed_name(old, is_taken),
         state: NamespaceState::Deleted,
-        config_version: old.config_version + 1,
+        config_version: old.config_version.saturating_add(1),
         kept_until: Some(keep_until),
         ..old.clone()
     };

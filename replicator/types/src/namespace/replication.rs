@@ -59,6 +59,7 @@ fn attributes(response: GetNamespaceResponse) -> NamespaceTaskAttributes {
         config_version: response.config_version,
         failover_version: response.failover_version,
         failover_history: response.failover_history,
+        meridian: response.meridian,
     }
 }
 
@@ -73,6 +74,7 @@ pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
         failover_version: namespace.failover_version.0,
         failover_history: failover_history(&namespace.failover_history),
         is_global_namespace: namespace.is_global,
+        meridian: Some(namespace.stamps.to_wire()),
     }
 }
 
@@ -170,7 +172,7 @@ mod tests {
         ReplicationState::Handover(Pause { to: None, until: Timestamp(9) })
     }
 
-    /// A Meridian cluster forwards what a Temporal cluster sent without any change.
+    /// A Meridian cluster forwards what a Temporal cluster sent, and adds only its extension.
     #[test]
     fn captured_messages_are_forwarded_unchanged() {
         for (title, bytes) in [
@@ -187,7 +189,11 @@ mod tests {
                 if attributes.replication_config.as_ref().unwrap().state == 0 {
                     namespace.replication_state = paused();
                 }
-                assert_eq!(task(&namespace, attributes.namespace_operation()), received, "{title}");
+                let mut sent = task(&namespace, attributes.namespace_operation());
+                if let Some(Attributes::NamespaceTaskAttributes(sent)) = &mut sent.attributes {
+                    assert_eq!(sent.meridian.take().map(|stamps| stamps.base), Some(attributes.config_version));
+                }
+                assert_eq!(sent, received, "{title}");
                 seen += 1;
             }
             assert!(seen > 0, "{title}");
@@ -202,7 +208,7 @@ mod tests {
         let mut namespace = merge(ExistingNamespaces::default(), &attributes, &"x".into()).unwrap().unwrap();
         assert_eq!(namespace.replication_state, ReplicationState::Normal, "a handover stays where it was set");
         namespace.replication_state = paused();
-        assert_eq!(describe(&namespace), received);
+        assert_eq!(GetNamespaceResponse { meridian: None, ..describe(&namespace) }, received);
         assert_ne!(String::new(), attributes.id);
     }
 }

@@ -7,7 +7,7 @@ use prost::Message;
 use proto::{meridian::persistence::v1 as rows, temporal::api::enums::v1 as enums};
 
 use super::{
-    Namespace, NamespaceState, Pause, ReplicationState,
+    Namespace, NamespaceState, Pause, ReplicationState, Stamps,
     replication::{extra_config_to_wire, failover_history, parse_extra_config, parse_failover_history},
 };
 use crate::{
@@ -35,6 +35,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         is_global: namespace.is_global,
         active_cluster: namespace.active.to_string(),
         config_version: namespace.config_version,
+        stamps: Some(namespace.stamps.to_wire()),
         failover_version: namespace.failover_version.0,
         failover_history: failover_history(&namespace.failover_history),
         resumed_in: namespace
@@ -93,6 +94,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         clusters: row.clusters.into_iter().map(ClusterName::from).collect(),
         replication_state: replication_state(row.replication_state, row.pause).ok_or(Corrupt("replication state"))?,
         config_version: row.config_version,
+        stamps: Stamps::from_wire(row.stamps.as_ref(), row.config_version),
         failover_version: FailoverVersion(row.failover_version),
         failover_history: parse_failover_history(&row.failover_history),
         resumed_in: row.resumed_in.as_ref().try_into().ok().map(StoreIncarnation::from_bytes),
@@ -132,6 +134,14 @@ mod tests {
         fn damaged_rows_are_refused_or_read_but_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             let _ = decode(&bytes);
         }
+    }
+
+    #[test]
+    fn a_row_without_stamps_is_its_own_base() {
+        let namespace = Namespace { config_version: 7, ..global(&["a"], 1) };
+        let row = rows::Namespace { stamps: None, ..rows::Namespace::decode(&*encode(&namespace)).unwrap() };
+        let stamps = Stamps { base: 7, ..Stamps::default() };
+        assert_eq!(decode(&row.encode_to_vec()), Ok(Namespace { stamps, ..namespace }));
     }
 
     #[test]

@@ -13,7 +13,10 @@ use proto::temporal::api::{
 };
 use uuid::Uuid;
 
-use super::{Archival, Change, ExtraConfig, Federation, Namespace, NamespaceState, Pause, ReplicationState};
+use super::{
+    Archival, Change, ExtraConfig, Federation, Namespace, NamespaceState, Pause, ReplicationState, Stamps,
+    stamps::{Field, Stamp},
+};
 use crate::{
     ids::{ClusterId, NamespaceId},
     time::Timestamp,
@@ -72,6 +75,7 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
                 bad_binaries: data.keys().map(|key| (key.clone(), BadBinaryInfo::default())).collect(),
                 search_attribute_aliases: data.clone(),
             },
+            stamps: stamps(counters.0, data.keys(), Timestamp(counters.1)),
             data,
             is_global: counters.1 > 0,
             active: clusters[0].as_str().into(),
@@ -88,6 +92,25 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             kept_until: (states.1 == 2).then_some(Timestamp(counters.1)),
         },
     )
+}
+
+/// Stamps for every kind of field.
+fn stamps<'a>(base: i64, keys: impl Iterator<Item = &'a String>, time: Timestamp) -> Stamps {
+    let whole = [
+        Field::Description,
+        Field::OwnerEmail,
+        Field::Retention,
+        Field::Clusters,
+        Field::HistoryArchivalState,
+        Field::HistoryArchivalUri,
+        Field::VisibilityArchivalState,
+        Field::VisibilityArchivalUri,
+    ];
+    let elements =
+        keys.flat_map(|key| [Field::Data, Field::BadBinary, Field::SearchAttribute].map(|of| of(key.clone())));
+    let stamp = |(field, reassignments)| (field, Stamp { time, cluster: "b".into(), reassignments });
+    let fields = whole.into_iter().chain(elements).zip(0..).map(stamp).collect();
+    Stamps { base, fields, seen: [("b".into(), time)].into() }
 }
 
 /// Summarizes a change as `global, active a of a b, config 1, version 2 (9s: 2), told`, omitting default values. `told`

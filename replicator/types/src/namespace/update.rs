@@ -21,6 +21,7 @@ use super::{
     Change, ClosedRuns, Federation, Namespace, NamespaceState, Pause, ReplicationState,
     federation::distinct,
     refusal::{Refusal, invalid},
+    settings,
 };
 use crate::{time::Timestamp, version::ClusterName};
 
@@ -87,7 +88,8 @@ pub fn update(
         }
     }
     if settings_changed {
-        new.config_version += 1;
+        new.config_version = old.config_version.saturating_add(1);
+        settings::stamp_changes(old, &mut new, now, federation.topology.current());
     }
     let publish = publish(&new, clusters_changed);
     Ok(Change { namespace: new, publish })
@@ -105,7 +107,7 @@ pub fn deprecate(old: &Namespace, federation: &Federation) -> Result<Change, Ref
     }
     let mut new = old.clone();
     if set_state(&mut new, NamespaceState::Deprecated)? {
-        new.config_version += 1;
+        new.config_version = old.config_version.saturating_add(1);
     }
     let publish = publish(&new, false);
     Ok(Change { namespace: new, publish })

@@ -14,7 +14,10 @@ use replicator::{
         Archival, Change, Namespace, NamespaceState, Refusal,
         archival::ArchivalSupport,
         collision::{self, NameClaim},
+        merge::{ExistingNamespaces, merge},
         replication::describe,
+        settings::values,
+        stamps::Field,
     },
     time::duration,
     version::ClusterName,
@@ -345,7 +348,23 @@ fn check_update(
     same("whether it is replicated to peers", publish.is_some(), is_known)
 }
 
-/// For both the configuration and the active cluster, the higher version wins.
+/// Of each setting, the change with the greater stamp wins. The version grows past that of any other settings.
+fn check_merge_by_field(old: &Namespace, theirs: &Namespace, new: &Namespace) -> Verdict {
+    let (ours, received, merged) = (values(old), values(theirs), values(new));
+    let fields = ours.keys().chain(received.keys()).chain(merged.keys());
+    for field in fields.filter(|field| !matches!(field, Field::SearchAttribute(_))) {
+        let winner =
+            (old.stamps.fields.get(field), ours.get(field)).max((theirs.stamps.fields.get(field), received.get(field)));
+        same(&format!("its {field}"), merged.get(field), winner.1)?;
+    }
+    let least = |it: &Namespace| {
+        let is_same = values(it) == merged && (it.state == new.state || new.state == NamespaceState::Deleted);
+        it.config_version + i64::from(!is_same)
+    };
+    same("its config version", new.config_version, least(old).max(least(theirs)))
+}
+
+/// For the active cluster, and for settings without comparable stamps, the higher version wins.
 fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option<&Change>) -> Verdict {
     let (replication, info) =
         (theirs.replication_config.clone().unwrap_or_default(), theirs.info.clone().unwrap_or_default());
@@ -356,11 +375,16 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
         0 <= theirs.config_version && 0 < theirs.failover_version && !duration(retention.as_ref()).is_zero();
     require(is_whole && has_numbers, "an incomplete record is refused")?;
     let new = change.map_or(old, |change| &change.namespace);
-    same(
-        "its versions",
-        (new.failover_version.0, new.config_version),
-        (old.failover_version.0.max(theirs.failover_version), old.config_version.max(theirs.config_version)),
-    )?;
+    same("its failover version", new.failover_version.0, old.failover_version.0.max(theirs.failover_version))?;
+    let is_by_field = theirs.meridian.as_ref().is_some_and(|stamps| {
+        stamps.base == old.stamps.base && !(stamps.fields.is_empty() && old.stamps.fields.is_empty())
+    });
+    if is_by_field {
+        let parsed = merge(ExistingNamespaces::default(), theirs, &replication.active_cluster_name.as_str().into());
+        check_merge_by_field(old, &parsed.ok().flatten().ok_or("the record cannot be parsed")?, new)?;
+    } else {
+        same("its config version", new.config_version, old.config_version.max(theirs.config_version))?;
+    }
     let (was, is) = (describe(old), describe(new));
     let active = |config: &Option<proto::temporal::api::replication::v1::NamespaceReplicationConfig>| {
         config.clone().map(|it| it.active_cluster_name)
@@ -385,7 +409,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
             times(&was.failover_history).max(times(&theirs.failover_history)),
         )?;
     }
-    if old.config_version != theirs.config_version {
+    if !is_by_field && old.config_version != theirs.config_version {
         let (info, config) = if old.config_version < theirs.config_version {
             (&theirs.info, &theirs.config)
         } else {
@@ -403,6 +427,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
             == (was.info != is.info
                 || was.config != is.config
                 || old.clusters != new.clusters
+                || old.stamps != new.stamps
                 || old.config_version < new.config_version)
             || new.state == NamespaceState::Deleted && (!new.is_removed() || old.config_version == new.config_version),
         "new settings are forwarded",

@@ -2,7 +2,12 @@
 
 use anyhow::{Context, Result, bail};
 use prost::Message;
-use proto::{meridian::persistence::v1 as rows, temporal::api::workflowservice::v1::RegisterNamespaceRequest};
+use proto::{
+    meridian::persistence::v1 as rows,
+    temporal::{
+        api::workflowservice::v1::RegisterNamespaceRequest, server::api::adminservice::v1::GetNamespaceResponse,
+    },
+};
 use replicator::{
     ids::NamespaceId,
     namespace::{
@@ -27,6 +32,11 @@ use crate::{
 /// The result of a change request: a change, no change, or a refusal.
 type ChangeResult = Result<Option<Change>, Refusal>;
 
+/// A record as Temporal would describe it.
+fn without_stamps(record: &Namespace) -> GetNamespaceResponse {
+    GetNamespaceResponse { meridian: None, ..replication::describe(record) }
+}
+
 impl Actors {
     pub(super) fn operator(&mut self, verb: &str, rest: &str) -> Result<bool> {
         let (word, more) = first_word(rest);
@@ -39,7 +49,7 @@ impl Actors {
                 }
             }
             ("members", _) => self.step(&format!("namespace update replication_config.clusters=[{rest}]"))?,
-            ("namespace", "describe") => self.testbed.print(&show(&replication::describe(self.record()?))),
+            ("namespace", "describe") => self.testbed.print(&show(&without_stamps(self.record()?))),
             ("namespace", "compare") => self.compare()?,
             ("namespace", "register") => self.register(first_word(more)).and_then(|result| self.apply(result))?,
             ("namespace", _) => self.apply(self.decide(word, more)?)?,
@@ -90,9 +100,9 @@ impl Actors {
                 search_attributes::register(old, &added.search_attributes, now, federation)
             }
             ("remove-attribute", &[name]) => search_attributes::remove(old, &[name.into()], now, federation),
-            ("hear", _) => self
-                .testbed
-                .merged(self.at, &change(&replication::task_from_response(replication::describe(old)), rest)?),
+            ("hear", _) => {
+                self.testbed.merged(self.at, &change(&replication::task_from_response(without_stamps(old)), rest)?)
+            }
             ("resume", _) => Ok(recovery::resume(old, here.store.store_incarnation(), now, federation)),
             ("stop", &[to, from, time]) => {
                 handover::pause_writes(old, &to.into(), version(from)?, now + duration(time)?, federation).map(Some)
@@ -133,6 +143,7 @@ impl Actors {
                 let old = self.testbed.clusters[self.at].records.get(&new.id);
                 let row = |record: Option<&Namespace>| {
                     rows::Namespace::decode(&*record.map(stored::encode).unwrap_or_default())
+                        .map(|row| rows::Namespace { stamps: None, ..row })
                 };
                 let consulted = words(collision::affected_clusters(old, new, &here).iter().map(ToString::to_string));
                 let text = words([
