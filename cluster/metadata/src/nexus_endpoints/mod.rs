@@ -83,12 +83,14 @@ impl NexusEndpoints {
             Some(old) => old,
             None => (self.0.writer.lock().await.uuid().to_string(), 0),
         };
-        let (now, key) = (Some((self.0.ports.clock)().into()), id.clone());
+        let (now, key) = ((self.0.ports.clock)(), id.clone());
         let written = self.change(move |table, next| {
             let (created, changed) = match table.get(&key) {
-                None if is_new => (now, None),
+                None if is_new => (Some(now.into()), None),
                 None => return Err(not_found(&key)),
-                Some(old) if old.version == version => (old.created_time, now),
+                Some(old) if old.version == version => {
+                    (old.created_time, Some(table::next_change(&table.stored.all[&key], now).into()))
+                }
                 Some(old) => {
                     let text = format!("nexus endpoint version mismatch. received: {version} expected {}", old.version);
                     return Err(Status::failed_precondition(text));
@@ -144,7 +146,10 @@ impl NexusEndpoints {
 
     async fn merge(&self, theirs: wire::Endpoints) -> Result<Arc<Table>, Status> {
         self.change(move |_, next| {
-            table::merge(next, &theirs);
+            for id in table::merge(next, &theirs) {
+                let endpoint = next.all[&id].spec.as_ref().map(|spec| spec.name.as_str());
+                tracing::warn!(id, endpoint, "a change of a Nexus endpoint was overridden by one in another cluster");
+            }
             Ok(())
         })
         .await
