@@ -10,7 +10,10 @@ use replicator::{
 };
 
 use super::World;
-use crate::{checkers::Finding, random::Random};
+use crate::{
+    checkers::{Finding, Observation},
+    random::Random,
+};
 
 pub(super) const INVARIANT: &str = "a namespace update has the requested effect";
 
@@ -23,12 +26,16 @@ impl World {
             let Some(record) = self.clusters[cluster].records.get_mut(&id) else { return };
             let (found, expected) = change(record, now, &federation, &mut self.random.namespaces);
             let found = found.and_then(|found| stored::decode(&stored::encode(&found)).ok());
+            // The stamps have their own checker.
+            let stamps = found.as_ref().map(|found| found.stamps.clone()).unwrap_or_default();
+            let expected = expected.map(|expected| Namespace { stamps, ..expected });
             if found != expected {
                 let text = format!("the record is {found:?}, and should be {expected:?}");
                 return self.report_violation(INVARIANT, Finding::global(text));
             }
             if let Some(found) = found {
-                *record = found;
+                let old = std::mem::replace(record, found.clone());
+                self.observe(&Observation::NamespaceUpdated { now, old: &old, new: &found });
             }
         }
     }

@@ -22,7 +22,7 @@ use replicator::{
 
 use super::{Event, TrackedNamespace, World, first_version};
 use crate::{
-    checkers::Finding,
+    checkers::{Finding, Observation},
     network::SendOutcome,
     plan::{FailoverKind, namespace_name},
     trace::{Place, name},
@@ -219,7 +219,9 @@ impl World {
         let (now, here) = (self.local_time(cluster), &mut self.clusters[cluster]);
         let record = here.records.get_mut(&id).expect("the caller has checked that the record exists");
         let federation = Federation::standalone(here.topology.clone());
-        *record = update(record, request, now, &federation).expect("a valid request").namespace;
+        let new = update(record, request, now, &federation).expect("a valid request").namespace;
+        let old = std::mem::replace(record, new.clone());
+        self.observe(&Observation::NamespaceUpdated { now, old: &old, new: &new });
     }
 
     /// An operator fails a namespace over.
