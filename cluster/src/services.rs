@@ -14,7 +14,10 @@ use proto::{
         drill::v1::drill_service_server::DrillServiceServer,
         errand::v1::errand_service_server::ErrandServiceServer,
         failover::v1::failover_service_server::FailoverServiceServer,
-        internal::v1::{host_service_server::HostServiceServer, shard_service_server::ShardServiceServer},
+        internal::v1::{
+            host_service_server::HostServiceServer, lookup_service_server::LookupServiceServer,
+            shard_service_server::ShardServiceServer,
+        },
         membership::v1::membership_service_server::MembershipServiceServer,
         nexus::v1::nexus_service_server::NexusServiceServer,
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
@@ -88,6 +91,7 @@ impl Services {
         let operations = Operations {
             history: history.clone(),
             shards: shards.clone(),
+            hosts: hosts.clone(),
             metadata: metadata.clone(),
             membership: base.membership.clone(),
             store: base.store.clone(),
@@ -135,6 +139,7 @@ impl Services {
             .add_service(StatusServiceServer::new(measured.clone()))
             .add_service(FailoverServiceServer::new(Failovers { driver: driver.clone(), hosts: None }))
             .add_service(DivergenceServiceServer::new(operations_here.clone()))
+            .add_service(LookupServiceServer::new(operations_here.clone()))
             .add_service(VerificationServiceServer::new(operations_here))
             .add_service(members.clone())
             .add_service(health_service.clone());

@@ -1,6 +1,9 @@
-//! `meridian workflow divergence` and `meridian replication report`: the outcome of events on losing branches.
+//! `meridian workflow divergence` and `meridian replication report`: the outcome of events on losing branches, and what
+//! they did outside their runs.
 
-use std::fmt;
+mod effects;
+
+use std::{collections::BTreeMap, fmt};
 
 use proto::meridian::divergence::v1::{
     self as wire, DescribeDivergenceRequest, Fate, ListDivergencesRequest,
@@ -8,7 +11,14 @@ use proto::meridian::divergence::v1::{
 };
 use serde::Serialize;
 
-use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
+pub use self::effects::{Effect, LostRun};
+use self::effects::{summary, word};
+use super::{
+    CommandResult, Failed, Output,
+    connection::{Address, Connection},
+    table::Table,
+    text::Text,
+};
 
 /// Show which events of a run were kept, reapplied to the winning branch, or discarded, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
@@ -42,6 +52,21 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub(crate) struct Divergences {
     runs: Vec<Run>,
+    totals: Totals,
+}
+
+/// What the conflicts of some runs cost, including events and effects that are not listed.
+#[derive(Debug, Default, Serialize)]
+pub struct Totals {
+    runs: usize,
+    /// Number of runs that lost as a whole.
+    lost_runs: usize,
+    /// Number of those that were executed.
+    executed_lost_runs: usize,
+    discarded_inputs: i64,
+    pending_inputs: i64,
+    /// Number of effects of each kind.
+    effects: BTreeMap<String, i64>,
 }
 
 /// A run that has had conflicts.
@@ -80,8 +105,16 @@ pub struct Conflict {
     pub discarded: i64,
     /// Number of events pending reapplication.
     pub pending: i64,
+    /// Number of inputs among the discarded events.
+    pub discarded_inputs: i64,
     /// The first events of the losing branch, up to the server's limit.
     pub listed: Vec<Event>,
+    /// Set if the whole run lost.
+    pub lost_run: Option<LostRun>,
+    /// What the losing events did outside the run, up to the server's limit.
+    pub effects: Vec<Effect>,
+    /// Number of effects of each kind, listed or not.
+    effect_totals: BTreeMap<String, i64>,
 }
 
 /// An event on a losing branch.
@@ -100,6 +133,10 @@ pub struct Event {
     into_run: Option<Text>,
     origin_run: Option<Text>,
     origin: Option<String>,
+    /// `input`, `internal` or `effect`.
+    class: Option<String>,
+    /// Why an input was discarded.
+    cause: Option<String>,
 }
 
 impl WorkflowDivergence {
@@ -109,7 +146,7 @@ impl WorkflowDivergence {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let mut client = DivergenceServiceClient::new(self.address.connect().await?);
+        let mut client = client(self.address.connect().await?);
         let request = DescribeDivergenceRequest {
             namespace: self.namespace.clone(),
             workflow_id: self.workflow_id.clone(),
@@ -117,7 +154,7 @@ impl WorkflowDivergence {
         };
         let response = client.describe_divergence(request).await;
         let response = response.map_err(|status| self.address.failed("show the divergence", &status))?.into_inner();
-        Divergences { runs: response.run.into_iter().map(Run::from).collect() }.write(output)
+        Divergences::new(response.run.into_iter().map(Run::from).collect()).write(output)
     }
 }
 
@@ -128,7 +165,7 @@ impl Report {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let mut client = DivergenceServiceClient::new(self.address.connect().await?);
+        let mut client = client(self.address.connect().await?);
         let mut request = ListDivergencesRequest {
             namespace: self.namespace.clone(),
             winning_version: self.won_by.unwrap_or_default(),
@@ -144,7 +181,66 @@ impl Report {
                 break;
             }
         }
-        Divergences { runs }.write(output)
+        Divergences::new(runs).write(output)
+    }
+}
+
+/// A client that accepts the report of a run with many conflicts, which can exceed gRPC's default limit.
+pub(crate) fn client(channel: Connection) -> DivergenceServiceClient<Connection> {
+    DivergenceServiceClient::new(channel).max_decoding_message_size(MAX_REPORT_BYTES)
+}
+
+/// The maximum size of a response with a report.
+pub const MAX_REPORT_BYTES: usize = 256 << 20;
+
+impl Divergences {
+    fn new(runs: Vec<Run>) -> Self {
+        Self { totals: Totals::of(&runs), runs }
+    }
+}
+
+impl Totals {
+    /// Add up the conflicts of these runs.
+    #[must_use]
+    pub fn of(runs: &[Run]) -> Self {
+        let mut totals = Self { runs: runs.iter().filter(|run| !run.conflicts.is_empty()).count(), ..Self::default() };
+        for conflict in runs.iter().flat_map(|run| &run.conflicts) {
+            totals.lost_runs += usize::from(conflict.winning_run.is_some());
+            totals.executed_lost_runs += usize::from(conflict.lost_run.as_ref().is_some_and(|run| run.executed));
+            totals.discarded_inputs += conflict.discarded_inputs;
+            totals.pending_inputs += conflict.pending;
+            for (kind, count) in &conflict.effect_totals {
+                *totals.effects.entry(kind.clone()).or_default() += count;
+            }
+        }
+        totals
+    }
+
+    /// The number of effects of each kind, as text.
+    #[must_use]
+    pub fn effects(&self) -> String {
+        summary(&self.effects)
+    }
+}
+
+impl Conflict {
+    /// The number of effects of each kind, as text.
+    #[must_use]
+    pub fn effect_summary(&self) -> String {
+        summary(&self.effect_totals)
+    }
+
+    /// Number of events that are counted but not listed.
+    #[must_use]
+    pub fn unlisted_events(&self) -> i64 {
+        self.events.saturating_sub(i64::try_from(self.listed.len()).unwrap_or(i64::MAX)).max(0)
+    }
+
+    /// Number of effects that are counted but not listed.
+    #[must_use]
+    pub fn unlisted_effects(&self) -> i64 {
+        let total: i64 = self.effect_totals.values().sum();
+        total.saturating_sub(i64::try_from(self.effects.len()).unwrap_or(i64::MAX)).max(0)
     }
 }
 
@@ -161,7 +257,12 @@ impl From<wire::RunDivergence> for Run {
 
 impl From<wire::Conflict> for Conflict {
     fn from(conflict: wire::Conflict) -> Self {
+        let total = |total: &wire::EffectTotal| (effects::kind(total.kind()), total.count);
         Self {
+            discarded_inputs: conflict.discarded_inputs,
+            lost_run: conflict.lost_run.map(LostRun::from),
+            effect_totals: conflict.effect_totals.iter().map(total).collect(),
+            effects: conflict.effects.into_iter().map(Effect::from).collect(),
             kept_up_to: conflict.kept_up_to.as_ref().map(item),
             winning_version: conflict.winning_version,
             lost: branch(&conflict.lost),
@@ -188,6 +289,8 @@ impl From<wire::DivergedEvent> for Event {
                 Fate::Pending => "pending",
                 Fate::Unspecified => "unknown",
             },
+            class: word(event.class().as_str_name(), "EVENT_CLASS_"),
+            cause: word(event.cause().as_str_name(), "DISCARD_CAUSE_"),
             event: format!("{}@{}", event.event_id, event.version),
             kind: event.event_type.trim_start_matches("EVENT_TYPE_").to_owned(),
             bytes: event.bytes,
@@ -220,10 +323,26 @@ impl fmt::Display for Divergences {
             if index > 0 {
                 writeln!(f)?;
             }
-            writeln!(f, "Workflow {}, run {}: [{}] is current.", run.workflow_id, run.run_id, run.current)?;
+            write!(f, "Workflow {}, run {}: ", run.workflow_id, run.run_id)?;
+            match run.conflicts.iter().any(|conflict| conflict.winning_run.is_some()) {
+                true => writeln!(f, "the whole run lost.")?,
+                false => writeln!(f, "[{}] is current.", run.current)?,
+            }
             run.conflicts.iter().try_for_each(|conflict| write!(f, "\n{conflict}"))?;
         }
-        Ok(())
+        if self.runs.len() > 1 { write!(f, "\n{}", self.totals) } else { Ok(()) }
+    }
+}
+
+impl fmt::Display for Totals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { runs, lost_runs, executed_lost_runs, discarded_inputs, pending_inputs, .. } = self;
+        writeln!(
+            f,
+            "Runs with conflicts: {runs}. Lost as a whole: {lost_runs}, of which executed: {executed_lost_runs}."
+        )?;
+        writeln!(f, "Inputs discarded: {discarded_inputs}. Inputs pending: {pending_inputs}.")?;
+        writeln!(f, "Effects outside their runs: {}.", self.effects())
     }
 }
 
@@ -238,16 +357,40 @@ impl fmt::Display for Conflict {
             Some(kept) => writeln!(f, "; both branches are identical up to {kept}.")?,
             None => writeln!(f, ".")?,
         }
+        if let Some(run) = &self.lost_run {
+            writeln!(f, "{run}")?;
+        }
+        let inputs = match self.discarded_inputs {
+            0 => String::new(),
+            count => format!(" (inputs among them: {count})"),
+        };
         writeln!(
             f,
-            "{events} events of {bytes} bytes: {reapplied} reapplied, {known} known to the winner, {discarded} discarded, \
-             {pending} pending.\n"
+            "{events} events of {bytes} bytes: {reapplied} reapplied, {known} known to the winner, {discarded} \
+             discarded{inputs}, {pending} pending.\n"
         )?;
         let mut table = Table::new(&["EVENT", "TYPE", "OUTCOME", "REASON"]);
         for event in &self.listed {
             table.row([event.event.clone(), event.kind.clone(), event.fate.to_owned(), event.explanation()]);
         }
-        table.fmt(f)
+        table.fmt(f)?;
+        if self.unlisted_events() > 0 {
+            writeln!(f, "Events that are counted but not listed: {}.", self.unlisted_events())?;
+        }
+        if self.effect_totals.is_empty() {
+            return Ok(());
+        }
+        writeln!(f, "\nEffects outside the run: {}.\n", self.effect_summary())?;
+        let mut table = Table::new(&["EVENT", "EFFECT", "STATE", "DETAILS"]);
+        for effect in &self.effects {
+            let details = format!("{}: {}", effect.subject(), effect.explanation);
+            table.row([effect.event.clone(), effect.kind.clone(), effect.state.clone(), details]);
+        }
+        table.fmt(f)?;
+        if self.unlisted_effects() > 0 {
+            writeln!(f, "Effects that are counted but not listed: {}.", self.unlisted_effects())?;
+        }
+        Ok(())
     }
 }
 
@@ -300,7 +443,114 @@ mod tests {
             current: vec![item(3, 1), item(6, 2)],
             conflicts: vec![conflict],
         };
-        Divergences { runs: vec![Run::from(run)] }
+        Divergences::new(vec![Run::from(run)])
+    }
+
+    /// A schedule's time ran on both sides. `name` is every text that a user chooses.
+    fn with_effects(name: &str) -> Divergences {
+        use proto::temporal::api::enums::v1::{ParentClosePolicy, WorkflowExecutionStatus};
+        use wire::{EffectKind, EffectState};
+        let item = |event_id| wire::VersionItem { event_id, version: 1 };
+        let effect = |event_id, kind: EffectKind, state: EffectState| wire::Effect {
+            event: Some(item(event_id)),
+            kind: kind.into(),
+            state: state.into(),
+            namespace: name.into(),
+            workflow_id: name.into(),
+            explanation: "why".into(),
+            ..Default::default()
+        };
+        let child = wire::Effect {
+            run_id: "c".into(),
+            parent_close_policy: ParentClosePolicy::RequestCancel.into(),
+            status: WorkflowExecutionStatus::TimedOut.into(),
+            winning_run_id: "d".into(),
+            ..effect(5, EffectKind::Child, EffectState::Lost)
+        };
+        let signal = wire::Effect { name: name.into(), ..effect(6, EffectKind::Signal, EffectState::Happened) };
+        let total = |kind: EffectKind, count| wire::EffectTotal { kind: kind.into(), count };
+        let conflict = wire::Conflict {
+            winning_version: 2,
+            winning_run_id: "w".into(),
+            lost: vec![item(7)],
+            events: vec![wire::DivergedEvent {
+                event_id: 2,
+                version: 1,
+                event_type: "EVENT_TYPE_WORKFLOW_EXECUTION_PAUSED".into(),
+                fate: Fate::Discarded.into(),
+                class: wire::EventClass::Input.into(),
+                cause: wire::DiscardCause::Overridden.into(),
+                reason: "newer".into(),
+                ..Default::default()
+            }],
+            event_count: 7,
+            discarded: 7,
+            discarded_inputs: 1,
+            effects: vec![child, signal],
+            effect_totals: vec![total(EffectKind::Child, 1), total(EffectKind::Signal, 3)],
+            lost_run: Some(wire::LostRun {
+                was_executed: true,
+                status: WorkflowExecutionStatus::Completed.into(),
+                closed_by_itself: true,
+                schedule_id: name.into(),
+                is_duplicate: true,
+                previous_run_id: String::new(),
+            }),
+            ..Default::default()
+        };
+        let run = wire::RunDivergence {
+            workflow_id: "tick".into(),
+            run_id: "r".into(),
+            current: vec![item(7)],
+            conflicts: vec![conflict],
+        };
+        Divergences::new(vec![Run::from(run.clone()), Run::from(run)])
+    }
+
+    #[test]
+    fn effects_are_listed_and_added_up() {
+        let run = "\
+Workflow tick, run r: the whole run lost.
+
+[7@1] lost to version 2 in run w.
+This run was executed, and its result is discarded (status: completed). Schedule x started it. \
+The same scheduled time started the winning run.
+7 events of 0 bytes: 0 reapplied, 0 known to the winner, 7 discarded (inputs among them: 1), 0 pending.
+
+EVENT  TYPE                       OUTCOME    REASON
+2@1    WORKFLOW_EXECUTION_PAUSED  discarded  newer
+Events that are counted but not listed: 6.
+
+Effects outside the run: 1 child, 3 signal.
+
+EVENT  EFFECT  STATE     DETAILS
+5@1    child   lost      workflow x of namespace x, run c, timed-out, lost to run d, \
+parent close policy request-cancel: why
+6@1    signal  happened  x, workflow x of namespace x: why
+Effects that are counted but not listed: 2.
+";
+        let totals = "\
+Runs with conflicts: 2. Lost as a whole: 2, of which executed: 2.
+Inputs discarded: 2. Inputs pending: 0.
+Effects outside their runs: 2 child, 6 signal.
+";
+        assert_eq!(with_effects("x").render(Output::Text), format!("{run}\n{run}\n{totals}"));
+        let value: serde_json::Value = serde_json::from_str(&with_effects("x").render(Output::Json)).unwrap();
+        let conflict = &value["runs"][0]["conflicts"][0];
+        let event = &conflict["listed"][0];
+        assert_eq!([&event["fate"], &event["class"], &event["cause"]], ["discarded", "input", "overridden"]);
+        let child = serde_json::json!({
+            "event": "5@1", "kind": "child", "namespace": "x", "workflow_id": "x", "run_id": "c", "name": null,
+            "parent_close_policy": "request-cancel", "state": "lost", "status": "timed-out", "winning_run": "d",
+            "explanation": "why",
+        });
+        assert_eq!(conflict["effects"][0], child);
+        assert_eq!(value["totals"]["effects"], serde_json::json!({"child": 2, "signal": 6}));
+    }
+
+    #[test]
+    fn names_in_effects_stay_in_their_lines() {
+        text::tests::check(&with_effects(HOSTILE), with_effects("x").render(Output::Text).lines().count());
     }
 
     #[test]
@@ -325,6 +575,6 @@ EVENT  TYPE                         OUTCOME    REASON
         assert_eq!(divergences().render(Output::Text), expected);
         let value: serde_json::Value = serde_json::from_str(&divergences().render(Output::Json)).unwrap();
         assert_eq!(value["runs"][0]["conflicts"][0]["listed"][1]["fate"], "discarded");
-        assert_eq!(Divergences { runs: Vec::new() }.render(Output::Text), "No conflicts: no history diverged.\n");
+        assert_eq!(Divergences::new(Vec::new()).render(Output::Text), "No conflicts: no history diverged.\n");
     }
 }

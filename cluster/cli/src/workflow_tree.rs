@@ -2,23 +2,27 @@
 
 use std::fmt;
 
-use proto::temporal::{
-    api::{
-        common::v1::WorkflowExecution,
-        workflowservice::v1::{DescribeWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient},
-    },
-    server::api::{
-        adminservice::v1::{
-            DescribeMutableStateRequest, DescribeMutableStateResponse, admin_service_client::AdminServiceClient,
+use proto::{
+    meridian::divergence::v1::DescribeDivergenceRequest,
+    temporal::{
+        api::{
+            common::v1::WorkflowExecution,
+            workflowservice::v1::{DescribeWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient},
         },
-        history::v1 as wire,
+        server::api::{
+            adminservice::v1::{
+                DescribeMutableStateRequest, DescribeMutableStateResponse, admin_service_client::AdminServiceClient,
+            },
+            history::v1 as wire,
+        },
     },
 };
 use serde::Serialize;
 
 use super::{
     CommandResult, Failed, Output,
-    connection::Address,
+    connection::{Address, Connection},
+    divergence,
     table::Table,
     text::Text,
     tree::{Item, Tree, VersionHistory},
@@ -47,6 +51,8 @@ pub(crate) struct Run {
     workflow_id: Text,
     run_id: Text,
     branches: Vec<Branch>,
+    /// The run to which this one lost as a whole.
+    lost_to_run: Option<Text>,
 }
 
 #[derive(Debug, Serialize)]
@@ -83,11 +89,19 @@ impl WorkflowTree {
             execution: Some(execution.clone()),
             ..Default::default()
         };
-        let state = AdminServiceClient::new(channel).describe_mutable_state(request).await;
+        let state = AdminServiceClient::new(channel.clone()).describe_mutable_state(request).await;
         let state = state.map_err(|status| self.address.failed(&doing, &status))?.into_inner();
         let run = histories(state).and_then(|histories| self.read(&execution, &histories));
-        run.ok_or_else(|| Failed(format!("cannot {doing}: the server returned no valid version history")))?
-            .write(output)
+        let run = run.ok_or_else(|| Failed(format!("cannot {doing}: the server returned no valid version history")))?;
+        Run { lost_to_run: self.winning_run(channel, execution).await, ..run }.write(output)
+    }
+
+    /// The run to which this one lost. `None` also if the server does not say, like a Temporal server.
+    async fn winning_run(&self, channel: Connection, execution: WorkflowExecution) -> Option<Text> {
+        let WorkflowExecution { workflow_id, run_id } = execution;
+        let request = DescribeDivergenceRequest { namespace: self.namespace.clone(), workflow_id, run_id };
+        let run = divergence::client(channel).describe_divergence(request).await.ok()?.into_inner().run?;
+        run.conflicts.into_iter().map(|conflict| conflict.winning_run_id).find(|run| !run.is_empty()).map(Text::from)
     }
 
     /// Convert version histories to a run. Returns `None` if the current branch index is invalid.
@@ -103,6 +117,7 @@ impl WorkflowTree {
             workflow_id: execution.workflow_id.as_str().into(),
             run_id: execution.run_id.as_str().into(),
             branches: branches.collect(),
+            lost_to_run: None,
         })
     }
 }
@@ -115,7 +130,7 @@ fn histories(state: DescribeMutableStateResponse) -> Option<wire::VersionHistori
 
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { namespace, workflow_id, run_id, branches } = self;
+        let Self { namespace, workflow_id, run_id, branches, lost_to_run } = self;
         let count = if branches.len() == 1 { "1 branch".to_owned() } else { format!("{} branches", branches.len()) };
         writeln!(f, "Workflow {workflow_id} of namespace {namespace}, run {run_id}: {count}\n")?;
         let current = branches.iter().position(|branch| branch.current).unwrap_or_default();
@@ -126,7 +141,11 @@ impl fmt::Display for Run {
             let mark = if branch.current { "current" } else { "" };
             table.row([(index + 1).to_string(), branch.version_history.to_string(), mark.to_owned()]);
         }
-        table.fmt(f)
+        table.fmt(f)?;
+        match lost_to_run {
+            Some(winner) => writeln!(f, "\nThe whole run lost to run {winner}: see `meridian workflow divergence`."),
+            None => Ok(()),
+        }
     }
 }
 
@@ -145,6 +164,7 @@ mod tests {
             workflow_id: "order-1".into(),
             run_id: "r".into(),
             branches: vec![branch("[2@1 4@2]", false), branch("[2@1 3@2 4@3]", true)],
+            lost_to_run: None,
         }
     }
 
@@ -161,6 +181,15 @@ BRANCH  VERSION HISTORY
 2       [2@1 3@2 4@3]    current
 ";
         assert_eq!(run().render(Output::Text), expected);
+    }
+
+    #[test]
+    fn a_run_that_lost_names_the_winner() {
+        let text = Run { lost_to_run: Some("w".into()), ..run() }.render(Output::Text);
+        assert!(
+            text.ends_with("current\n\nThe whole run lost to run w: see `meridian workflow divergence`.\n"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use cli::{
-    divergence::{Conflict, Run},
+    divergence::{Conflict, MAX_REPORT_BYTES, Run, Totals},
     time::format_timestamp,
     tree::{Item, Tree, VersionHistory},
 };
@@ -49,6 +49,22 @@ impl Diverged {
             counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, outcome)| format!("{count} {outcome}"));
         said.collect::<Vec<_>>().join(", ")
     }
+
+    /// Summarize what the conflicts of a run cost, apart from the events themselves.
+    fn cost(run: &Run) -> String {
+        let was_executed = |conflict: &Conflict| conflict.lost_run.as_ref().is_some_and(|run| run.executed);
+        let inputs: i64 = run.conflicts.iter().map(|conflict| conflict.discarded_inputs).sum();
+        let parts = [
+            run.conflicts.iter().any(was_executed).then(|| "Executed, and its result discarded.".to_owned()),
+            (inputs > 0).then(|| format!("Inputs discarded: {inputs}.")),
+            Some(format!("Effects outside the run: {}.", Totals::of(std::slice::from_ref(run)).effects())),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn client(channel: UserChannel) -> DivergenceServiceClient<UserChannel> {
+    DivergenceServiceClient::new(channel).max_decoding_message_size(MAX_REPORT_BYTES)
 }
 
 /// The page that lists a namespace's diverged runs.
@@ -64,7 +80,7 @@ pub(super) async fn diverged(
         next_page_token: page_token.map_err(|_| Status::invalid_argument("invalid page token"))?.into(),
         ..ListDivergencesRequest::default()
     };
-    let response = DivergenceServiceClient::new(channel).list_divergences(request).await?.into_inner();
+    let response = client(channel).list_divergences(request).await?.into_inner();
     let after = Some(response.next_page_token)
         .filter(|token| !token.is_empty())
         .map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
@@ -75,6 +91,7 @@ pub(super) async fn diverged(
 #[derive(Template)]
 #[template(path = "run.html")]
 struct Page {
+    namespace: String,
     kind: String,
     status: String,
     began: String,
@@ -107,9 +124,10 @@ pub(super) async fn run(channel: UserChannel, namespace: &str, page_request: &Pa
         workflow_id: workflow_id.clone(),
         run_id: info.execution.map(|execution| execution.run_id).unwrap_or_default(),
     };
-    let response = DivergenceServiceClient::new(channel).describe_divergence(request).await?.into_inner();
+    let response = client(channel).describe_divergence(request).await?.into_inner();
     let run = response.run.unwrap_or_default();
     let page = Page {
+        namespace: namespace.to_owned(),
         kind: info.r#type.map(|kind| kind.name).unwrap_or_default(),
         status: status.replace('_', " "),
         began: format_timestamp(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default()),
@@ -140,6 +158,31 @@ const PAGE: i32 = 100;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_texts_of_an_effect_are_not_markup() {
+        use proto::meridian::divergence::v1 as wire;
+        let hostile = || "\"><script>".to_owned();
+        let effect = wire::Effect {
+            namespace: hostile(),
+            workflow_id: hostile(),
+            run_id: hostile(),
+            name: hostile(),
+            ..Default::default()
+        };
+        let conflict = wire::Conflict {
+            effects: vec![effect],
+            effect_totals: vec![wire::EffectTotal { kind: wire::EffectKind::Signal.into(), count: 2 }],
+            lost_run: Some(wire::LostRun { was_executed: true, schedule_id: hostile(), ..Default::default() }),
+            ..Default::default()
+        };
+        let run = Run::from(RunDivergence { conflicts: vec![conflict], ..RunDivergence::default() });
+        assert_eq!(Diverged::cost(&run), "Executed, and its result discarded. Effects outside the run: 2 signal.");
+        let none = String::new;
+        let page = Page { namespace: none(), kind: none(), status: none(), began: none(), run, tree: none() };
+        let page = page.render().unwrap();
+        assert!(!page.contains("<script") && page.contains("script") && page.contains("not listed: 1."), "{page}");
+    }
 
     #[test]
     fn branches_are_drawn_and_other_runs_are_not() {

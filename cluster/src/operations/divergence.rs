@@ -4,29 +4,54 @@
 //! the run is retained. For inputs, the shard reports what it decided, or what the winning branch shows. So clusters
 //! with the same tree list the same events, but only the cluster that was active at the time knows why an input was not
 //! reapplied to the winner.
+//!
+//! `classes` says what each event type means when it loses. `events` lists the events with their outcomes, `effects`
+//! derives what they did outside their run, and `lookups` reads the present state of the workflows concerned.
+
+mod classes;
+mod effects;
+mod events;
+mod lookups;
+mod pages;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
 
 use hosts::is_moved;
 use prost::Message as _;
 use proto::{
     meridian::divergence::v1::{
-        Conflict, DescribeDivergenceRequest, DescribeDivergenceResponse, DivergedEvent, Fate, ListDivergencesRequest,
-        ListDivergencesResponse, RunDivergence, VersionItem, divergence_service_client::DivergenceServiceClient,
+        Conflict, DescribeDivergenceRequest, DescribeDivergenceResponse, ListDivergencesRequest,
+        ListDivergencesResponse, LostRun, RunDivergence, divergence_service_client::DivergenceServiceClient,
         divergence_service_server::DivergenceService,
     },
-    temporal::api::history::v1::{History as HistoryMessage, HistoryEvent, history_event::Attributes},
+    temporal::api::{
+        enums::v1::WorkflowExecutionStatus,
+        history::v1::{HistoryEvent, history_event::Attributes},
+    },
 };
 use replicator::{
     divergence::{self, Input, InputResolution, Origin, View},
     ids::{EventId, RunId, ShardId, TaskId, WorkflowKey},
-    io::{Call, Load, Loaded, Request as ShardRequest, Response as ShardResponse, RunView},
+    io::{Call, Load, Loaded, Response as ShardResponse, RunView},
+    schedule,
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
-    version::{VersionHistories, VersionHistoryItem},
-    workflow::conflicts::reapplied::is_input,
+    version::VersionHistories,
+    workflow::ExecutionKind,
 };
+use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::{Operations, failure_status, page_size, routing::host_response, run_id};
+use self::{
+    classes::classify,
+    effects::{Collector, Loser},
+    events::{add_event, item},
+    lookups::{before, unexpected_response},
+    pages::Pages,
+};
+use super::{Operations, page_size, routing::host_response, run_id};
 
 #[async_trait]
 impl DivergenceService for Operations {
@@ -52,7 +77,7 @@ impl DivergenceService for Operations {
         let namespace = self.namespace(&request.namespace)?.id;
         let (mut shard, mut after) = decode_token(&request.next_page_token)?;
         let size = page_size(request.page_size);
-        let mut runs = Vec::new();
+        let (mut runs, mut bytes, began) = (Vec::new(), 0, Instant::now());
         while shard.0 <= self.history.shard_count() {
             let tasks = self.diverged(shard, after).await?;
             after = tasks.last().map(|task| task.key);
@@ -63,8 +88,10 @@ impl DivergenceService for Operations {
                     Err(status) if status.code() == tonic::Code::NotFound => None,
                     Err(status) => return Err(status),
                 };
+                bytes += run.as_ref().map_or(0, RunDivergence::encoded_len);
                 runs.extend(run);
-                if runs.len() == size {
+                let is_slow = !runs.is_empty() && began.elapsed() >= PAGE_TIME;
+                if runs.len() == size || bytes >= PAGE_BYTES || is_slow {
                     let next_page_token = token(shard, task.key.id).into();
                     return Ok(Response::new(ListDivergencesResponse { runs, next_page_token }));
                 }
@@ -84,7 +111,7 @@ impl Operations {
         match self.store.load(shard, load).await {
             Loaded::Tasks(tasks) => Ok(tasks),
             Loaded::Failed(why) => Err(Status::unavailable(why)),
-            _ => Err(Status::internal("unexpected response type")),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -103,7 +130,7 @@ impl Operations {
                     let client = DivergenceServiceClient::new(host.channel());
                     let mut client = client.max_decoding_message_size(usize::MAX);
                     let result = host_response(host.await_response(client.describe_divergence(request.clone())).await);
-                    result.and_then(|result| result.run.ok_or_else(|| Status::internal("unexpected response type")))
+                    result.and_then(|result| result.run.ok_or_else(unexpected_response))
                 }
             };
             match response {
@@ -115,16 +142,12 @@ impl Operations {
 
     /// Like `divergence`, for a run on this host.
     async fn divergence_here(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunDivergence, Status> {
-        let ask = |run, call| self.history.call(ShardRequest { workflow: workflow.clone(), run, call });
-        let ShardResponse::Divergence(diverged) = ask(run, Call::Divergence).await.map_err(failure_status)? else {
-            return Err(Status::internal("unexpected response type"));
-        };
-        let ShardResponse::View(view) = ask(Some(diverged.run.run), Call::View).await.map_err(failure_status)? else {
-            return Err(Status::internal("unexpected response type"));
-        };
+        let diverged = self.conflicts_of(&workflow, run).await?;
+        let view = self.view(&workflow, Some(diverged.run.run)).await?;
+        let deadline = Instant::now() + LOOKUP_TIME;
         let mut conflicts = Vec::new();
         for conflict in diverged.conflicts() {
-            conflicts.push(self.conflict(&diverged, &view, conflict).await?);
+            conflicts.push(self.conflict(&diverged, &view, &conflict, deadline).await?);
         }
         Ok(RunDivergence {
             workflow_id: workflow.workflow.as_str().to_owned(),
@@ -138,7 +161,8 @@ impl Operations {
         &self,
         diverged: &View,
         view: &RunView,
-        conflict: divergence::Conflict,
+        conflict: &divergence::Conflict,
+        deadline: Instant,
     ) -> Result<Conflict, Status> {
         let lost = &diverged.histories.all()[conflict.branch];
         let histories = VersionHistories::new(lost.branch.clone(), lost.versions.clone());
@@ -151,19 +175,63 @@ impl Operations {
             resolved: diverged.suppressed_by.map(|winner| winner.time).or(diverged.resolved).map(Into::into),
             ..Conflict::default()
         };
-        let mut next = Some(conflict.first);
-        while let Some(first) = next {
-            let page =
-                self.history.events(&on_branch, first, conflict.end, EVENT_PAGE_SIZE).await.map_err(failure_status)?;
-            let batches = page.batches.into_iter().filter_map(|batch| HistoryMessage::decode(batch).ok());
-            let events: Vec<_> = batches.flat_map(|batch| batch.events).collect();
+        let mut has_effects = false;
+        let mut pages = Pages::new(&self.history, &on_branch, conflict.first..conflict.end);
+        while let Some(events) = pages.next().await? {
             let outcomes = self.input_outcomes(&diverged.run.workflow, diverged.run.run, &events).await?;
             for (event, outcome) in events.iter().zip(outcomes) {
-                add_event(&mut report, diverged.run.run, event, outcome);
+                has_effects |= classify(event).subject().is_some();
+                add_event(&mut report, event, outcome);
             }
-            next = page.next;
         }
+        // Most losing branches have no effects, and need no more than their own events.
+        if !has_effects && conflict.winning_run.is_none() {
+            return Ok(report);
+        }
+        let mut collector = Collector::new(self.loser(view, conflict));
+        let mut pages = Pages::new(&self.history, &on_branch, EventId::FIRST..conflict.end);
+        while let Some(events) = pages.next().await? {
+            events.iter().for_each(|event| collector.add(event));
+        }
+        let effects = collector.finish();
+        if let Some(winner) = conflict.winning_run {
+            report.lost_run = Some(self.lost_run(effects.run, view, winner, deadline).await);
+        }
+        report.effect_totals = effects.totals;
+        report.effects = self.with_states(effects.listed, view, conflict, deadline).await;
         Ok(report)
+    }
+
+    fn loser(&self, view: &RunView, conflict: &divergence::Conflict) -> Loser {
+        let workflow = &view.run.workflow;
+        let is_archived = ExecutionKind::from_workflow_id(workflow.workflow.as_str()) == ExecutionKind::Workflow;
+        let namespace = self.metadata.namespaces().get_by_id(workflow.namespace).filter(|_| is_archived);
+        let archive = namespace.and_then(|namespace| {
+            let config = &namespace.extra_config;
+            config.history_archival.enabled_uri().or(config.visibility_archival.enabled_uri()).map(str::to_owned)
+        });
+        let has_winning_close = conflict.branch != view.histories.current_index() && !view.is_open;
+        let status = WorkflowExecutionStatus::try_from(view.status).ok().filter(|_| has_winning_close);
+        Loser {
+            run: view.run.clone(),
+            namespace: self.namespace_name(workflow.namespace),
+            first: conflict.first,
+            schedule: schedule::workflow_id_from_request(&view.start_request_id).map(str::to_owned),
+            archive,
+            winning_close: status.map(|status| (status, view.histories.current().versions.last().version.0)),
+        }
+    }
+
+    /// Adds to what the events of a losing run say whether the same request started the winner.
+    async fn lost_run(&self, run: LostRun, view: &RunView, winner: RunId, deadline: Instant) -> LostRun {
+        let winner = before(deadline, self.view(&view.run.workflow, Some(winner))).await;
+        // All runs of a chain have the request id of the first.
+        let is_duplicate = winner.is_some_and(|winner| {
+            winner.first_run != view.first_run
+                && !view.start_request_id.is_empty()
+                && winner.start_request_id == view.start_request_id
+        });
+        LostRun { is_duplicate, ..run }
     }
 
     /// The outcome of each event that is an input, as far as this cluster knows; `None` for other events.
@@ -173,7 +241,7 @@ impl Operations {
         run: RunId,
         events: &[HistoryEvent],
     ) -> Result<Vec<Option<InputResolution>>, Status> {
-        let is_input_event = |event: &&HistoryEvent| event.attributes.as_ref().is_some_and(is_input);
+        let is_input_event = |event: &&HistoryEvent| classify(event).is_input();
         let inputs = events.iter().filter(is_input_event).map(|event| Input {
             origin: Origin::of(run, event),
             request_id: match &event.attributes {
@@ -182,57 +250,11 @@ impl Operations {
             },
         });
         let call = Call::InputOutcomes(inputs.collect());
-        let response = self.history.call(ShardRequest { workflow: workflow.clone(), run: Some(run), call }).await;
-        let ShardResponse::InputOutcomes(outcomes) = response.map_err(failure_status)? else {
-            return Err(Status::internal("unexpected response type"));
+        let ShardResponse::InputOutcomes(outcomes) = self.ask(workflow, Some(run), call).await? else {
+            return Err(unexpected_response());
         };
         let mut outcomes = outcomes.into_iter();
         Ok(events.iter().map(|event| if is_input_event(&event) { outcomes.next().flatten() } else { None }).collect())
-    }
-}
-
-/// Counts an event, and lists it unless the list is full.
-fn add_event(report: &mut Conflict, run: RunId, event: &HistoryEvent, outcome: Option<InputResolution>) {
-    let is_input = event.attributes.as_ref().is_some_and(is_input);
-    let (classification, reason) = classify(is_input, outcome, event);
-    let bytes = i64::try_from(event.encoded_len()).unwrap_or(i64::MAX);
-    report.event_count += 1;
-    report.bytes = report.bytes.saturating_add(bytes);
-    *match classification {
-        Fate::Reapplied => &mut report.reapplied,
-        Fate::Known => &mut report.known,
-        Fate::Pending => &mut report.pending,
-        Fate::Discarded | Fate::Unspecified => &mut report.discarded,
-    } += 1;
-    if report.events.len() >= MAX_LISTED_EVENTS {
-        return;
-    }
-    let origin = Origin::of(run, event);
-    let elsewhere = Some(origin).filter(|_| Origin::from_links(event).is_some());
-    let into =
-        outcome.and_then(|outcome| outcome.into).filter(|_| matches!(classification, Fate::Reapplied | Fate::Known));
-    report.events.push(DivergedEvent {
-        event_id: event.event_id,
-        version: event.version,
-        event_type: event.event_type().as_str_name().to_owned(),
-        bytes,
-        fate: classification.into(),
-        reason: reason.to_owned(),
-        into_run_id: into.map(|run| run.to_string()).unwrap_or_default(),
-        origin_run_id: elsewhere.map(|origin| origin.run.to_string()).unwrap_or_default(),
-        origin: elsewhere.map(|origin| item(origin.item())),
-    });
-}
-
-fn classify(is_input: bool, outcome: Option<InputResolution>, event: &HistoryEvent) -> (Fate, &'static str) {
-    use divergence::InputOutcome as Decided;
-    match outcome.map(|outcome| outcome.outcome) {
-        _ if !is_input => (Fate::Discarded, divergence::discard_reason(event.event_type())),
-        Some(Decided::Reapplied) => (Fate::Reapplied, "it was put into the winner"),
-        Some(Decided::Known) => (Fate::Known, "the winner had it: its caller asked both sides"),
-        Some(Decided::WorkflowClosed) => (Fate::Discarded, "the workflow is over, and is not run again for it"),
-        Some(Decided::NotApplicable) => (Fate::Discarded, "it was to stop this run, and the winner was started later"),
-        None => (Fate::Pending, "the active cluster decides; this one does not see it in the winner"),
     }
 }
 
@@ -241,11 +263,6 @@ fn filter_by_winner(run: RunDivergence, version: i64) -> Option<RunDivergence> {
     let mut run = run;
     run.conflicts.retain(|conflict| version == 0 || conflict.winning_version == version);
     (!run.conflicts.is_empty()).then_some(run)
-}
-
-fn item(item: VersionHistoryItem) -> VersionItem {
-    let EventId(event_id) = item.event_id;
-    VersionItem { event_id, version: item.version.0 }
 }
 
 /// Decodes a page token: a shard, and the position after which the page starts.
@@ -265,29 +282,9 @@ fn token(shard: ShardId, id: TaskId) -> Vec<u8> {
 
 /// The number of diverged runs read at a time.
 const TASK_PAGE_SIZE: usize = 100;
-/// The number of events read at a time.
-const EVENT_PAGE_SIZE: usize = 1000;
-/// The maximum number of events listed per conflict; the rest are only counted.
-const MAX_LISTED_EVENTS: usize = 1000;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn page_tokens_round_trip() {
-        assert_eq!(decode_token(b"").unwrap(), (ShardId(1), None));
-        let key = TaskKey { fire_time: Timestamp::ZERO, id: TaskId(16_777_300) };
-        assert_eq!(decode_token(&token(ShardId(7), key.id)).unwrap(), (ShardId(7), Some(key)));
-        assert!(decode_token(b"nonsense").is_err());
-    }
-
-    #[test]
-    fn only_conflicts_of_one_failover_are_shown() {
-        let conflict = |winning_version| Conflict { winning_version, ..Conflict::default() };
-        let run = RunDivergence { conflicts: vec![conflict(2), conflict(11)], ..RunDivergence::default() };
-        assert_eq!(filter_by_winner(run.clone(), 0), Some(run.clone()));
-        assert_eq!(filter_by_winner(run.clone(), 11).unwrap().conflicts, [conflict(11)]);
-        assert_eq!(filter_by_winner(run, 12), None);
-    }
-}
+/// A page of the report ends with the run with which it reaches this size,
+const PAGE_BYTES: usize = 1 << 20;
+/// or after which it has taken this long.
+const PAGE_TIME: Duration = Duration::from_secs(3);
+/// The time for all lookups of one run. Together with `PAGE_TIME` it is below the CLI's timeout.
+const LOOKUP_TIME: Duration = Duration::from_secs(3);

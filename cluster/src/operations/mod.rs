@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use history::History;
+use hosts::Hosts;
 use membership::Membership;
 use metadata::Metadata;
 use replicator::{
@@ -35,6 +36,8 @@ mod verification;
 pub(crate) struct Operations {
     pub(crate) history: History,
     pub(crate) shards: AllShards,
+    /// The other hosts, even if `shards` has only those of this host; `None` in a cluster of one host.
+    pub(crate) hosts: Option<Hosts>,
     pub(crate) metadata: Metadata,
     pub(crate) membership: Membership,
     pub(crate) store: Arc<dyn Store>,

@@ -22,6 +22,11 @@ impl Operations {
     pub(super) fn route_to<'a>(&'a self, workflow: &'a WorkflowKey) -> WorkflowRoute<'a> {
         WorkflowRoute { hosts: self.shards.hosts.as_ref(), workflow, tries: 0 }
     }
+
+    /// Like [`Self::route_to`], but it also leads to other hosts while serving a call that another host forwarded.
+    pub(super) fn route_to_any_host<'a>(&'a self, workflow: &'a WorkflowKey) -> WorkflowRoute<'a> {
+        WorkflowRoute { hosts: self.hosts.as_ref(), workflow, tries: 0 }
+    }
 }
 
 impl WorkflowRoute<'_> {

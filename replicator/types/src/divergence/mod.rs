@@ -12,7 +12,6 @@ use alloc::{string::String, vec::Vec};
 pub use origin::Origin;
 
 use crate::{
-    history::event::EventType,
     ids::{EventId, RunId, RunKey},
     time::Timestamp,
     version::{FailoverVersion, VersionHistories, VersionHistoryItem},
@@ -120,53 +119,21 @@ pub enum InputOutcome {
     Known = 2,
     /// The workflow is closed, and is not run again for this input.
     WorkflowClosed = 3,
-    /// The input asked a run to stop, and the winner was started later.
+    /// The input asked a run to stop and the winner was started later, or it changed a setting of another chain.
     NotApplicable = 4,
+    /// The input changed a setting, and the winner has a newer value.
+    Overridden = 5,
+    /// The input stopped a run that was then replaced by another, which lost.
+    Replaced = 6,
 }
 
 impl InputOutcome {
     /// Converts from the stored number.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
-        [Self::Reapplied, Self::Known, Self::WorkflowClosed, Self::NotApplicable]
+        [Self::Reapplied, Self::Known, Self::WorkflowClosed, Self::NotApplicable, Self::Overridden, Self::Replaced]
             .into_iter()
             .find(|outcome| *outcome as i32 == number)
-    }
-}
-
-/// Returns a human-readable reason why an event of a losing branch is discarded.
-#[must_use]
-pub fn discard_reason(event: EventType) -> &'static str {
-    use EventType as E;
-    match event {
-        E::WorkflowTaskScheduled
-        | E::WorkflowTaskStarted
-        | E::WorkflowTaskCompleted
-        | E::WorkflowTaskFailed
-        | E::WorkflowTaskTimedOut => "the winner decided in workflow tasks of its own",
-        E::ActivityTaskScheduled | E::ActivityTaskCancelRequested => "the winner schedules activities of its own",
-        E::ActivityTaskStarted
-        | E::ActivityTaskCompleted
-        | E::ActivityTaskFailed
-        | E::ActivityTaskTimedOut
-        | E::ActivityTaskCanceled => {
-            "it belongs to an attempt that the winner does not know; the winner runs the activity by itself"
-        }
-        E::TimerStarted | E::TimerFired | E::TimerCanceled => "the winner keeps timers of its own",
-        E::MarkerRecorded | E::UpsertWorkflowSearchAttributes | E::WorkflowPropertiesModified => {
-            "the winner decides that by itself"
-        }
-        E::WorkflowExecutionUpdateAccepted | E::WorkflowExecutionUpdateCompleted => {
-            "the winner answers updates by itself"
-        }
-        E::WorkflowExecutionStarted => "another run of the workflow was started",
-        E::WorkflowExecutionCompleted
-        | E::WorkflowExecutionFailed
-        | E::WorkflowExecutionTimedOut
-        | E::WorkflowExecutionCanceled
-        | E::WorkflowExecutionTerminated
-        | E::WorkflowExecutionContinuedAsNew => "the winner ends by itself",
-        _ => "its branch lost",
     }
 }
 
