@@ -7,11 +7,18 @@ looks up which process has connected.
 import asyncio
 import contextlib
 import functools
+import os
+import socket
+import stat
+import struct
 from collections.abc import Callable, Iterable, Mapping
-from pathlib import Path
 
 # From one server to another.
 Direction = tuple[str, str]
+Address = tuple[str, int]
+
+# From Linux's netlink.h, sock_diag.h and inet_diag.h.
+NETLINK_SOCK_DIAG, NLM_F_REQUEST, SOCK_DIAG_BY_FAMILY, INODE_OFFSET = 4, 1, 20, 84
 
 
 class Network:
@@ -69,16 +76,28 @@ class Network:
 
     def client_of(self, connection: asyncio.StreamWriter) -> str | None:
         """The server that holds the other end of a connection."""
-        ports = [f"{connection.get_extra_info(end)[1]:04X}" for end in ("peername", "sockname")]
-        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-        sockets = {f"socket:[{row[9]}]" for row in rows if [row[1][-4:], row[2][-4:]] == ports}
-        return next((name for name, pid in self.process_ids().items() if sockets & open_files(pid)), None)
+        inode = socket_inode(connection.get_extra_info("peername"), connection.get_extra_info("sockname"))
+        return next((name for name, pid in self.process_ids().items() if has_socket(pid, inode)), None)
 
 
-def open_files(pid: int) -> set[str]:
-    found = set()
-    with contextlib.suppress(OSError):
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+def socket_inode(local: Address, remote: Address) -> int | None:
+    """Looks up a TCP socket, as in sock_diag(7). Reading `/proc/net/tcp` for each connection is far too slow."""
+    any_state = no_cookie = 0xFFFF_FFFF
+    request = struct.pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, any_state)
+    request += struct.pack("!HH16s16s", local[1], remote[1], socket.inet_aton(local[0]), socket.inet_aton(remote[0]))
+    request += struct.pack("=4xII", no_cookie, no_cookie)
+    header = struct.pack("=IHH8x", 16 + len(request), SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(header + request)
+        response = kernel.recv(4096)
+    (kind,) = struct.unpack_from("=4xH", response)
+    return int(struct.unpack_from("=I", response, INODE_OFFSET)[0]) if kind == SOCK_DIAG_BY_FAMILY else None
+
+
+def has_socket(pid: int, inode: int | None) -> bool:
+    with contextlib.suppress(OSError), os.scandir(f"/proc/{pid}/fd") as descriptors:
+        for descriptor in descriptors:
             with contextlib.suppress(OSError):
-                found.add(str(descriptor.readlink()))
-    return found
+                if (status := descriptor.stat()).st_ino == inode and stat.S_ISSOCK(status.st_mode):
+                    return True
+    return False
