@@ -37,7 +37,7 @@ mod tasks;
 mod timeouts;
 
 pub use shard::Shard;
-pub use status::{CacheStats, ConfirmationStatus, PeerReplicationStatus, Unreplicated};
+pub use status::{CacheStats, ConfirmationStatus, NamespaceStatus, PeerReplicationStatus, Unreplicated};
 
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use crate::{
     stream::PeerContact,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 
 /// The statistics of a shard's workflow cache.
@@ -113,6 +113,25 @@ impl Unreplicated {
         self.bytes += other.bytes;
         self.workflows.extend(other.workflows.iter().cloned());
         self.since = self.since.into_iter().chain(other.since).min();
+    }
+}
+
+/// What a shard knows of a namespace and its clusters.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct NamespaceStatus {
+    /// The failover version in the shard's copy of the namespace record.
+    pub failover_version: FailoverVersion,
+    /// The other clusters whose features are unknown. While there is one, the shard rejects every feature.
+    pub unannounced: BTreeSet<ClusterName>,
+}
+
+impl NamespaceStatus {
+    /// What both of two shards know.
+    #[must_use]
+    pub fn merge(mut self, other: Self) -> Self {
+        self.failover_version = self.failover_version.min(other.failover_version);
+        self.unannounced.extend(other.unannounced);
+        self
     }
 }
 

@@ -50,7 +50,7 @@ pub struct Source {
     pub first_quarantined: TaskId,
     /// The namespaces of all tasks that the peer has quarantined; `None` until it reports them.
     pub quarantined_namespaces: Option<BTreeSet<NamespaceId>>,
-    /// The features that the peer supports; `None` until it announces them.
+    /// The features in the peer's last acknowledgement; `None` until it sends one.
     pub features: Option<BTreeSet<Feature>>,
     /// Quiesced namespaces, each to be announced once every task below its task id has been sent.
     pub unannounced_quiesced: Vec<(TaskId, NamespaceId, FailoverVersion)>,

@@ -42,6 +42,8 @@ pub struct Target {
     quiesced: BTreeMap<NamespaceId, FailoverVersion>,
     /// The peer's store incarnation, if it reports one.
     pub store_incarnation: Option<StoreIncarnation>,
+    /// Whether the current stream has shown which features the peer supports.
+    pub has_shown_features: bool,
     /// When the peer last sent anything.
     pub last_contact: Timestamp,
     /// When the newest received task was written, by the peer's clock.
@@ -94,6 +96,7 @@ impl Target {
             pending_resync_pages: VecDeque::new(),
             quiesced: BTreeMap::new(),
             store_incarnation: None,
+            has_shown_features: false,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
         }
@@ -108,6 +111,7 @@ impl Target {
     /// The stream opened: the source resumes after the last acknowledgement that it received.
     pub fn open(&mut self) {
         self.is_open = true;
+        self.has_shown_features = false;
         self.high_watermark = TaskId(0);
         self.acknowledged = TaskId(0);
         self.reported_quarantine = None;

@@ -50,6 +50,7 @@ impl Shard {
             }
             StreamEvent::Frame(frame) => {
                 if let Frame::Tasks(messages) = *frame {
+                    self.learn_features(now, key, &messages);
                     self.on_tasks(now, key, messages);
                 }
             }
@@ -57,6 +58,15 @@ impl Shard {
         if let Some(target) = self.receiver.targets.get_mut(&key) {
             target.last_contact = now;
         }
+    }
+
+    /// Learns the peer's features from the first frames of its stream.
+    fn learn_features(&mut self, now: Timestamp, key: StreamKey, messages: &wire::WorkflowReplicationMessages) {
+        if self.receiver.targets.get(&key).is_none_or(|target| target.has_shown_features) {
+            return;
+        }
+        let is_conclusive = self.learn_features_from_frame(now, key, messages.meridian.as_ref());
+        self.receiver.targets.entry(key).and_modify(|target| target.has_shown_features = is_conclusive);
     }
 
     /// Handles a frame of tasks. All tasks of one workflow in a frame are decided together.

@@ -1,5 +1,7 @@
 //! Replication to peers: the queue of replication tasks, the outbound streams, and resyncs.
 
+mod announcing;
+mod features;
 mod memberships;
 mod progress;
 mod rejoining;
@@ -11,7 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{memberships::Memberships, resyncs::ResyncSessions};
+use self::{features::SourceFeatures, memberships::Memberships, resyncs::ResyncSessions};
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, StreamKey, StreamRole},
@@ -31,7 +33,9 @@ pub(crate) struct Sender {
     sources: BTreeMap<StreamKey, Source>,
     /// When replication tasks were last sent.
     last_send_tick: Timestamp,
-    /// The features that peers support.
+    /// The features that peers have shown on their streams to this shard.
+    source_features: SourceFeatures,
+    /// The features that peers support, according to those streams and to their acknowledgements.
     peer_features: AnnouncedFeatures,
     /// The resyncs that peer shards have requested.
     resyncs: ResyncSessions,
@@ -86,7 +90,9 @@ impl Sender {
             }
             source.needs_resync |= reader.lacks_some;
             source.first_quarantined = source.first_quarantined.max(TaskId(reader.held_task_id));
-            source.features.get_or_insert_with(|| Feature::from_numbers(&reader.features));
+            if !reader.never_acknowledged {
+                source.features.get_or_insert_with(|| Feature::from_numbers(&reader.features));
+            }
             // A stream that was open when the record was written may have stayed open until the previous owner stopped.
             source.next_task_at_close =
                 source.next_task_at_close.max(if reader.left == 0 { end } else { TaskId(reader.left) });
@@ -94,7 +100,7 @@ impl Sender {
         // Tasks that were written under an earlier range exist only in the store.
         self.queue.clear_cache(TaskId(end.0 - 1));
         self.rewind();
-        self.update_peer_features();
+        self.restore_features(record);
     }
 
     /// Saves the state to the shard record.
@@ -102,6 +108,7 @@ impl Sender {
         record.readers = self.sources.values().map(shard_record_reader).collect();
         self.queue.store(record);
         self.memberships.save(record);
+        self.source_features.save(record);
     }
 
     /// Drops the in-memory queue, which does not match a store that was restored from a backup.
@@ -131,6 +138,7 @@ impl Sender {
 
     /// Drops the streams and resyncs of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
+        self.retain_features(topology);
         self.sources.retain(|key, _| topology.name_of(key.cluster).is_some());
         self.resyncs.retain(|cluster| topology.name_of(cluster).is_some());
     }
@@ -153,16 +161,47 @@ impl Sender {
         self.resyncs.is_restored_peer_waiting(cluster, namespace)
     }
 
-    /// Recomputes the features of each peer: those that all of its hosts support.
-    fn update_peer_features(&mut self) {
-        let mut known: BTreeMap<ClusterId, BTreeSet<Feature>> = BTreeMap::new();
-        for source in self.sources.values() {
-            let features = source.features.clone().unwrap_or_default();
-            let common = known.entry(source.key.cluster).or_insert_with(|| features.clone());
-            common.retain(|feature| features.contains(feature));
+    /// Restores from the shard record the features of peer shards that have not connected since. The streams must be
+    /// restored first.
+    fn restore_features(&mut self, record: &ShardRecord) {
+        for stored in &record.source_features {
+            let peer = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
+            self.source_features.0.entry(peer).or_insert_with(|| Some(Feature::from_numbers(&stored.features)));
         }
-        self.peer_features = AnnouncedFeatures::default();
-        known.into_iter().for_each(|(peer, features)| self.peer_features.set(peer, features));
+        for (cluster, _) in self.peer_shards() {
+            self.update_features(cluster);
+        }
+    }
+
+    /// Forgets the features of clusters that were removed. Their streams must be dropped afterwards.
+    fn retain_features(&mut self, topology: &Topology) {
+        for peer in self.peer_shards().into_iter().filter(|(cluster, _)| topology.name_of(*cluster).is_none()) {
+            self.source_features.0.remove(&peer);
+            self.peer_features.remove(peer.0);
+        }
+    }
+
+    /// The peer shards that have had a stream in either direction.
+    fn peer_shards(&self) -> BTreeSet<(ClusterId, ShardId)> {
+        let targets = self.sources.keys().map(|key| (key.cluster, key.shard));
+        targets.chain(self.source_features.0.keys().copied()).collect()
+    }
+
+    /// The features of a peer shard, if they are known.
+    fn features_of(&self, cluster: ClusterId, shard: ShardId) -> Option<&BTreeSet<Feature>> {
+        let acknowledged =
+            || self.sources.get(&StreamKey { cluster, shard, role: StreamRole::Source })?.features.as_ref();
+        self.source_features.0.get(&(cluster, shard)).and_then(Option::as_ref).or_else(acknowledged)
+    }
+
+    /// Recomputes the features of a peer: those that all of its hosts support.
+    fn update_features(&mut self, peer: ClusterId) {
+        let shards = self.peer_shards().into_iter().filter(|(cluster, _)| *cluster == peer);
+        let known = shards.filter_map(|(cluster, shard)| self.features_of(cluster, shard).cloned());
+        match known.reduce(|common, features| &common & &features) {
+            Some(common) => self.peer_features.set(peer, common),
+            None => self.peer_features.remove(peer),
+        }
     }
 }
 
@@ -175,5 +214,6 @@ fn shard_record_reader(source: &Source) -> proto::meridian::persistence::v1::Rea
         lacks_some: source.needs_resync,
         held_task_id: source.first_quarantined.0,
         features: Feature::numbers(source.features.iter().flatten()),
+        never_acknowledged: source.features.is_none(),
     }
 }

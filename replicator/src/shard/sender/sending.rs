@@ -22,7 +22,7 @@ use crate::{
     },
     stream::{Source, lanes, outgoing, source::WINDOW_TASKS},
     time::Timestamp,
-    version::{FailoverVersion, Feature},
+    version::FailoverVersion,
 };
 
 impl Shard {
@@ -60,6 +60,7 @@ impl Shard {
         source.unannounced_quiesced = active_elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
         // The peer repeats its resync requests.
         self.sender.resyncs.remove(key);
+        self.announce_features(key);
         self.remind_rejoined_peers();
         self.send_to_peer(key);
         self.check_handovers();
@@ -77,13 +78,7 @@ impl Shard {
             let namespaces = ours.held_namespace_ids.iter();
             namespaces.filter_map(|namespace| NamespaceId::parse(namespace).ok()).collect()
         });
-        // A Temporal cluster announces no features, and supports all of them.
-        let features = extension.as_ref().map_or(Feature::ALL.into(), |ours| Feature::from_numbers(&ours.features));
-        if source.features.as_ref() != Some(&features) {
-            source.features = Some(features);
-            self.timers.set(Timer::Record, now);
-            self.sender.update_peer_features();
-        }
+        self.learn_features_from_ack(now, key, extension.as_ref());
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         if source.on_ack(now, TaskId(state.inclusive_low_watermark), done) {
             self.timers.set_if_unset(Timer::Record, now + RECORD_WRITE_DELAY);

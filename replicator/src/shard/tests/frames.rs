@@ -73,7 +73,9 @@ fn tasks_before_a_corrupt_task_in_a_frame_are_applied() {
     ["before", "damaged", "after"].iter().for_each(|name| world.signal(A, name));
     world.set_link(true);
     for (_, to, frame) in &mut world.frames {
-        if let (B, Frame::Tasks(messages)) = (*to, frame) {
+        if let (B, Frame::Tasks(messages)) = (*to, frame)
+            && !messages.replication_tasks.is_empty()
+        {
             let damaged = messages.replication_tasks[1].attributes.as_mut();
             let Some(Attributes::HistoryTaskAttributes(attributes)) = damaged else { panic!("no events") };
             (attributes.events, attributes.events_batches) = (None, Vec::new());

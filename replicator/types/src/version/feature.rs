@@ -52,6 +52,12 @@ impl Feature {
         Self::SystemEndpoint,
     ];
 
+    /// Whether release 0.2 supports the feature. That release announces its features only in acknowledgements.
+    #[must_use]
+    pub fn is_in_release_0_2(self) -> bool {
+        self <= Self::WorkerVersions
+    }
+
     /// The features with these numbers. Unknown numbers, which a later release may send, are ignored.
     #[must_use]
     pub fn from_numbers(numbers: &[i32]) -> BTreeSet<Self> {
@@ -91,6 +97,17 @@ impl AnnouncedFeatures {
     /// Replaces the features of a peer.
     pub fn set(&mut self, peer: ClusterId, features: BTreeSet<Feature>) {
         self.0.insert(peer, features);
+    }
+
+    /// Forgets the features of a peer.
+    pub fn remove(&mut self, peer: ClusterId) {
+        self.0.remove(&peer);
+    }
+
+    /// Whether the features of a peer are known.
+    #[must_use]
+    pub fn contains(&self, peer: ClusterId) -> bool {
+        self.0.contains_key(&peer)
     }
 
     /// Whether a peer supports a feature.

@@ -48,6 +48,8 @@ fn channel(output: &Output) -> Option<&'static str> {
         Output::Load(_, Load::Backlog { .. }) => "backlog",
         Output::Load(_, Load::Runs { .. }) => "runs",
         Output::Load(_, Load::PeerHistory { .. }) => "fetches",
+        // The announcement of features is part of opening a stream.
+        Output::Frame(_, frame) if announces_features(frame) => return None,
         Output::Frame(key, _) if key.role == StreamRole::Source => "frames",
         Output::Frame(..) => "acks",
         Output::Call(..) => "calls",
@@ -56,6 +58,10 @@ fn channel(output: &Output) -> Option<&'static str> {
         Output::Report(report) if is_routine(report) => "routine",
         _ => return None,
     })
+}
+
+fn announces_features(frame: &Frame) -> bool {
+    matches!(frame, Frame::Tasks(it) if it.meridian.as_ref().is_some_and(|more| !more.features.is_empty()))
 }
 
 fn is_routine(report: &Report) -> bool {

@@ -442,6 +442,7 @@ fn a_failing_workflow_takes_no_updates() {
 fn an_update_that_a_cluster_of_the_namespace_does_not_know_is_refused() {
     let mut world = idle();
     world.cluster.announced = AnnouncedFeatures::default();
+    world.cluster.announced.set(crate::ids::ClusterId(2), [].into());
     let (_, reply) = update(&mut world, "u", Stage::Accepted);
     let text = "cluster b of the namespace does not support updates yet: upgrade it";
     assert_eq!(reply, Some(Err(Failure::FailedPrecondition(text.to_string()))));

@@ -1,0 +1,88 @@
+//! Announces this shard's features to peers, and learns theirs.
+//!
+//! A peer shard announces its features in every acknowledgement, and in the first frame of its own stream. A connection
+//! in either direction is therefore enough. The latest announcement counts, so a peer that was downgraded loses its
+//! features as soon as it connects.
+
+use alloc::{boxed::Box, collections::BTreeSet};
+
+use proto::{
+    meridian::replication::v1::{AckExtension, StreamExtension},
+    temporal::server::api::replication::v1 as wire,
+};
+
+use crate::{
+    defects::{Defect, planted},
+    ids::NamespaceId,
+    io::{Frame, Output, StreamKey},
+    shard::{Shard, status::NamespaceStatus, timers::Timer},
+    time::Timestamp,
+    version::{ClusterName, Feature},
+};
+
+impl Shard {
+    /// What this shard knows of a namespace and its clusters; `None` until it is ready and has the namespace.
+    #[must_use]
+    pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
+        let namespace = self.namespaces.get(&id).filter(|_| self.is_ready())?;
+        let is_known =
+            |name: &ClusterName| self.topology.id_of(name).is_some_and(|id| self.sender.peer_features.contains(id));
+        let unannounced = namespace.members().filter(|name| *name != self.topology.current() && !is_known(name));
+        Some(NamespaceStatus {
+            failover_version: namespace.failover_version,
+            unannounced: unannounced.cloned().collect(),
+        })
+    }
+
+    /// Sends the first frame of a stream. It has no watermark, so it need not wait until the shard is ready.
+    pub(super) fn announce_features(&mut self, key: StreamKey) {
+        let extension = StreamExtension { features: Feature::numbers(&Feature::ALL), ..StreamExtension::default() };
+        let messages = wire::WorkflowReplicationMessages { meridian: Some(extension), ..Default::default() };
+        self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+    }
+
+    /// Learns the features of a peer shard from an acknowledgement.
+    pub(super) fn learn_features_from_ack(&mut self, now: Timestamp, key: StreamKey, extension: Option<&AckExtension>) {
+        // A Temporal cluster announces no features, and supports all of them.
+        let features = extension.map_or(Feature::ALL.into(), |ours| Feature::from_numbers(&ours.features));
+        let is_new = self.sender.features_of(key.cluster, key.shard) != Some(&features);
+        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        if is_new || source.features.as_ref() != Some(&features) {
+            source.features = Some(features);
+            self.sender.source_features.0.insert((key.cluster, key.shard), None);
+            self.sender.update_features(key.cluster);
+            self.timers.set(Timer::Record, now);
+        }
+    }
+
+    /// Learns the features of a peer shard from an early frame of its stream. Returns whether later frames of that
+    /// stream can add nothing.
+    pub(in crate::shard) fn learn_features_from_frame(
+        &mut self,
+        now: Timestamp,
+        key: StreamKey,
+        extension: Option<&StreamExtension>,
+    ) -> bool {
+        if planted(Defect::FeaturesNeedAcknowledgement) {
+            return true;
+        }
+        let before = self.sender.features_of(key.cluster, key.shard).cloned();
+        let in_release_0_2 = |all: BTreeSet<Feature>| all.into_iter().filter(|it| it.is_in_release_0_2()).collect();
+        let (shown, is_conclusive) = match extension {
+            Some(ours) if !ours.features.is_empty() => (Some(Feature::from_numbers(&ours.features)), true),
+            // Release 0.2 announces nothing here, but is the first that names its store incarnation.
+            Some(ours) if !ours.life.is_empty() => (Some(in_release_0_2(Feature::ALL.into())), true),
+            // Release 0.2 or an earlier one.
+            Some(_) if before.is_none() => return false,
+            Some(_) => (before.clone().map(in_release_0_2), false),
+            // Release 0.1 or Temporal, which only an acknowledgement tells apart.
+            None => (None, true),
+        };
+        self.sender.source_features.0.insert((key.cluster, key.shard), shown);
+        if self.sender.features_of(key.cluster, key.shard) != before.as_ref() {
+            self.sender.update_features(key.cluster);
+            self.timers.set(Timer::Record, now);
+        }
+        is_conclusive
+    }
+}
