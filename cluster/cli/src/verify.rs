@@ -9,11 +9,12 @@ use proto::meridian::verification::v1::{
 use replicator_types::time::{duration, proto_duration};
 use serde::Serialize;
 
-use super::{CommandResult, Failed, Output, connection::Address, text::Text, time};
+use super::{CommandResult, Failed, Output, connection::Address, failover::Missing, text::Text, time};
 
 /// Compare a namespace in two clusters, checking the content of every run as well as its presence.
 ///
-/// Waits for replication that is in flight. Exits with 1 if the clusters differ.
+/// Waits for replication that is in flight. Exits with 1 if runs differ. Also warns of anything else that a standby
+/// lacks to take the namespace over.
 #[derive(Debug, clap::Args)]
 pub struct Verify {
     /// Namespace to compare.
@@ -44,6 +45,8 @@ pub(crate) struct Verified {
     caught_up: bool,
     seconds: f64,
     differences: Vec<Difference>,
+    /// What a standby lacks to take the namespace over.
+    missing: Vec<Missing>,
 }
 
 #[derive(Debug, Serialize)]
@@ -120,6 +123,7 @@ impl Verified {
             caught_up: summary.caught_up,
             seconds: duration(summary.took.as_ref()).as_secs_f64(),
             differences: std::mem::take(&mut self.differences),
+            missing: summary.missing.iter().cloned().map(Missing::from).collect(),
         };
     }
 }
@@ -165,12 +169,18 @@ impl fmt::Display for Verified {
         for difference in &self.differences {
             write!(f, "{difference}")?;
         }
+        for missing in &self.missing {
+            writeln!(f, "Warning: {missing}.")?;
+        }
         let Self { runs_here, runs_there, shards, different_shards, different, moving, seconds, .. } = self;
         writeln!(
             f,
             "{runs_here} runs here and {runs_there} there, {shards} shards of which {different_shards} differed at first, \
              in {seconds:.2} s."
         )?;
+        if *different == 0 && self.missing.iter().any(|missing| missing.blocks_handover) {
+            return writeln!(f, "The runs are consistent, but a standby is not ready to take the namespace over.");
+        }
         if *different == 0 {
             return writeln!(f, "The clusters are consistent.");
         }

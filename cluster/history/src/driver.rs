@@ -273,6 +273,7 @@ impl Driver {
                     let _ = caller.send(confirmation);
                 }
             }
+            Event::NamespaceStatus(namespace, caller) => _ = caller.send(self.shard.namespace_status(namespace)),
             Event::MissingWriters(namespace, caller) => {
                 let _ = caller.send(self.shard.unquiesced_peers(namespace));
             }

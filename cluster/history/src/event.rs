@@ -6,7 +6,7 @@ use replicator::{
     ids::{NamespaceId, TaskId},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::Namespace,
-    shard::{ConfirmationStatus, PeerReplicationStatus},
+    shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
     time::Timestamp,
     version::ClusterName,
     workflow::transaction::limits::Limits,
@@ -42,6 +42,8 @@ pub(crate) enum Event {
     Confirmation(NamespaceId, oneshot::Sender<ConfirmationStatus>),
     /// Asks which clusters' writes to a namespace may be missing.
     MissingWriters(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
+    /// Asks what the shard knows of a namespace and its clusters.
+    NamespaceStatus(NamespaceId, oneshot::Sender<Option<NamespaceStatus>>),
     /// Asks which runs are waiting for archival.
     Unarchived(oneshot::Sender<Vec<(NamespaceId, usize, Timestamp)>>),
     /// An operator's request about the quarantine.

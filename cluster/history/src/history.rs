@@ -10,7 +10,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
-    shard::{ConfirmationStatus, PeerReplicationStatus},
+    shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
     time::Timestamp,
     version::ClusterName,
     workflow::transaction::limits::Limits,
@@ -235,6 +235,12 @@ impl History {
     pub async fn missing_writers(&self, namespace: NamespaceId) -> BTreeSet<ClusterName> {
         let writers = self.query_shards(|reply_to| Event::MissingWriters(namespace, reply_to)).await;
         writers.into_values().flatten().collect()
+    }
+
+    /// What the shards know of a namespace and its clusters; `None` if no ready shard has the namespace.
+    pub async fn namespace_status(&self, namespace: NamespaceId) -> Option<NamespaceStatus> {
+        let statuses = self.query_shards(|reply_to| Event::NamespaceStatus(namespace, reply_to)).await;
+        statuses.into_values().flatten().reduce(NamespaceStatus::merge)
     }
 
     /// For each shard and namespace: how many runs are waiting for archival, and since when.

@@ -1,7 +1,7 @@
 //! The handovers in progress, and the driver that runs each of them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -20,7 +20,7 @@ use replicator::{
 use store::Spawner;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::readiness;
+use super::{readiness::Inspector, requirements::Waivers};
 use crate::{
     failover::quorum_member::{Author, Quorum},
     multi_host::AllShards,
@@ -103,8 +103,8 @@ struct HandoverContext {
     /// The namespace as it was when the handover began.
     namespace: Arc<Namespace>,
     terms: HandoverParams,
-    /// Clusters whose last writes the target cluster is allowed to lack.
-    without: BTreeSet<ClusterName>,
+    /// What the target cluster is allowed to lack.
+    waivers: Waivers,
     /// Who requested the handover.
     author: Author,
 }
@@ -125,21 +125,24 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
+    /// Checks the readiness of clusters.
+    pub(super) fn inspector(&self) -> Inspector<'_> {
+        Inspector { metadata: &self.metadata, shards: &self.shards }
+    }
+
     /// Starts a handover; `None` if one is already in progress. The handover continues even if the receiver is dropped.
-    ///
-    /// `without`: clusters whose last writes the target cluster is allowed to lack.
-    pub(crate) fn begin(
+    pub(super) fn begin(
         &self,
         namespace: &Arc<Namespace>,
         terms: HandoverParams,
-        without: BTreeSet<ClusterName>,
+        waivers: Waivers,
         author: Author,
     ) -> Option<watch::Receiver<Stage>> {
         let events = self.running.begin(namespace.id)?;
         let handover = Handover::new((self.clock)(), terms.clone());
         let (stage, seen) = watch::channel(handover.stage());
         let (driver, context) =
-            (self.clone(), HandoverContext { namespace: namespace.clone(), terms, without, author });
+            (self.clone(), HandoverContext { namespace: namespace.clone(), terms, waivers, author });
         (self.spawn)(Box::pin(async move {
             let outcome = driver.drive(handover, &context, events, &stage).await;
             let (namespace, to) = (&context.namespace, &context.terms.to);
@@ -223,13 +226,14 @@ impl Driver {
             }
             Step::CheckTarget => {
                 let Some(inbox) = self.running.inbox(id) else { return };
-                let (metadata, context) = (self.metadata.clone(), context.clone());
+                let (driver, context) = (self.clone(), context.clone());
                 (self.spawn)(Box::pin(async move {
                     // The handover may be over.
                     let report = |blockers| _ = inbox.send(Event::TargetReadiness(Err(blockers)));
+                    let inspector = driver.inspector();
                     tokio::select! {
                         biased;
-                        () = readiness::wait_until_ready(&metadata, &context.namespace, &to, &context.without, report) => {
+                        () = inspector.wait_until_ready(&context.namespace, &to, &context.waivers, report) => {
                             let _ = inbox.send(Event::TargetReadiness(Ok(())));
                         }
                         () = inbox.closed() => {}

@@ -4,11 +4,12 @@
 pub(crate) mod handovers;
 pub(crate) mod pause_reaper;
 pub(crate) mod quorum_member;
+pub(crate) mod readiness;
 pub mod witness;
 
 mod outage;
 mod plan;
-mod readiness;
+mod requirements;
 mod wire;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -37,7 +38,7 @@ use tonic::{
     transport::Channel,
 };
 
-use self::{handovers::Driver, quorum_member::Author};
+use self::{handovers::Driver, quorum_member::Author, requirements::Waivers};
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]
@@ -138,7 +139,8 @@ impl FailoverService for Failovers {
             }
         }
         self.driver.metadata.check_name(&namespace, &to).await?;
-        readiness::check(&self.driver.metadata, &namespace, &to).await?;
+        let waivers = Waivers { lost_clusters: without, is_automatic: author == Author::quorum() };
+        self.driver.inspector().check(&namespace, &to, &waivers).await?;
         let terms = HandoverParams {
             to,
             version: namespace.failover_version,
@@ -146,7 +148,7 @@ impl FailoverService for Failovers {
             catch_up: bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?,
             max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
         };
-        let stages = self.driver.begin(&namespace, terms, without, author).ok_or_else(|| {
+        let stages = self.driver.begin(&namespace, terms, waivers, author).ok_or_else(|| {
             Status::failed_precondition(format!("namespace {} is already being handed over", namespace.name))
         })?;
         let (sender, messages) = mpsc::unbounded_channel();
@@ -215,23 +217,7 @@ impl FailoverService for Failovers {
 
     async fn get_readiness(&self, request: Request<GetReadinessRequest>) -> Result<Response<Readiness>, Status> {
         let namespace = self.driver.metadata.namespaces().resolve(&request.into_inner().namespace)?;
-        Ok(Response::new(self.readiness(&namespace).await))
-    }
-}
-
-impl Failovers {
-    /// What this cluster lacks of a namespace that it is asked to take over.
-    async fn readiness(&self, namespace: &Namespace) -> Readiness {
-        let quarantined = self.driver.shards.quarantined().await.into_values().flatten();
-        let quarantined = quarantined.filter(|quarantined| quarantined.run.workflow.namespace == namespace.id).count();
-        let lacking = self.driver.shards.lacking(namespace.id).await;
-        Readiness {
-            quarantined_tasks: i64::try_from(quarantined).unwrap_or(i64::MAX),
-            failover_version: namespace.failover_version.0,
-            untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
-            unheard_clusters: lacking.missing_writes_from.iter().map(ToString::to_string).collect(),
-            silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
-        }
+        Ok(Response::new(self.driver.inspector().local(&namespace).await))
     }
 }
 

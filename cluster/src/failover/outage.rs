@@ -1,11 +1,11 @@
 //! The failover plan when the active cluster does not respond. What that cluster wrote without replicating it is
 //! unknown, but the target cluster knows what it has received, and until when.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use metadata::Peer;
 use proto::meridian::failover::v1::{
-    Exposure, FailoverPlan, Outage, PlanFailoverRequest, Readiness, failover_service_client::FailoverServiceClient,
+    Exposure, FailoverPlan, Outage, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
 };
 use proto::temporal::server::api::adminservice::v1::DescribeClusterRequest;
 use replicator::{
@@ -17,7 +17,10 @@ use replicator::{
 };
 use tonic::{Code, Status};
 
-use super::{Failovers, readiness};
+use super::{
+    Failovers,
+    requirements::{self, Takeover, Unmet, Waivers},
+};
 
 impl Failovers {
     /// Returns if the cluster does not respond promptly to a probe; otherwise never returns.
@@ -40,8 +43,9 @@ impl Failovers {
             let lags = self.driver.shards.lags(0).await;
             let active = view.federation.topology.id_of(&namespace.active);
             let active_lags = lags.values().flatten().filter(|lag| Some(lag.peer) == active);
-            let readiness = self.readiness(namespace).await;
-            return plan(namespace, to, &readiness, outage(active_lags, (self.driver.clock)()));
+            let readiness = self.driver.inspector().local(namespace).await;
+            let takeover = Takeover { namespace, to, target: &readiness, active: None, waivers: &Waivers::default() };
+            return plan(namespace, to, takeover.unmet(), outage(active_lags, (self.driver.clock)()));
         }
         if let Some(peer) = view.peers.get(to) {
             let request =
@@ -51,7 +55,7 @@ impl Failovers {
                 return response.into_inner();
             }
         }
-        let mut plan = plan(namespace, to, &Readiness::default(), Outage::default());
+        let mut plan = plan(namespace, to, Vec::new(), Outage::default());
         plan.blockers.push(format!("cluster {to} does not respond either"));
         plan
     }
@@ -67,13 +71,13 @@ fn outage<'a>(active_lags: impl Iterator<Item = &'a PeerReplicationStatus>, now:
     }
 }
 
-fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: Outage) -> FailoverPlan {
+fn plan(namespace: &Namespace, to: &ClusterName, unmet: Vec<Unmet>, outage: Outage) -> FailoverPlan {
     let mut blockers =
         vec![format!("cluster {}, where {} is active, does not respond", namespace.active, namespace.name)];
     if !namespace.is_on(to) {
         blockers.push(format!("namespace {} is not in cluster {to}", namespace.name));
     }
-    blockers.extend(readiness::all_blockers(readiness, to, &BTreeSet::new()));
+    blockers.extend(requirements::blockers(&unmet));
     FailoverPlan {
         namespace: namespace.name.clone(),
         from_cluster: namespace.active.to_string(),
@@ -84,6 +88,7 @@ fn plan(namespace: &Namespace, to: &ClusterName, readiness: &Readiness, outage: 
         blockers,
         outage: Some(outage),
         keeps_polls: false,
+        missing: requirements::to_wire(unmet, to),
     }
 }
 
@@ -101,6 +106,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use proto::meridian::failover::v1::Readiness;
     use replicator::{ids::NamespaceId, version::FailoverVersion};
 
     use super::*;
@@ -110,8 +116,10 @@ mod tests {
         let clusters = vec!["a".into(), "b".into()];
         let id = NamespaceId::from_bytes([1; 16]);
         let namespace = Namespace::global(id, "orders", clusters, FailoverVersion(1), Duration::from_secs(86_400));
-        let readiness = Readiness { quarantined_tasks: 2, ..Readiness::default() };
-        let plan = plan(&namespace, &"b".into(), &readiness, Outage::default());
+        let readiness = Readiness { quarantined_tasks: 2, failover_version: 1, ..Readiness::default() };
+        let (to, waivers) = ("b".into(), Waivers::default());
+        let takeover = Takeover { namespace: &namespace, to: &to, target: &readiness, active: None, waivers: &waivers };
+        let plan = plan(&namespace, &to, takeover.unmet(), Outage::default());
         let expected = [
             "cluster a, where orders is active, does not respond",
             "cluster b has 2 quarantined tasks of the namespace",

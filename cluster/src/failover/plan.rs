@@ -12,7 +12,11 @@ use replicator::{
     version::ClusterName,
 };
 
-use super::{Failovers, readiness, wire::format_shards};
+use super::{
+    Failovers,
+    requirements::{self, Waivers},
+    wire::format_shards,
+};
 use crate::operations::status::count;
 
 impl Failovers {
@@ -31,7 +35,8 @@ impl Failovers {
         let of_peer = |all: &Vec<PeerReplicationStatus>| all.iter().find(|lag| Some(lag.peer) == peer).cloned();
         let shards: Vec<_> = lags.iter().map(|(shard, all)| (*shard, of_peer(all))).collect();
         blockers.extend(stream_blockers(&shards, to));
-        blockers.extend(self.peer_blockers(namespace, to).await);
+        let unmet = self.driver.inspector().unmet(namespace, to, &Waivers::default()).await;
+        blockers.extend(requirements::blockers(&unmet));
 
         let mut total = Unreplicated::default();
         let mut is_complete = true;
@@ -60,6 +65,7 @@ impl Failovers {
             exposure: Some(self.unreplicated_message(&total, is_complete)),
             shards,
             blockers,
+            missing: requirements::to_wire(unmet, to),
             outage: None,
         }
     }
@@ -73,20 +79,6 @@ impl Failovers {
             age: Some(proto_duration(age.unwrap_or_default())),
             at_least: !is_complete,
         }
-    }
-
-    /// The blockers that the target cluster reports.
-    async fn peer_blockers(&self, namespace: &Namespace, to: &ClusterName) -> Vec<String> {
-        let readiness = match readiness::query(&self.driver.metadata, namespace, to).await {
-            Ok(readiness) => readiness,
-            Err(status) => return vec![format!("cannot query cluster {to}: {}", status.message())],
-        };
-        let mut blockers = readiness::all_blockers(&readiness, to, &BTreeSet::new());
-        if readiness.failover_version < namespace.failover_version.0 {
-            let (known, now) = (readiness.failover_version, namespace.failover_version);
-            blockers.push(format!("cluster {to} has the namespace at failover version {known}, not {now}"));
-        }
-        blockers
     }
 }
 

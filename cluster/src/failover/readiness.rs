@@ -1,161 +1,169 @@
-//! The readiness of the target cluster: what it lacks that the active cluster's streams do not show.
+//! Collects the readiness of clusters: what each has of a namespace, beyond what the active cluster's streams show.
+//! [`super::requirements`] decides what is missing.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use metadata::Metadata;
-use proto::meridian::failover::v1 as wire;
-use replicator::{
-    ids::ShardId,
-    namespace::Namespace,
-    version::{ClusterName, FailoverVersion},
+use prost::Message;
+use proto::{
+    meridian::failover::v1::{
+        GetReadinessRequest, NamespaceMetadata, Readiness, UnmetRequirement,
+        failover_service_client::FailoverServiceClient,
+    },
+    temporal::api::nexus::v1::{EndpointSpec, endpoint_target::Variant},
 };
-use tonic::{Code, Status};
+use replicator::{
+    history::content::content_hash,
+    namespace::{Namespace, replication},
+    routing::Routing,
+    version::ClusterName,
+};
+use tonic::{Request, Response, Status};
 
-use super::wire::format_shards;
+use super::requirements::{self, Effect, Takeover, Unmet, Waivers};
+use crate::multi_host::AllShards;
 
-/// Queries the target cluster.
-pub(super) async fn query(
-    metadata: &Metadata,
-    namespace: &Namespace,
-    to: &ClusterName,
-) -> Result<wire::Readiness, Status> {
-    let view = metadata.clusters().view();
-    let peer = view.peers.get(to).ok_or_else(|| Status::unavailable("it is not connected"))?;
-    let mut client = wire::failover_service_client::FailoverServiceClient::new(peer.channel.clone());
-    let mut request = tonic::Request::new(wire::GetReadinessRequest { namespace: namespace.name.clone() });
-    request.set_timeout(QUERY_TIMEOUT);
-    let response = tokio::time::timeout(QUERY_TIMEOUT, client.get_readiness(request)).await;
-    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(tonic::Response::into_inner)
+/// Checks whether clusters are ready to take a namespace over.
+#[derive(Clone, Copy)]
+pub(crate) struct Inspector<'a> {
+    pub(crate) metadata: &'a Metadata,
+    pub(crate) shards: &'a AllShards,
 }
 
-/// Rejects a target cluster that lacks something that no stream will deliver. If a stream will deliver it, or the
-/// target does not respond or does not know the namespace yet, the handover waits instead.
-///
-/// # Errors
-///
-/// FAILED_PRECONDITION, with what the target lacks.
-pub(super) async fn check(metadata: &Metadata, namespace: &Namespace, to: &ClusterName) -> Result<(), Status> {
-    let response = query(metadata, namespace, to).await;
-    let Some(why) = response.ok().and_then(|readiness| quarantined(&readiness, to)) else { return Ok(()) };
-    Err(Status::failed_precondition(format!("namespace {} cannot be handed over: {why}", namespace.name)))
-}
+impl Inspector<'_> {
+    /// Everything that a cluster lacks to take a namespace over, for operators.
+    pub(crate) async fn report(self, namespace: &Namespace, to: &ClusterName) -> Vec<UnmetRequirement> {
+        requirements::to_wire(self.unmet(namespace, to, &Waivers::default()).await, to)
+    }
 
-/// Polls the target cluster until it is ready, and reports its blockers in the meantime.
-pub(super) async fn wait_until_ready(
-    metadata: &Metadata,
-    namespace: &Namespace,
-    to: &ClusterName,
-    without: &BTreeSet<ClusterName>,
-    report: impl Fn(String),
-) {
-    loop {
-        match blocker_text(query(metadata, namespace, to).await, namespace.failover_version, to, without) {
-            None => return,
-            Some(blockers) => report(blockers),
+    /// Rejects a target cluster that lacks something that only an operator can supply. For anything else, the handover
+    /// waits instead.
+    ///
+    /// # Errors
+    ///
+    /// FAILED_PRECONDITION, with what the target lacks.
+    pub(super) async fn check(self, namespace: &Namespace, to: &ClusterName, waivers: &Waivers) -> Result<(), Status> {
+        let mut unmet = self.unmet(namespace, to, waivers).await;
+        unmet.retain(|unmet| unmet.effect == Effect::Reject);
+        if unmet.is_empty() {
+            return Ok(());
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let why = requirements::blockers(&unmet).join("; ");
+        Err(Status::failed_precondition(format!("namespace {} cannot be handed over: {why}", namespace.name)))
+    }
+
+    /// Polls the target cluster until nothing blocks a handover, and reports the blockers in the meantime.
+    pub(super) async fn wait_until_ready(
+        self,
+        namespace: &Namespace,
+        to: &ClusterName,
+        waivers: &Waivers,
+        report: impl Fn(String),
+    ) {
+        loop {
+            // The settings may change during a handover.
+            let latest = self.metadata.namespaces().get_by_id(namespace.id);
+            let unmet = self.unmet(latest.as_deref().unwrap_or(namespace), to, waivers).await;
+            let blockers = requirements::blockers(&unmet);
+            if blockers.is_empty() {
+                for Unmet { text, .. } in unmet {
+                    tracing::warn!(namespace = namespace.name, %to, warning = text, "the handover proceeds");
+                }
+                return;
+            }
+            report(blockers.join("; "));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The requirements that a cluster does not meet.
+    pub(super) async fn unmet(self, namespace: &Namespace, to: &ClusterName, waivers: &Waivers) -> Vec<Unmet> {
+        let target = match self.query(namespace, to).await {
+            Ok(target) => target,
+            Err(status) => return vec![Unmet::no_response(to, &status)],
+        };
+        // The shards of the active cluster matter only for features that the target does not know.
+        let active = if self.is_local(&namespace.active) && target.unannounced_clusters.is_empty() {
+            Some(Readiness { metadata: Some(self.local_metadata(namespace)), ..Readiness::default() })
+        } else {
+            self.query(namespace, &namespace.active).await.ok()
+        };
+        Takeover { namespace, to, target: &target, active: active.as_ref(), waivers }.unmet()
+    }
+
+    /// The readiness of this cluster.
+    pub(super) async fn local(self, namespace: &Namespace) -> Readiness {
+        let quarantined = self.shards.quarantined().await.into_values().flatten();
+        let quarantined = quarantined.filter(|quarantined| quarantined.run.workflow.namespace == namespace.id).count();
+        let lacking = self.shards.lacking(namespace.id).await;
+        // A shard with an older record does not look for the last writes of the cluster that was active then.
+        let in_shards = lacking.status.as_ref().map_or(namespace.failover_version, |status| status.failover_version);
+        let unannounced = lacking.status.iter().flat_map(|status| &status.unannounced);
+        Readiness {
+            quarantined_tasks: i64::try_from(quarantined).unwrap_or(i64::MAX),
+            failover_version: namespace.failover_version.min(in_shards).0,
+            untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
+            unheard_clusters: lacking.missing_writes_from.iter().map(ToString::to_string).collect(),
+            silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
+            unannounced_clusters: unannounced.map(ToString::to_string).collect(),
+            metadata: Some(self.local_metadata(namespace)),
+        }
+    }
+
+    /// What this cluster has of a namespace outside its shards.
+    fn local_metadata(self, namespace: &Namespace) -> NamespaceMetadata {
+        let (view, routings) = (self.metadata.clusters().view(), self.metadata.routings().all());
+        let routing = Routing::of(&routings, namespace.id).record();
+        let table = self.metadata.nexus_endpoints().table();
+        let endpoints = table.names().values().filter_map(|id| Some((id, table.spec(id)?)));
+        let (own, others): (Vec<_>, Vec<_>) = endpoints.partition(|(_, spec)| is_served_by(spec, namespace));
+        let settings = [replication::info(namespace).encode_to_vec(), replication::config(namespace).encode_to_vec()];
+        NamespaceMetadata {
+            config_version: namespace.config_version,
+            settings: content_hash(&settings.concat()),
+            worker_deployments: digest(&routing.deployments),
+            task_queues: digest(&routing.queues),
+            workflow_rules: digest(&routing.rules),
+            nexus_endpoints: digest(own),
+            other_nexus_endpoints: digest(others),
+            history_archive_schemes: view.federation.history_archival.schemes.clone(),
+            visibility_archive_schemes: view.federation.visibility_archival.schemes.clone(),
+        }
+    }
+
+    fn is_local(self, cluster: &ClusterName) -> bool {
+        self.metadata.clusters().view().current() == cluster
+    }
+
+    /// The readiness of any cluster.
+    async fn query(self, namespace: &Namespace, cluster: &ClusterName) -> Result<Readiness, Status> {
+        if self.is_local(cluster) {
+            return Ok(self.local(namespace).await);
+        }
+        let view = self.metadata.clusters().view();
+        let peer = view.peers.get(cluster).ok_or_else(|| Status::unavailable("it is not connected"))?;
+        let mut client = FailoverServiceClient::new(peer.channel.clone());
+        let mut request = Request::new(GetReadinessRequest { namespace: namespace.name.clone() });
+        request.set_timeout(QUERY_TIMEOUT);
+        let response = tokio::time::timeout(QUERY_TIMEOUT, client.get_readiness(request)).await;
+        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(Response::into_inner)
     }
 }
 
-fn blocker_text(
-    response: Result<wire::Readiness, Status>,
-    version: FailoverVersion,
-    to: &ClusterName,
-    without: &BTreeSet<ClusterName>,
-) -> Option<String> {
-    let readiness = match response {
-        Ok(readiness) => readiness,
-        Err(status) if status.code() == Code::NotFound => {
-            return Some(format!("cluster {to} does not know the namespace yet"));
-        }
-        Err(status) => return Some(format!("cannot query cluster {to}: {}", status.message())),
-    };
-    if readiness.failover_version < version.0 {
-        return Some(format!("cluster {to} has not received failover version {version}"));
-    }
-    let blockers = all_blockers(&readiness, to, without);
-    (!blockers.is_empty()).then(|| blockers.join("; "))
+/// Whether workers of the namespace handle the requests to an endpoint.
+fn is_served_by(endpoint: &EndpointSpec, namespace: &Namespace) -> bool {
+    let target = endpoint.target.as_ref().and_then(|target| target.variant.as_ref());
+    matches!(target, Some(Variant::Worker(worker)) if worker.namespace == namespace.name)
 }
 
-/// All blockers of a target cluster.
-pub(super) fn all_blockers(
-    readiness: &wire::Readiness,
-    to: &ClusterName,
-    without: &BTreeSet<ClusterName>,
-) -> Vec<String> {
-    let blockers = [
-        quarantined(readiness, to),
-        needs_resync(readiness, to),
-        unresponsive(readiness, to),
-        missing_writes(readiness, to, without),
-    ];
-    blockers.into_iter().flatten().collect()
-}
-
-/// The blocker for quarantined tasks, which only an operator can resolve.
-fn quarantined(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
-    let tasks = readiness.quarantined_tasks;
-    (tasks > 0).then(|| format!("cluster {to} has {tasks} quarantined tasks of the namespace"))
-}
-
-/// The blocker for shards that still need a resync, because the namespace is new in the target cluster or was lost.
-fn needs_resync(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
-    let shards = format_shards(&readiness.untold_shards.iter().copied().map(ShardId).collect());
-    (!readiness.untold_shards.is_empty())
-        .then(|| format!("cluster {to} still needs a resync of the namespace in {shards}"))
-}
-
-/// The blocker for shards of the target cluster that do not respond, because they are moving between hosts.
-fn unresponsive(readiness: &wire::Readiness, to: &ClusterName) -> Option<String> {
-    let shards = format_shards(&readiness.silent_shards.iter().copied().map(ShardId).collect());
-    (!readiness.silent_shards.is_empty()).then(|| format!("no host of cluster {to} is currently serving {shards}"))
-}
-
-/// The blocker for writes that streams from third clusters will deliver, if those clusters are up.
-fn missing_writes(readiness: &wire::Readiness, to: &ClusterName, without: &BTreeSet<ClusterName>) -> Option<String> {
-    let mut names = readiness.unheard_clusters.clone();
-    names.retain(|name| !without.contains(&ClusterName::from(name.as_str())));
-    (!names.is_empty()).then(|| {
-        let names = names.join(", ");
-        format!("cluster {to} may lack writes from {names} (exclude lost clusters with --without)")
+/// The digest of named entries; 0 if there are none.
+fn digest<'a, M: Message + 'a>(entries: impl IntoIterator<Item = (&'a String, &'a M)>) -> u64 {
+    entries.into_iter().fold(0, |sum, (name, entry)| {
+        sum.wrapping_add(content_hash(&[name.as_bytes(), &entry.encode_length_delimited_to_vec()].concat()))
     })
 }
 
-/// How long the target cluster may take to respond.
+/// How long a cluster may take to respond.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn readiness() -> wire::Readiness {
-        wire::Readiness { failover_version: 3, ..wire::Readiness::default() }
-    }
-
-    #[test]
-    fn blockers_of_the_target_are_reported() {
-        let found =
-            |response| blocker_text(response, FailoverVersion(3), &"b".into(), &[ClusterName::from("d")].into());
-        let check = |change: fn(&mut wire::Readiness), expected: Option<&str>| {
-            let mut readiness = readiness();
-            change(&mut readiness);
-            assert_eq!(found(Ok(readiness)).as_deref(), expected);
-        };
-        check(|_| {}, None);
-        check(|reported| reported.failover_version = 2, Some("cluster b has not received failover version 3"));
-        let tasks = "cluster b has 2 quarantined tasks of the namespace";
-        check(|reported| reported.quarantined_tasks = 2, Some(tasks));
-        let needs_resync = "cluster b still needs a resync of the namespace in shards 1, 3";
-        check(|reported| reported.untold_shards = vec![1, 3], Some(needs_resync));
-        let unresponsive = "no host of cluster b is currently serving shards 2, 4";
-        check(|reported| reported.silent_shards = vec![2, 4], Some(unresponsive));
-        let missing_writes = "cluster b may lack writes from c (exclude lost clusters with --without)";
-        check(|reported| reported.unheard_clusters = vec!["c".into(), "d".into()], Some(missing_writes));
-        check(|reported| reported.unheard_clusters = vec!["d".into()], None);
-        let refused = |status| found(Err(status));
-        assert_eq!(refused(Status::not_found("default")).as_deref(), Some("cluster b does not know the namespace yet"));
-        assert_eq!(refused(Status::unavailable("gone")).as_deref(), Some("cannot query cluster b: gone"));
-    }
-}

@@ -18,8 +18,8 @@ use proto::meridian::internal::v1::{
 use replicator::{
     ids::{NamespaceId, ShardId, TaskId},
     io::{Failure, HandoverProgress, QuarantinedTask},
-    shard::PeerReplicationStatus,
-    version::ClusterName,
+    shard::{NamespaceStatus, PeerReplicationStatus},
+    version::{ClusterName, FailoverVersion},
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status, transport::Channel};
@@ -56,6 +56,8 @@ impl AllShards {
 
     /// What this cluster lacks of a namespace.
     pub(crate) async fn lacking(&self, namespace: NamespaceId) -> Lacking {
+        // First, so that the other results are of this failover version or a later one.
+        let mut statuses = Vec::from_iter(self.local.namespace_status(namespace).await);
         let (mut resynced, mut missing_writes_from) =
             (self.local.resynced(namespace).await, self.local.missing_writers(namespace).await);
         let request = GetToldRequest { namespace_id: namespace.to_string() };
@@ -66,6 +68,10 @@ impl AllShards {
             response.seeded_shard_ids.into_iter().for_each(|shard| note(shard, true));
             response.unseeded_shard_ids.into_iter().for_each(|shard| note(shard, false));
             missing_writes_from.extend(response.unheard_clusters.iter().map(|name| ClusterName::from(name.as_str())));
+            statuses.extend(response.failover_version.map(|version| NamespaceStatus {
+                failover_version: FailoverVersion(version),
+                unannounced: response.unannounced_clusters.iter().map(|name| name.as_str().into()).collect(),
+            }));
         }
         Lacking {
             needs_resync: resynced.iter().filter(|(_, is_resynced)| !**is_resynced).map(|(shard, _)| *shard).collect(),
@@ -74,6 +80,7 @@ impl AllShards {
                 .filter(|shard| !resynced.contains_key(shard))
                 .collect(),
             missing_writes_from,
+            status: statuses.into_iter().reduce(NamespaceStatus::merge),
         }
     }
 
@@ -158,6 +165,8 @@ pub(crate) struct Lacking {
     pub(crate) unresponsive: BTreeSet<ShardId>,
     /// Clusters whose writes to the namespace may be missing in some shard.
     pub(crate) missing_writes_from: BTreeSet<ClusterName>,
+    /// What the shards know of the namespace; `None` if none of those that respond has it.
+    pub(crate) status: Option<NamespaceStatus>,
 }
 
 /// Sends a local shard's handover progress to all other hosts. One of them drives the handover.

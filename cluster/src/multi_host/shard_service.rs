@@ -53,6 +53,8 @@ impl ShardService for LocalShards {
 
     async fn get_told(&self, request: Request<GetToldRequest>) -> Result<Response<GetToldResponse>, Status> {
         let namespace = namespace(&request.into_inner().namespace_id)?;
+        // First, so that the other results are of this failover version or a later one.
+        let status = self.history.namespace_status(namespace).await;
         let resynced = self.history.resynced(namespace).await;
         let shard_ids = |is_resynced| {
             resynced.iter().filter(move |(_, resynced)| **resynced == is_resynced).map(|(shard, _)| shard.0).collect()
@@ -62,6 +64,8 @@ impl ShardService for LocalShards {
             seeded_shard_ids: shard_ids(true),
             unseeded_shard_ids: shard_ids(false),
             unheard_clusters: missing_writes_from.iter().map(ToString::to_string).collect(),
+            unannounced_clusters: status.iter().flat_map(|it| &it.unannounced).map(ToString::to_string).collect(),
+            failover_version: status.map(|status| status.failover_version.0),
         }))
     }
 

@@ -4,6 +4,8 @@
 //! identical at any one moment, so a run that differs is checked again once all earlier writes have been acknowledged
 //! in both directions. A run that is unchanged on both sides between two checks, and still differs, is reported as a
 //! difference.
+//!
+//! The summary also lists what each standby lacks to take the namespace over.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,6 +15,7 @@ use std::{
 use futures_util::stream;
 use metadata::PeerChannel;
 use proto::meridian::{
+    failover::v1::UnmetRequirement,
     quarantine::v1::{ListQuarantinedRequest, quarantine_service_client::QuarantineServiceClient},
     status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
     verification::v1::{
@@ -25,11 +28,13 @@ use proto::meridian::{
 use replicator::{
     ids::RunId,
     time::{Timestamp, duration, proto_duration},
+    version::ClusterName,
 };
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, async_trait, codegen::BoxStream};
 
 use super::{Operations, comparison::compare, digests};
+use crate::failover::readiness::Inspector;
 
 #[async_trait]
 impl VerificationService for Operations {
@@ -169,9 +174,23 @@ impl Comparison {
                 self.report(&found, pair, false).await?;
             }
         }
+        summary.missing = self.missing().await?;
         summary.took = Some(proto_duration((self.here.now)().since(started)));
         let _gone = found.send(Ok(VerifyNamespaceResponse { found: Some(Found::Summary(summary)) })).await;
         Ok(())
+    }
+
+    /// What each of the two clusters lacks to take the namespace over, if it is a standby.
+    async fn missing(&mut self) -> Result<Vec<UnmetRequirement>, Status> {
+        let namespace = self.here.namespace(&self.namespace)?;
+        let inspector = Inspector { metadata: &self.here.metadata, shards: &self.here.shards };
+        let mut missing = Vec::new();
+        for cluster in self.names.iter().map(|name| ClusterName::from(name.as_str())) {
+            if namespace.is_on(&cluster) && !namespace.is_active_in(&cluster) {
+                missing.extend(inspector.report(&namespace, &cluster).await);
+            }
+        }
+        Ok(missing)
     }
 
     /// Digests of all shards on both sides.

@@ -53,6 +53,7 @@ impl Failover {
             forced: false,
             writes_paused_seconds: Some(paused.as_secs_f64()),
             lost: None,
+            missing: Vec::new(),
         };
         match ended.result() {
             HandoverResult::Moved => Ok(moved),

@@ -1,6 +1,7 @@
 //! `meridian failover`: makes another cluster active for a namespace, or reports what that would lose.
 
 mod graceful;
+mod missing;
 mod plan;
 
 use std::{fmt, process::ExitCode, time::Duration};
@@ -18,6 +19,7 @@ use proto::{
 use serde::Serialize;
 
 pub use self::graceful::progress;
+pub(crate) use self::missing::Missing;
 use self::plan::Unreplicated;
 use super::{
     CommandResult, Failed, Output,
@@ -41,7 +43,7 @@ pub struct Failover {
     #[arg(long, conflicts_with_all = ["force", "abort"])]
     plan: bool,
     /// Fail over immediately, without coordinating with the active cluster. First shows the unreplicated data that
-    /// would be lost, and asks for confirmation.
+    /// would be lost and anything else that the target lacks, and asks for confirmation.
     #[arg(long, conflicts_with = "abort")]
     force: bool,
     /// Skip the confirmation prompt.
@@ -82,6 +84,9 @@ pub(crate) struct FailoverResult {
     /// The data that the target lacked at a forced failover, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost: Option<Unreplicated>,
+    /// What else the target lacked at a forced failover.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<Missing>,
 }
 
 impl Failover {
@@ -113,7 +118,7 @@ impl Failover {
             plan.write(output)?;
             return Ok(if plan.safe { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) });
         } else if self.force {
-            let lost = self.confirm_data_loss(channel.clone(), &from, to, output).await?;
+            let (lost, missing) = self.confirm_data_loss(channel.clone(), &from, to, output).await?;
             let new_version = match self.without_quorum {
                 true => {
                     let request = TakeOverRequest { namespace: self.namespace.clone() };
@@ -127,7 +132,7 @@ impl Failover {
             };
             let new_version = new_version.map_err(|status| self.address.failed(&doing, &status))?;
             let to = to.into();
-            FailoverResult { to, new_version, forced: true, lost, ..self.unchanged(from.into(), &before) }
+            FailoverResult { to, new_version, forced: true, lost, missing, ..self.unchanged(from.into(), &before) }
         } else {
             self.hand_over(channel, from, to).await?
         };
@@ -152,14 +157,15 @@ impl Failover {
         Ok(&replication.active_cluster_name)
     }
 
-    /// Show the potential data loss and ask for confirmation. Returns the unreplicated data, if known.
+    /// Show the potential data loss and what else the target lacks, and ask for confirmation. Returns both, as far as
+    /// they are known.
     async fn confirm_data_loss(
         &self,
         channel: Connection,
         from: &str,
         to: &str,
         output: Output,
-    ) -> Result<Option<Unreplicated>, Failed> {
+    ) -> Result<(Option<Unreplicated>, Vec<Missing>), Failed> {
         let name = &self.namespace;
         let plan = self.fetch_plan(channel.clone(), to).await;
         if plan.is_err()
@@ -174,6 +180,9 @@ impl Failover {
                 format!("meridian: data loss (RPO) in {to} if {from} never recovers is unknown: {why}")
             }
         });
+        for missing in plan.iter().flat_map(|plan| &plan.missing) {
+            write_note(&format!("meridian: warning: {missing}"));
+        }
         if !self.yes {
             if output == Output::Json {
                 return Err(Failed(format!(
@@ -184,7 +193,7 @@ impl Failover {
                 return Err(Failed(format!("namespace {name} stays in {from} (use --yes to skip the prompt)")));
             }
         }
-        Ok(plan.ok().filter(|plan| plan.outage.is_none()).map(|plan| plan.would_lose))
+        Ok(plan.map(|plan| (plan.outage.is_none().then_some(plan.would_lose), plan.missing)).unwrap_or_default())
     }
 
     fn request(&self, to: &str) -> UpdateNamespaceRequest {
@@ -207,6 +216,7 @@ impl Failover {
             forced: false,
             writes_paused_seconds: None,
             lost: None,
+            missing: Vec::new(),
         }
     }
 }

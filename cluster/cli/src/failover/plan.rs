@@ -9,7 +9,7 @@ use proto::meridian::{
 use serde::Serialize;
 use tonic::Status;
 
-use super::Failover;
+use super::{Failover, Missing};
 use crate::{connection::Connection, table::Table, text::Text, time::format_duration};
 
 /// The plan for failing over one namespace.
@@ -25,6 +25,8 @@ pub(super) struct Plan {
     pub(super) would_lose: Unreplicated,
     /// What blocks a graceful failover.
     blockers: Vec<Text>,
+    /// What the target lacks to serve the namespace, whether or not it blocks a graceful failover.
+    pub(super) missing: Vec<Missing>,
     /// Shards that are lagging or disconnected.
     shards: Vec<Shard>,
     /// Set if the active cluster does not respond. The data loss of a forced failover is then unknown.
@@ -98,6 +100,7 @@ impl Plan {
             safe: plan.blockers.is_empty(),
             would_lose: Unreplicated::of(plan.exposure),
             blockers: plan.blockers.into_iter().map(Text::from).collect(),
+            missing: plan.missing.into_iter().map(Missing::from).collect(),
             outage: plan.outage.map(|outage| Outage {
                 last_heard_seconds: outage
                     .last_heard
@@ -178,6 +181,9 @@ impl fmt::Display for Plan {
                 blockers.iter().try_for_each(|blocker| writeln!(f, "  - {blocker}"))?;
             }
         }
+        for warning in self.missing.iter().filter(|missing| !missing.blocks_handover) {
+            writeln!(f, "Warning: {warning}.")?;
+        }
         writeln!(f, "Data loss (RPO) of a forced failover without {from}: {}.", self.loss())?;
         if self.shards.is_empty() {
             return Ok(());
@@ -229,6 +235,7 @@ mod tests {
             exposure: exposure(events),
             shards: vec![shard(1, 0), shard(2, events)],
             blockers: blockers.iter().map(ToString::to_string).collect(),
+            missing: Vec::new(),
             outage: None,
         })
     }
@@ -276,6 +283,20 @@ SHARD  STREAM  ACKNOWLEDGED  NEXT  EVENTS  WORKFLOWS  BYTES  OLDEST
 2      down    7             9     3       2          300    250 ms
 ";
         assert_eq!(plan(&["b is not connected"], 3).render(Output::Text), expected);
+    }
+
+    #[test]
+    fn a_warning_does_not_make_a_failover_unsafe() {
+        let missing = wire::UnmetRequirement {
+            cluster: "b".into(),
+            requirement: "other-nexus-endpoints".into(),
+            text: "cluster b lacks endpoints".into(),
+            blocks_handover: false,
+        };
+        let plan = Plan::of(wire::FailoverPlan { missing: vec![missing], ..wire::FailoverPlan::default() });
+        assert!(plan.safe && plan.render(Output::Text).contains("\nWarning: cluster b lacks endpoints.\n"));
+        let value: serde_json::Value = serde_json::from_str(&plan.render(Output::Json)).unwrap();
+        assert_eq!(value["missing"][0]["requirement"], "other-nexus-endpoints");
     }
 
     #[test]
