@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use proto::temporal::api::workflowservice::v1::UpdateScheduleRequest;
+use proto::temporal::api::{schedule::v1::Schedule, workflowservice::v1::UpdateScheduleRequest};
 use replicator::{
     io::{Call, Failure},
     schedule::PREFIX,
     workflow::{MutableState, kinds::SchedulerState},
 };
 use simulations::checkers::{
-    Exchange,
+    Checkers, Exchange, Observation,
     verdict::{Verdict, require, same},
 };
 
@@ -26,6 +26,14 @@ impl Rule for Schedules {
     fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
         match *observed {
             ClusterEvent::Replied(exchange) => check_call(exchange),
+            ClusterEvent::Committed(transaction, _) => {
+                let (cluster, here) = (context.at, context.here());
+                let written = transaction.runs.iter().map(|write| &write.run);
+                let runs = here.states_of(written.filter(|run| run.workflow.workflow.as_str().starts_with(PREFIX)));
+                let seen = Observation::Committed { cluster, transaction, runs: &runs, store: &here.store };
+                let result = Checkers::of_any_schedule(context.testbed.clusters.len()).observe(&seen);
+                result.map_err(|(invariant, finding)| format!("{invariant}: {}", finding.text))
+            }
             ClusterEvent::Idle => {
                 let is_schedule = |run: &&MutableState| run.run.workflow.workflow.as_str().starts_with(PREFIX);
                 context
@@ -69,8 +77,13 @@ fn check_call(exchange: &Exchange<'_>) -> Verdict {
     }
 }
 
-/// An update that includes a memo or search attributes replaces those that callers set.
+/// An update sets the definition. If it includes a memo or search attributes, it replaces those that callers set.
 fn check_update(request: &UpdateScheduleRequest, before: &MutableState, after: &MutableState) -> Verdict {
+    let SchedulerState { schedule, .. } = after.kind_state().ok_or("it has no scheduler state")?;
+    require(
+        schedule == Schedule { state: None, ..request.schedule.clone().unwrap_or_default() },
+        "it has the definition",
+    )?;
     let given = |names: &mut dyn Iterator<Item = &String>| {
         BTreeSet::from_iter(
             names.filter(|name| !name.starts_with("Temporal") && !name.starts_with("meridian-")).cloned(),
