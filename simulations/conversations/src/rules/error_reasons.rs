@@ -12,7 +12,7 @@ use replicator::{
     workflow::MutableState,
 };
 use simulations::checkers::{
-    Exchange, is_pending_task, is_refused_for,
+    Exchange, has_evicted_worker, has_inherited_signal, is_pending_task, is_refused_for,
     verdict::{Verdict, require, same},
 };
 
@@ -49,12 +49,15 @@ impl Rule for ErrorReasons {
 fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
     let has_failed_over = exchange.after.is_some_and(|after| after.last_write_version() != before.last_write_version());
     let changes_nothing = match exchange.call {
-        Call::Signal(it) => before.signals.requests.get(&it.request_id).is_some(),
+        Call::Signal(it) => {
+            before.signals.requests.get(&it.request_id).is_some() || has_inherited_signal(before, &it.request_id)
+        }
         Call::RequestCancel(_) => before.execution.cancel_requested.is_some(),
         Call::View | Call::Describe => true,
         Call::CompleteWorkflowTask(claim, completion) => {
             let task = before.workflow_task.pending.as_ref().filter(|_| is_pending_task(before, claim));
-            if let Some(task) = task.filter(|_| is_heartbeat(completion) && !has_failed_over) {
+            let is_evicted = exchange.after.is_some_and(|after| has_evicted_worker(before, after));
+            if let Some(task) = task.filter(|_| is_heartbeat(completion) && !has_failed_over && !is_evicted) {
                 let is_overdue = MAX_HEARTBEAT_TIME < exchange.now.since(task.original_scheduled_time);
                 same(
                     "whether its heartbeat time limit is exceeded",

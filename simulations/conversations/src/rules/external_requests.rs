@@ -11,6 +11,7 @@ use replicator::{
     ids::EventId,
     io::{Call, CallId, Load, Output, Request},
     time::Timestamp,
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::external::pending::PendingExternal,
 };
 use simulations::checkers::{
@@ -40,6 +41,7 @@ impl Rule for ExternalRequests {
             }
             ClusterEvent::Emitted(Output::Call(id, request)) => {
                 check_kind(context, id, request)?;
+                check_compensation(context, id, request)?;
                 self.sent.insert((context.at, id.clone()));
                 let (key, now) = ((context.at, id.clone()), context.testbed.now);
                 let last = self.lost.remove(&key);
@@ -132,6 +134,21 @@ fn check_kind(context: Context<'_>, id: &CallId, request: &Request) -> Verdict {
         _ => event.event_type() == Kind::StartChildWorkflowExecutionInitiated,
     };
     require(is_expected_kind, "a request is of the kind that its event names")
+}
+
+/// A request that no event of the current branch initiated undoes the effect of an event that has lost.
+fn check_compensation(context: Context<'_>, id: &CallId, request: &Request) -> Verdict {
+    let (Some(run), Call::ExternalRequest(external)) = (context.here().state(&id.run), &request.call) else {
+        return Ok(());
+    };
+    let undoes = matches!(external.what, Some(What::CloseOrphan(_) | What::RetractClose(_)));
+    same("whether it is a compensation", undoes, id.event < EventId::NONE)?;
+    let Some(from) = external.from.as_ref().filter(|_| undoes) else { return Ok(()) };
+    let cause = VersionHistoryItem { event_id: EventId(from.event_id), version: FailoverVersion(from.version) };
+    require(
+        run.local.pending_reapplications.run_lost || !run.histories.current().versions.contains(cause),
+        "the event that a compensation undoes has lost",
+    )
 }
 
 /// The channels whose interception delays a request that is due.

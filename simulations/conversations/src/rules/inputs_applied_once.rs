@@ -18,7 +18,7 @@ use replicator::{
 };
 use simulations::{
     checkers::{
-        is_ordinary,
+        has_inherited_signal, is_ordinary,
         verdict::{Verdict, require, same},
     },
     world::is_decided_here,
@@ -127,6 +127,7 @@ fn check_run(context: Context<'_>, old: Option<&MutableState>, run: &MutableStat
         match &event.attributes {
             Some(E::WorkflowExecutionSignaledEventAttributes(it)) if !it.request_id.is_empty() => {
                 require(requests.insert(&it.request_id), "a run has a signal once")?;
+                require(!has_inherited_signal(run, &it.request_id), "a chain has a signal once")?;
             }
             Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
                 require(
@@ -154,7 +155,9 @@ fn check_reapplied(context: Context<'_>, run: &MutableState, origin: Origin) -> 
     let (here, workflow) = (context.here(), &run.run.workflow);
     // A run created by a reset has another run's inputs, and may be on a losing side.
     let has_won = |other: &&MutableState| {
-        other.execution.close().is_some_and(|close| !close.lost) && other.lineage.resets().is_empty()
+        other.execution.close().is_some_and(|close| !close.lost)
+            && !other.local.pending_reapplications.run_lost
+            && other.lineage.resets().is_empty()
     };
     let mut earlier =
         here.states().filter(|other| other.run.workflow == *workflow && other.run != run.run).filter(has_won);

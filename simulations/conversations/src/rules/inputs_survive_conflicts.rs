@@ -3,8 +3,13 @@
 use std::collections::BTreeSet;
 
 use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes as E};
-use replicator::{history::event::closes_run, ids::EventId, namespace::ClosedRuns, workflow::MutableState};
-use simulations::checkers::verdict::{Verdict, require};
+use replicator::{
+    divergence::InputOutcome, history::event::closes_run, ids::EventId, namespace::ClosedRuns, workflow::MutableState,
+};
+use simulations::checkers::{
+    has_inherited_signal,
+    verdict::{Verdict, require},
+};
 
 use super::{ClusterEvent, Context, Disturbance, Rule, prompt_replication::is_caught_up};
 
@@ -50,13 +55,16 @@ fn check(context: Context<'_>, loser: &MutableState) -> Verdict {
     if was_closed && !(resets && has_reset_point) || context.past.had(&[Disturbance::ConfigChange]) {
         return Ok(());
     }
-    let winning = runs().filter(|run| run.execution.close().is_none_or(|close| !close.lost));
+    let has_lost = |run: &MutableState| run.local.pending_reapplications.run_lost;
+    let winning = runs().filter(|run| run.execution.close().is_none_or(|close| !close.lost) && !has_lost(run));
     let branches = Vec::from_iter(loser.histories.all().iter().map(|history| {
         let batches = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());
         batches.flat_map(|batch| batch.iter()).collect::<Vec<_>>()
     }));
-    // A branch on which the run closed has consumed its inputs.
-    let used = branches.iter().filter(|events| {
+    // A branch on which the run closed has consumed its inputs, unless it is the one with which the run has lost.
+    let lost_branch = Some(loser.histories.current_index()).filter(|_| has_lost(loser));
+    let others = branches.iter().enumerate().filter(|(index, _)| Some(*index) != lost_branch);
+    let used = others.map(|(_, events)| events).filter(|events| {
         let end = events.last().and_then(|last| last.attributes.as_ref());
         end.is_some_and(|it| closes_run(it) && !matches!(it, E::WorkflowExecutionTerminatedEventAttributes(_)))
     });
@@ -66,9 +74,18 @@ fn check(context: Context<'_>, loser: &MutableState) -> Verdict {
         .filter_map(input_key)
         .collect();
     for events in &branches {
-        let is_known = |event: &&HistoryEvent| input_key(event).is_none_or(|it| known.contains(&it));
+        let is_known = |event: &&HistoryEvent| {
+            input_key(event).is_none_or(|it| known.contains(&it))
+                || matches!(&event.attributes, Some(E::WorkflowExecutionSignaledEventAttributes(it))
+                    if has_inherited_signal(current, &it.request_id))
+        };
         require(events.iter().all(is_known), "it has every signal and update")?;
-        for event in events.iter().filter(|_| current.run == loser.run) {
+        // A request to stop is dropped if the run that followed it has lost.
+        let is_replaced = |event: &HistoryEvent| {
+            loser.local.input_outcomes.get(&loser.origin(event)).is_some_and(|it| it.outcome == InputOutcome::Replaced)
+                && loser.local.newest_loser.is_some()
+        };
+        for event in events.iter().filter(|event| current.run == loser.run && !is_replaced(event)) {
             match &event.attributes {
                 Some(E::WorkflowExecutionCancelRequestedEventAttributes(_)) if current.is_open() => {
                     let mut all = context.events(current, EventId::FIRST).chain(&current.local.buffered);

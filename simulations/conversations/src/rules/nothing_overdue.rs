@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::temporal::api::enums::v1::EventType as Kind;
 use replicator::{
     task::{HistoryTask, TaskKind, TimerTask, TransferTask},
     workflow::MutableState,
@@ -70,9 +71,28 @@ fn is_overdue(context: Context<'_>, task: &HistoryTask) -> bool {
                 is_decided()
                     && here.shard.quarantined().next().is_none()
                     && context.is_free_of(&[Disturbance::ChannelFault], 6_000)
+                    && !may_wait_for_writer(context, task)
             }
             _ => false,
         }
+}
+
+/// A request to stop and the inputs of a schedule wait up to ten seconds for the losing cluster to quiesce. The shard
+/// checks that deadline only when it retries.
+fn may_wait_for_writer(context: Context<'_>, task: &HistoryTask) -> bool {
+    let (here, workflow) = (context.here(), &task.run.workflow);
+    let has_stop_request = |run: &MutableState| {
+        let mut pending = run.local.pending_reapplications.ranges(&run.histories);
+        pending.any(|(branch, first, end)| {
+            let batches = here.store.events(&run.histories.all()[branch].branch, first, end);
+            batches.flat_map(|batch| batch.iter()).any(|event| {
+                matches!(event.event_type(), Kind::WorkflowExecutionCancelRequested | Kind::WorkflowExecutionTerminated)
+            })
+        })
+    };
+    !here.shard.unquiesced_peers(workflow.namespace).is_empty()
+        && !context.is_free_of(&[Disturbance::Write, Disturbance::Restart, Disturbance::NamespaceChange], 16_000)
+        && here.states().any(|run| run.run.workflow == *workflow && (run.is_schedule() || has_stop_request(run)))
 }
 
 fn check_run(context: Context<'_>, run: &MutableState) -> Verdict {

@@ -277,6 +277,7 @@ impl PendingRequest {
             limits: &testbed.settings.limits.defaults,
             is_surely_active: is_active && testbed.peers(self.at).len() + 1 == testbed.clusters.len(),
             may_route: testbed.settings.routing != Default::default(),
+            may_be_unreplicated: record.members().count() < 2,
             has_programs: false,
         };
         Some(Exchange {

@@ -12,7 +12,7 @@ use replicator::{
     workflow::{MutableState, conflicts::reapplied::LOST_REASON, workflow_tasks::workflow_task::WorkflowTask},
 };
 use simulations::checkers::{
-    is_ordinary,
+    has_evicted_worker, is_ordinary,
     verdict::{Verdict, require, same},
 };
 
@@ -66,6 +66,7 @@ fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
         (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.first_write_task_id)
     };
     same("the state kept across a branch switch", own(run), own(old))?;
+    same("its chain record", &run.chain, &old.chain)?;
     require(old.local.reset_run.is_none() || run.local.reset_run.is_some(), "it still names its reset")?;
     require(
         old.local.suppressed_by.is_none()
@@ -90,7 +91,8 @@ fn check_buffered(context: Context<'_>, old: &MutableState, run: &MutableState) 
     )
 }
 
-/// A first attempt goes to the sticky queue. If it fails there, the next task is a first attempt on the normal queue.
+/// A first attempt goes to the sticky queue. If it fails there, the next task is a first attempt on the normal queue,
+/// unless its worker was only made to evict the run.
 fn check_task(context: Context<'_>, old: &MutableState, run: &MutableState) -> Verdict {
     let is_cancel_requested = old.execution.cancel_requested.is_none() && run.execution.cancel_requested.is_some();
     require(
@@ -102,7 +104,10 @@ fn check_task(context: Context<'_>, old: &MutableState, run: &MutableState) -> V
     };
     let is_end = |kind| matches!(kind, Kind::WorkflowTaskFailed | Kind::WorkflowTaskTimedOut);
     let has_failed = context.events(run, old.next_event_id()).any(|event| is_end(event.event_type()));
-    if has_failed && old.workflow_task.pending.as_ref().is_some_and(|task| task.sticky && task.is_recorded) {
+    if has_failed
+        && !has_evicted_worker(old, run)
+        && old.workflow_task.pending.as_ref().is_some_and(|task| task.sticky && task.is_recorded)
+    {
         return same("the task after a sticky one", (task.attempt, task.sticky), (1, false));
     }
     let is_plain = task.started.is_none() && task.attempt == 1 && old.local.sticky == run.local.sticky;

@@ -98,8 +98,8 @@ impl SentMatchesStored {
 
     fn check_frame(&mut self, context: Context<'_>, to: ClusterId, frame: &WorkflowReplicationMessages) -> Verdict {
         let (at, more) = (context.at, frame.meridian.clone().unwrap_or_default());
-        let has_announcements =
-            more.gap || 0 < more.settled.len() + more.seeded.len() + more.rejoined_namespace_ids.len();
+        let has_announcements = more.gap
+            || 0 < more.settled.len() + more.seeded.len() + more.rejoined_namespace_ids.len() + more.features.len();
         require(has_announcements || !frame.replication_tasks.is_empty(), "a frame is not empty")?;
         for task in &frame.replication_tasks {
             let id = TaskId(task.source_task_id);
@@ -226,6 +226,8 @@ fn check_history_task(context: Context<'_>, run: &MutableState, history_task: &H
     let begins = history_task.batch.first == EventId::FIRST || history_task.base.is_some();
     let request = if begins { &run.execution.start.request_id } else { "" };
     same("the request of its start", &*history_task.batch.start_request_id, request)?;
+    let record = if history_task.batch.first == EventId::FIRST { run.chain.encode() } else { Default::default() };
+    same("its chain record", &history_task.batch.chain_record, &record)?;
     if let Some(base) = &history_task.base {
         same(
             "its reset",
@@ -236,6 +238,7 @@ fn check_history_task(context: Context<'_>, run: &MutableState, history_task: &H
     let Some((next, batch)) = &history_task.new_run else { return Ok(()) };
     let Some(next) = context.here().run(&run.run.workflow, Some(*next)) else { return Ok(()) };
     same("the request of the next run", &batch.start_request_id, &next.execution.start.request_id)?;
+    same("the chain record of the next run", &batch.chain_record, &next.chain.encode())?;
     same("the digest of the next run", batch.digest, (batch.next == next.next_event_id()).then(|| next.digest()))
 }
 
@@ -321,6 +324,7 @@ fn check_history(
         (&more.start_request_id, digest(&more.state_digest)),
         (&batch.start_request_id, batch.digest),
     )?;
+    same("its chain record", &more.chain_record, &batch.chain_record)?;
     same(
         "its base",
         on_wire.base_execution_info.as_ref().map(|it| {
@@ -334,6 +338,8 @@ fn check_history(
     )?;
     // The next run may be removed first.
     let next = history_task.new_run.as_ref().filter(|_| on_wire.new_run_events.is_some());
+    let record = next.map(|(_, batch)| batch.chain_record.clone()).unwrap_or_default();
+    same("the chain record of the next run", &more.new_run_chain_record, &record)?;
     same(
         "the next run",
         (&*on_wire.new_run_id, &*more.new_run_start_request_id, digest(&more.new_run_state_digest)),
