@@ -133,6 +133,7 @@ pub const EXPECTED: &[&str] = &[
     "path: callback sent",
     "path: run archived",
     "path: run pinned by an operator",
+    "path: worker has another branch in its cache",
     "path: workflow task timed out",
     "path: zombie closed",
     "path: zombie revived",

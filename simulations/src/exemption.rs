@@ -79,40 +79,42 @@ exemptions! {
     // Acknowledged writes.
     WritesOfDeletedWorkflow = "writes-of-deleted-workflow",
         Unlisted("wider than the deleted run"),
-        "Once the deletion of one run is requested, acknowledged writes to any run of that workflow may be missing, \
-         and a start may be repeated.";
-    WritesOfExpiredWorkflow = "writes-of-expired-workflow",
-        Unlisted("hides losses and duplicates"),
-        "Once any cluster removes a run that nobody deleted, acknowledged writes to any run of that workflow may be \
-         missing, and a start may be repeated.";
+        "Once the deletion of one run is requested, acknowledged writes to any run of that workflow may be missing.";
+    ConflictWithExpiredRun = "conflict-with-expired-run",
+        Unlisted("retention does not wait for a conflict to be resolved"),
+        "An input that was written outside the surviving history need not be reported if retention has removed a run \
+         of its workflow.";
     WritesLostWithStore = "writes-lost-with-store",
         Inherent("data that no peer had"),
         "Acknowledged writes to a workflow may be missing if a restore erased data of it that no other cluster had.";
     InputRecordedAsLost = "input-recorded-as-lost",
         Inherent("the workflow had closed"),
         "An acknowledged signal or update may be missing if a run records that it could not be reapplied.";
-    InputCountedAsLost = "input-counted-as-lost",
-        Unlisted("trusts the product's own count"),
-        "As many signals and updates of a workflow may be missing as shards reported lost, whichever those were.";
-    InputOutsideSurvivingHistory = "input-outside-surviving-history",
-        Unlisted("hides inputs that a losing run keeps"),
-        "A signal or update counts as applied on the current branch of any run that was not closed as a loser, even \
-         if that run does not lead to the current one.";
-    RequestRepeatedInLaterRun = "request-repeated-in-later-run",
-        Unlisted("wider than the limit on retried signals"),
-        "Any signal or update may take effect again in a later run of its chain, with or without a fault.";
+    InputInConcurrentChain = "input-in-concurrent-chain",
+        Unlisted("the report does not name a chain that ended by itself"),
+        "An input counts as applied in a chain that ran to its end on current branches, beside the surviving one.";
+    UpdateRepeatedInLaterRun = "update-repeated-in-later-run",
+        Inherent("an update id belongs to one run"),
+        "An update that its caller sends again may take effect again in a later run of its chain.";
+    InputRepeatedWithOldPeer = "input-repeated-with-old-peer",
+        Inherent("an old peer"),
+        "A signal or update may take effect again in a later run of its chain if a cluster runs an earlier release.";
     StartRepeatedWithIdReuse = "start-repeated-with-id-reuse",
         Inherent("only the current run deduplicates a start"),
         "One request may start several runs of a workflow whose id may be reused.";
-    StartRepeatedIfConflictsPossible = "start-repeated-if-conflicts-possible",
-        Unlisted("wider than the workflows that conflicted"),
-        "One request may start several runs of any workflow in a world where conflicts are possible.";
-    SignalOrderIfConflictsPossible = "signal-order-if-conflicts-possible",
-        Unlisted("wider than the workflows that conflicted"),
-        "The signals of any workflow may be out of order in a world where conflicts are possible.";
-    ChildRepeatedIfConflictsPossible = "child-repeated-if-conflicts-possible",
-        Unlisted("wider than the workflows that conflicted"),
-        "Any child may be started more than once in a world where conflicts are possible.";
+    StartRepeatedAfterRemoval = "start-repeated-after-removal",
+        Inherent("only a stored run deduplicates a start"),
+        "A client's request or a parent's event may start another run after a run of that workflow was removed, or \
+         once its deletion is requested.";
+    StartRepeatedInConflict = "start-repeated-in-conflict",
+        Inherent("both sides may accept it"),
+        "One request may start several runs of a workflow to which both sides of a failover have written.";
+    SignalOrderInConflict = "signal-order-in-conflict",
+        Inherent("the loser's signals come last"),
+        "The signals of a workflow to which both sides of a failover have written may be out of order.";
+    ChildRepeatedInConflict = "child-repeated-in-conflict",
+        Inherent("both sides may start it"),
+        "One event may start several runs of a child to which both sides of a failover have written.";
     WriteUncheckedOnSyncReplica = "write-unchecked-on-sync-replica",
         Unlisted("leaves a guarantee untested"),
         "The synchronous replica is not checked for terminations, attached starts and the writes of workers; each \
@@ -123,14 +125,8 @@ exemptions! {
         Inherent("its target had closed or was another run"),
         "A cancellation request may be without effect if a cluster recorded that it could not be reapplied.";
     CancelOfTerminatedWorkflow = "cancel-of-terminated-workflow",
-        Unlisted("a losing run's termination counts, too"),
-        "A cancellation request may be lost if any run of its workflow is terminated.";
-    CancelOfRemovedWorkflow = "cancel-of-removed-workflow",
-        Unlisted("wider than the removed run"),
-        "A cancellation request may be lost if any run of its workflow was removed.";
-    CancelAfterRestore = "cancel-after-restore",
-        Unlisted("wider than the data that was lost"),
-        "Any cancellation request may be lost in a world where a store was restored.";
+        Unlisted("wider than a termination of its target"),
+        "A cancellation request may be lost if a surviving run of its workflow is terminated.";
 
     // Conflicts.
     ConflictAfterForcedFailover = "conflict-after-forced-failover",
@@ -147,6 +143,25 @@ exemptions! {
     CloseAfterEndOfWrites = "close-after-end-of-writes",
         Unlisted("wider than the close of a losing run"),
         "A shard that has reported the end of its writes may still terminate any run or fail its workflow task.";
+    WorkerServesBothSides = "worker-serves-both-sides",
+        KnownLimit("a worker that serves both sides of a partition"),
+        "A worker's cache may differ from the history if it includes a task that the worker got from the old active \
+         cluster after a task of the same run from the new one.";
+    OlderOptionWithOldPeer = "older-option-with-old-peer",
+        Inherent("an old peer"),
+        "An older change of an option may follow a newer one in an earlier run if a cluster runs an earlier release.";
+    TerminationBeforeReplacementArrives = "termination-before-replacement-arrives",
+        Unlisted("the wait for the losing side is limited"),
+        "A termination may be reapplied although the run that followed it loses, if that run has not arrived yet.";
+    OrphanOfErasedParent = "orphan-of-erased-parent",
+        Inherent("data that no peer had"),
+        "A child may keep running if a restore erased data of its parent that no other cluster had.";
+    OrphanOfRemovedParent = "orphan-of-removed-parent",
+        Unlisted("a removal does not wait for a conflict to be resolved"),
+        "The child of a losing branch may keep running if a run of its parent was deleted or has expired.";
+    OrphanWithOldPeer = "orphan-with-old-peer",
+        Inherent("an old peer"),
+        "The child of a losing branch may keep running if a cluster runs an earlier release.";
     BatchProgressOnOtherBranch = "batch-progress-on-other-branch",
         Inherent("the losing side was further ahead"),
         "The progress of a batch job may go back when another branch becomes current.";
@@ -208,6 +223,10 @@ exemptions! {
     RemovalFollowsOtherCluster = "removal-follows-other-cluster",
         Inherent("removals are replicated"),
         "A run that is neither deleted nor expired may be removed if some cluster has removed it before.";
+    RunExpiredBeforeAgreement = "run-expired-before-agreement",
+        Unlisted("retention does not wait for other clusters"),
+        "Clusters may remove a run with different events if both sides of a failover have written to its workflow, \
+         or one of them closed it without the writer's close.";
     ArchiveOfDeletedWorkflow = "archive-of-deleted-workflow",
         Unlisted("wider than the deleted run"),
         "No run of a workflow with a requested deletion needs to be archived.";
@@ -243,6 +262,9 @@ exemptions! {
         Inherent("an old peer"),
         "Clusters may disagree on the current run of a workflow with a requested deletion if one of them runs an \
          earlier release.";
+    ChainRecordWithOldPeer = "chain-record-with-old-peer",
+        Inherent("an old peer"),
+        "Clusters may differ in the chain record of a run if one of them runs an earlier release.";
     StartRequestIdWithOldPeer = "start-request-id-with-old-peer",
         Inherent("an old peer"),
         "The runs of a chain may differ in their start request id if a cluster runs an earlier release.";
@@ -292,10 +314,6 @@ exemptions! {
          counts.";
 
     // The final phase, and repairs by the simulator.
-    EmptyStoresWithRetention = "empty-stores-with-retention",
-        Unlisted("the final checks see no run"),
-        "A world with retention ends only when every run is removed, so the final checks pass on empty stores; \
-         counts once per world.";
     QuarantineRemainsAfterDeletion = "quarantine-remains-after-deletion",
         KnownLimit("a deletion that loses a conflict"),
         "A task of a workflow with a requested deletion may stay in quarantine for ever if its sender lacks the \
@@ -303,9 +321,6 @@ exemptions! {
     QuarantineRemainsWithoutRun = "quarantine-remains-without-run",
         Unlisted("a task stays until an operator skips it"),
         "A task may stay in quarantine for ever if neither its sender nor its receiver has the run.";
-    ParentOfLostChildTerminated = "parent-of-lost-child-terminated",
-        KnownLimit("a parent waits for a lost child"),
-        "The simulator terminates a parent that waits for a child that a restore erased.";
     CallbackToLostCallerRefused = "callback-to-lost-caller-refused",
         Unlisted("hides a callback that is retried for days"),
         "Once clusters have caught up, the simulator turns a reply that the target of a Nexus request is not ready \

@@ -126,6 +126,12 @@ pub struct WorkerShape {
     pub repeat: u32,
     /// The probability that a completion requests a sticky queue.
     pub sticky: u32,
+    /// The probability that a task of a normal queue goes to the worker that polls every cluster.
+    #[serde(default)]
+    pub shared: u32,
+    /// The probability that a worker responds to the cluster that gave it the task, and not to a random one.
+    #[serde(default)]
+    pub direct: u32,
 }
 
 /// An action or a fault at a given time.
@@ -242,6 +248,8 @@ pub enum ClientCall {
     Join(Program),
     /// Signal the workflow.
     Signal,
+    /// Signal the workflow under a request id that all calls with this number share.
+    SignalAs(u32),
     /// Update the workflow, and wait until a worker accepts the update.
     Update,
     /// Request the workflow's cancellation.
@@ -430,6 +438,7 @@ impl fmt::Display for ClientRequest {
                 write!(f, "client of {from} signals-with-start {workflow} in {namespace}: {program}")
             }
             ClientCall::Signal => write!(f, "client of {from} signals {workflow} in {namespace}"),
+            ClientCall::SignalAs(key) => write!(f, "client of {from} sends signal {key} to {workflow} in {namespace}"),
             ClientCall::Join(program) => {
                 write!(f, "client of {from} attaches to or starts {workflow} in {namespace}: {program}")
             }

@@ -126,7 +126,7 @@ impl Search<'_> {
     }
 
     fn remove_noise(&mut self) {
-        const SIMPLIFICATIONS: [fn(&mut Plan); 18] = [
+        const SIMPLIFICATIONS: [fn(&mut Plan); 19] = [
             |plan| plan.late.clear(),
             |plan| plan.backlog = None,
             |plan| plan.network.loss = 0,
@@ -141,6 +141,7 @@ impl Search<'_> {
             |plan| plan.workers.fail = 0,
             |plan| plan.workers.repeat = 0,
             |plan| plan.workers.sticky = 0,
+            |plan| plan.workers.shared = 0,
             |plan| plan.workers.poll = QUICK,
             |plan| plan.workers.think = QUICK,
             |plan| plan.workers.act = QUICK,

@@ -176,6 +176,9 @@ impl Worker {
             let execution = task.workflow_execution.unwrap_or_default();
             self.acknowledge(&execution, &events);
             self.cache.keep(execution.run_id, events);
+        } else {
+            // SDKs evict a run whose completion is refused.
+            self.cache.take(&task.workflow_execution.unwrap_or_default().run_id);
         }
     }
 

@@ -1,4 +1,5 @@
-//! A run inherits what it should from its predecessor, and every cluster knows the request that started the chain.
+//! A run inherits what it should from its predecessor, and every cluster knows the request that started the chain
+//! and the signals that the chain has consumed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,14 +10,18 @@ use proto::temporal::api::{
 use replicator::{
     ids::RunId,
     time::Timestamp,
-    workflow::{MutableState, state::execution::Start},
+    workflow::{
+        MutableState,
+        chains::record::{ChainRecord, MAX_INPUTS},
+        state::execution::Start,
+    },
 };
 
 use super::{
     Checker, Finding, Observation, Replay,
     cron::Cron,
     defaults::duration_or_zero,
-    is_ordinary,
+    has_inherited_signal, is_ordinary,
     retries_follow_policy::{is_nearly_equal, retry_backoff},
     verdict::{Verdict, require, same},
 };
@@ -25,6 +30,8 @@ use crate::exemption::{Exemption, Exemptions};
 /// The start of each run, as the first cluster stored it.
 pub(super) struct ChainInheritance {
     starts: BTreeMap<RunId, Arc<Start>>,
+    /// The chain record of each run, as the first cluster stored it.
+    records: BTreeMap<RunId, ChainRecord>,
     /// Whether all clusters support the fields that carry request ids.
     has_ids: bool,
     /// The expected successors of runs that have just closed.
@@ -47,10 +54,12 @@ impl Checker for ChainInheritance {
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::Committed { runs, .. } => runs
-                .iter()
-                .filter(|state| is_ordinary(state))
-                .try_for_each(|state| self.check(state, exemptions).map_err(|text| Finding::of(&state.run, text))),
+            Observation::Committed { runs, .. } => runs.iter().try_for_each(|state| {
+                let result = self.check_record(state, runs, exemptions);
+                let result =
+                    result.and_then(|()| if is_ordinary(state) { self.check(state, exemptions) } else { Ok(()) });
+                result.map_err(|text| Finding::of(&state.run, text))
+            }),
             Observation::Decided { before, after, replay } if before.is_none_or(MutableState::is_open) => {
                 let inherits = self
                     .successors
@@ -65,7 +74,27 @@ impl Checker for ChainInheritance {
 
 impl ChainInheritance {
     pub(super) fn new(has_ids: bool) -> Self {
-        Self { starts: BTreeMap::new(), has_ids, successors: BTreeMap::new() }
+        Self { starts: BTreeMap::new(), records: BTreeMap::new(), has_ids, successors: BTreeMap::new() }
+    }
+
+    /// A new run's record has the signals of its predecessor, which is among `written`. It is the same in all clusters.
+    fn check_record(
+        &mut self,
+        state: &MutableState,
+        written: &[Arc<MutableState>],
+        exemptions: &mut Exemptions,
+    ) -> Verdict {
+        if let Some(first) = self.records.get(&state.run.run) {
+            let result = same("its chain record", &state.chain, first);
+            return exemptions.excuse(result, !self.has_ids, Exemption::ChainRecordWithOldPeer);
+        }
+        self.records.insert(state.run.run, state.chain.clone());
+        let starts_it =
+            |run: &&Arc<MutableState>| run.execution.close().is_some_and(|it| it.next_run == Some(state.run.run));
+        let fits = |run: &&Arc<MutableState>| run.signals.requests.len() + run.updates.table.len() <= MAX_INPUTS;
+        let mut signals =
+            written.iter().find(starts_it).filter(fits).into_iter().flat_map(|run| run.signals.requests.keys());
+        require(signals.all(|id| has_inherited_signal(state, id)), "it knows the signals of its predecessor")
     }
 
     fn check(&mut self, state: &MutableState, exemptions: &mut Exemptions) -> Verdict {

@@ -1,56 +1,40 @@
-//! A parent starts each child once, and does not close before it has received the child's result.
+//! A parent starts each child once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use replicator::ids::{RunId, RunKey};
+use super::{Checker, Finding, Observation, workflows::Workflows};
+use crate::exemption::{Exemption, Exemptions, first_applicable};
 
-use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
-use crate::{
-    exemption::{Exemption, Exemptions},
-    trace::name,
-};
-
-/// Checks parents and children once the world is quiescent.
-pub(super) struct ChildStartedOnce {
-    may_conflict: bool,
-}
-
-impl ChildStartedOnce {
-    pub(super) fn new(may_conflict: bool) -> Self {
-        Self { may_conflict }
-    }
-}
+/// Checks children once the world is quiescent.
+pub(super) struct ChildStartedOnce;
 
 impl Checker for ChildStartedOnce {
     fn invariant(&self) -> &'static str {
         "a child is started once"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
-        self.may_conflict |= matches!(seen, Observation::ConflictsPossible);
+    fn observe(&mut self, _: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        // Two clusters that are active at the same time both start the child.
-        exemptions.excuse(check(world), self.may_conflict, Exemption::ChildRepeatedIfConflictsPossible)
-    }
-}
-
-fn check(world: &QuiescentWorld<'_>) -> Result<(), Finding> {
-    for (cluster, store) in world.stores.iter().enumerate() {
-        let mut children: BTreeMap<(String, i64), (BTreeSet<RunId>, &RunKey)> = BTreeMap::new();
-        for run in store.runs() {
-            let state = state_of(store, run)?;
-            let start = &state.execution.start;
-            let Some(parent) = &start.attributes.parent_workflow_execution else { continue };
-            let begun = (parent.run_id.clone(), start.attributes.parent_initiated_event_id);
-            let (chains, _) = children.entry(begun).or_insert_with(|| (BTreeSet::new(), run));
-            chains.insert(start.first_run);
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let mut initiations = BTreeSet::new();
+        for workflow in workflows.values() {
+            for run in workflow.runs.values().filter(|run| run.first_run() == run.id()) {
+                let start = &run.state().execution.start.attributes;
+                let Some(parent) = &start.parent_workflow_execution else { continue };
+                let event = (start.parent_initiated_event_id, start.parent_initiated_event_version);
+                if initiations.insert((&parent.run_id, event)) {
+                    continue;
+                }
+                let exemption = first_applicable([
+                    (workflow.has_conflict(), Exemption::ChildRepeatedInConflict),
+                    (workflow.has_started_after_removal(), Exemption::StartRepeatedAfterRemoval),
+                ]);
+                let finding = || Finding::of(run.key(), "the same event has started another child".into());
+                exemptions.hit(exemption.ok_or_else(finding)?);
+            }
         }
-        if let Some((chains, run)) = children.values().find(|(chains, _)| chains.len() > 1) {
-            return Err(Finding::of(run, format!("{} has started this child {} times", name(cluster), chains.len())));
-        }
+        Ok(())
     }
-    Ok(())
 }

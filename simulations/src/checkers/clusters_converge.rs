@@ -1,5 +1,5 @@
 //! Clusters converge: once the world is quiescent, they have the same runs, byte-identical branches, the same current
-//! branches and the same state.
+//! branches and the same state. A run that retention has removed had the same events in every cluster that closed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,9 @@ use replicator::{
 
 use super::{
     Checker, Finding, Observation, QuiescentWorld,
+    run_log::Replica,
     verdict::{Verdict, same},
+    workflows::Workflows,
 };
 use crate::{
     exemption::{Exemption, Exemptions},
@@ -86,6 +88,24 @@ impl Checker for ClustersConverge {
                     return Err(Finding::of(run, text));
                 }
                 exemptions.hit_if(snapshots[0].is_current != snapshot.is_current, Exemption::CurrentRunWithOldPeer);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        for workflow in workflows.values().filter(|workflow| !workflow.is_deleted()) {
+            for run in workflow.runs.values().filter(|run| run.entry.removed.is_some()) {
+                // A cluster that was away may remove the run without ever receiving its close.
+                let mut closed = run.replicas.iter().filter(|replica| !replica.state.is_open());
+                let Some(first) = closed.next() else { continue };
+                let differs = |other: &&Replica| other.current_branch().batches != first.current_branch().batches;
+                let Some(other) = closed.find(differs) else { continue };
+                let text = format!("it had other events in {} than in {}", name(first.cluster), name(other.cluster));
+                // A cluster that misses a close for longer than the retention closes the run itself.
+                let has_missed_close = run.replicas.iter().any(|it| it.state.local.suppressed_by.is_some());
+                let applies = workflow.has_conflict() || has_missed_close;
+                exemptions.excuse(Err(Finding::of(run.key(), text)), applies, Exemption::RunExpiredBeforeAgreement)?;
             }
         }
         Ok(())

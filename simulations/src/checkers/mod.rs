@@ -16,7 +16,9 @@ mod defaults;
 mod describe_matches_history;
 mod history_is_contiguous;
 mod inputs_reapplied_in_order;
+mod latest_setting_wins;
 pub(crate) mod namespaces_converge;
+mod newest_option_wins;
 mod nexus_operation_ends_once;
 mod no_conflict_when_connected;
 mod no_early_timers;
@@ -25,10 +27,13 @@ mod one_open_run;
 mod one_worker_per_attempt;
 mod only_intended_removals;
 mod only_pending_dispatched;
+mod orphans_are_closed;
 mod pinned_run_keeps_version;
 mod queues_match_state;
+mod replaced_run_survives;
 mod replay;
 mod retries_follow_policy;
+mod run_log;
 mod schedule_acts_once;
 mod side_effects_match_history;
 mod signals_stay_ordered;
@@ -39,7 +44,9 @@ pub mod verdict;
 mod versioning_matches_history;
 mod visibility_matches_state;
 mod watermark_is_durable;
+mod worker_state_matches_history;
 mod workflow_rules_enforced;
+mod workflows;
 mod zombies_are_passive;
 
 use std::{
@@ -58,7 +65,12 @@ use replicator::{
 
 use crate::{exemption::Exemptions, plan::Plan, program::ActivityKind, store::Store};
 
-pub use api_conformance::{ClusterContext, Exchange, is_pending_task, is_refused_for};
+use run_log::RunLog;
+use workflows::Workflows;
+
+pub use api_conformance::{
+    ClusterContext, Exchange, has_evicted_worker, has_inherited_signal, is_pending_task, is_refused_for,
+};
 pub use defaults::priority;
 pub use one_worker_per_attempt::Attempt;
 pub use replay::{Replay, history};
@@ -90,6 +102,15 @@ pub enum Observation<'a> {
         /// The request, the reply and the run.
         exchange: &'a Exchange<'a>,
     },
+    /// A cluster is about to remove a run.
+    Removing {
+        /// The cluster.
+        cluster: usize,
+        /// The run.
+        state: &'a Arc<MutableState>,
+        /// The cluster's store, which still has the run's events.
+        store: &'a Store,
+    },
     /// A cluster has removed a run.
     RunRemoved {
         /// The run as it was last stored.
@@ -119,6 +140,20 @@ pub enum Observation<'a> {
     Deleting {
         /// The workflow.
         workflow: &'a WorkflowKey,
+    },
+    /// An operator has updated a namespace.
+    NamespaceUpdated {
+        /// The cluster's time.
+        now: Timestamp,
+        /// The record before the update.
+        old: &'a Namespace,
+        /// The record after it.
+        new: &'a Namespace,
+    },
+    /// A cluster's namespace records were lost and restored from a backup.
+    NamespacesRestored {
+        /// The records that all clusters have afterwards.
+        records: &'a [Namespace],
     },
     /// An operator removes a namespace.
     NamespaceRemoved {
@@ -177,6 +212,15 @@ pub enum Observation<'a> {
         attempt: &'a Attempt,
         /// The id of the worker's poll request.
         request_id: &'a str,
+    },
+    /// A cluster accepted a workflow task's completion from a worker whose cache differs from the task's history.
+    StaleCompletionAccepted {
+        /// The run.
+        run: &'a RunKey,
+        /// The first event that differs.
+        differs_at: EventId,
+        /// Whether the cache includes a task that the worker got after one of a higher failover version.
+        has_gone_back: bool,
     },
     /// Faults ended a while ago, and replication has caught up.
     CaughtUp,
@@ -339,17 +383,28 @@ trait Checker {
     fn check_quiescent(&mut self, _world: &QuiescentWorld<'_>, _exemptions: &mut Exemptions) -> Result<(), Finding> {
         Ok(())
     }
+
+    /// Checks all workflows, including their removed runs, once the world is quiescent.
+    fn check_workflows(&mut self, _workflows: &Workflows<'_>, _exemptions: &mut Exemptions) -> Result<(), Finding> {
+        Ok(())
+    }
 }
 
 /// A set of checkers.
 pub struct Checkers {
     all: Vec<Box<dyn Checker + Send>>,
     exemptions: Exemptions,
+    /// `None` if no checker needs it.
+    log: Option<RunLog>,
 }
 
 impl Checkers {
     fn of(all: Vec<Box<dyn Checker + Send>>) -> Self {
-        Self { all, exemptions: Exemptions::default() }
+        Self { all, exemptions: Exemptions::default(), log: None }
+    }
+
+    fn with_log(self, may_conflict: bool) -> Self {
+        Self { log: Some(RunLog::new(may_conflict)), ..self }
     }
 
     /// How often the checkers have used each exemption.
@@ -358,6 +413,7 @@ impl Checkers {
     }
 
     pub(crate) fn new(plan: &Plan) -> Self {
+        let has_old_wire = plan.old_wire.contains(&true);
         Self::of(vec![
             Box::new(history_is_contiguous::HistoryIsContiguous::default()),
             Box::new(branches_diverge::BranchesDiverge),
@@ -370,11 +426,12 @@ impl Checkers {
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
             Box::new(one_worker_per_attempt::OneWorkerPerAttempt::default()),
             Box::new(no_conflict_when_connected::NoConflictWhenConnected::new(plan)),
-            Box::new(clusters_converge::ClustersConverge::new(plan.old_wire.contains(&true))),
+            Box::new(clusters_converge::ClustersConverge::new(has_old_wire)),
             Box::new(namespaces_converge::NamespacesConverge),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(plan.may_conflict())),
+            Box::new(latest_setting_wins::LatestSettingWins::default()),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(has_old_wire)),
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
-            Box::new(signals_stay_ordered::SignalsStayOrdered::new(plan.may_conflict())),
+            Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
             Box::new(side_effects_match_history::SideEffectsMatchHistory::default()),
             Box::new(closed_stays_closed::ClosedStaysClosed::default()),
             Box::new(cron_repeats::CronRepeats),
@@ -385,16 +442,21 @@ impl Checkers {
             Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(plan)),
             Box::new(pinned_run_keeps_version::PinnedRunKeepsVersion::new(plan)),
             Box::new(workflow_rules_enforced::WorkflowRulesEnforced { has_rule: plan.has_rule }),
-            Box::new(child_started_once::ChildStartedOnce::new(plan.may_conflict())),
+            Box::new(child_started_once::ChildStartedOnce),
+            Box::new(orphans_are_closed::OrphansAreClosed::new(plan)),
+            Box::new(newest_option_wins::NewestOptionWins { has_old_wire }),
+            Box::new(replaced_run_survives::ReplacedRunSurvives),
+            Box::new(worker_state_matches_history::WorkerStateMatchesHistory),
             Box::new(api_conformance::ApiConformance),
-            Box::new(chain_inheritance::ChainInheritance::new(!plan.old_wire.contains(&true))),
+            Box::new(chain_inheritance::ChainInheritance::new(!has_old_wire)),
             Box::new(describe_matches_history::DescribeMatchesHistory::every(5)),
-            Box::new(inputs_reapplied_in_order::InputsReappliedInOrder::default()),
+            Box::new(inputs_reapplied_in_order::InputsReappliedInOrder),
             Box::new(visibility_matches_state::VisibilityMatchesState::default()),
             Box::new(only_intended_removals::OnlyIntendedRemovals::new(plan)),
             Box::new(retries_follow_policy::RetriesFollowPolicy::default()),
             Box::new(no_stuck_runs::NoStuckRuns),
         ])
+        .with_log(plan.may_conflict())
     }
 
     /// The checkers that need only durable state and acknowledgements.
@@ -408,8 +470,9 @@ impl Checkers {
             Box::new(queues_match_state::QueuesMatchState::default()),
             Box::new(no_early_timers::NoEarlyTimers::default()),
             Box::new(clusters_converge::ClustersConverge::default()),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(may_conflict)),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(false)),
         ])
+        .with_log(may_conflict)
     }
 
     /// The remaining checkers that apply to arbitrary workflows.
@@ -419,7 +482,7 @@ impl Checkers {
             Box::new(branches_diverge::BranchesDiverge),
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
             Box::new(describe_matches_history::DescribeMatchesHistory::every(1)),
-            Box::new(inputs_reapplied_in_order::InputsReappliedInOrder::default()),
+            Box::new(inputs_reapplied_in_order::InputsReappliedInOrder),
             Box::new(visibility_matches_state::VisibilityMatchesState::default()),
             Box::new(retries_follow_policy::RetriesFollowPolicy::default()),
             Box::new(no_stuck_runs::NoStuckRuns),
@@ -436,6 +499,9 @@ impl Checkers {
     ///
     /// Returns the violated invariant and the finding.
     pub fn observe(&mut self, observation: &Observation<'_>) -> Result<(), (&'static str, Finding)> {
+        if let Some(log) = &mut self.log {
+            log.observe(observation);
+        }
         let check = |checker: &mut Box<dyn Checker + Send>| {
             checker.observe(observation, &mut self.exemptions).map_err(|finding| (checker.invariant(), finding))
         };
@@ -469,6 +535,11 @@ impl Checkers {
         let check = |checker: &mut Box<dyn Checker + Send>| {
             checker.check_quiescent(world, &mut self.exemptions).map_err(|finding| (checker.invariant(), finding))
         };
-        self.all.iter_mut().try_for_each(check)
+        self.all.iter_mut().try_for_each(check)?;
+        let Some(log) = &self.log else { return Ok(()) };
+        let workflows = workflows::collect(world, log).map_err(|finding| ("stored runs can be read", finding))?;
+        self.all.iter_mut().try_for_each(|checker| {
+            checker.check_workflows(&workflows, &mut self.exemptions).map_err(|finding| (checker.invariant(), finding))
+        })
     }
 }

@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 
 use replicator::{
     history::event::{self, Attributes, HistoryEvent, OperationEvent},
-    ids::EventId,
     time::Timestamp,
 };
 
-use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
+use super::{Checker, Finding, Observation, QuiescentWorld, state_of, workflows::Workflows};
 use crate::{
     exemption::{Exemption, Exemptions},
     plan::Plan,
-    program::{self, CANCELLED, NEVER, OPERATION_TIMEOUT, SYNCHRONOUS},
+    program::{CANCELLED, NEVER, OPERATION_TIMEOUT, SYNCHRONOUS},
     trace::name,
 };
 
@@ -55,16 +54,18 @@ impl Checker for NexusOperationEndsOnce {
                     let finding = Finding::of(run, format!("{} would deliver its callback again", name(cluster)));
                     exemptions.excuse(Err(finding), self.may_overtake, Exemption::CallbackStillDue)?;
                 }
-                let batches = store.history(&state.histories.current().branch, EventId::FIRST, state.next_event_id());
-                let events: Vec<_> = batches.iter().flat_map(|batch| program::events(batch)).collect();
-                check(&events, exemptions).map_err(|text| Finding::of(run, text))?;
             }
         }
         Ok(())
     }
+
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let mut runs = workflows.values().filter(|_| self.is_used).flat_map(|workflow| workflow.runs.values());
+        runs.try_for_each(|run| check(run.current().events(), exemptions).map_err(|text| Finding::of(run.key(), text)))
+    }
 }
 
-fn check(events: &[HistoryEvent], exemptions: &mut Exemptions) -> Result<(), String> {
+fn check<'a>(events: impl Iterator<Item = &'a HistoryEvent>, exemptions: &mut Exemptions) -> Result<(), String> {
     let mut pending = BTreeMap::new();
     for event in events {
         let (Some(attributes), Some(time)) = (&event.attributes, event.event_time.map(Timestamp::from)) else {

@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 
 use proto::temporal::api::{common::v1::Payloads, enums::v1::EventType, history::v1::history_event::Attributes};
-use replicator::ids::{EventId, RunKey, WorkflowKey};
+use replicator::ids::WorkflowKey;
 
-use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
-use crate::{bank, exemption::Exemptions, program::ActivityKind, store::Store, trace::name};
+use super::{
+    Checker, Finding, Observation,
+    workflows::{Run, Workflows},
+};
+use crate::{bank, exemption::Exemptions, program::ActivityKind};
 
 /// The bank's transactions, by receipt.
 #[derive(Default)]
@@ -27,24 +30,20 @@ impl Checker for SideEffectsMatchHistory {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if self.bookings.is_empty() {
             return Ok(());
         }
-        for (cluster, store) in world.stores.iter().enumerate() {
-            store.runs().try_for_each(|run| self.check(store, run, name(cluster)))?;
-        }
-        Ok(())
+        workflows.values().flat_map(|workflow| workflow.runs.values()).try_for_each(|run| self.check(run))
     }
 }
 
 impl SideEffectsMatchHistory {
-    fn check(&self, store: &Store, run: &RunKey, cluster: &str) -> Result<(), Finding> {
-        let state = state_of(store, run)?;
-        for (index, history) in state.histories.all().iter().enumerate() {
+    fn check(&self, stored: &Run<'_>) -> Result<(), Finding> {
+        let run = stored.key();
+        for history in stored.histories() {
             let (mut scheduled, mut balance, mut ends) = (BTreeMap::new(), 0, false);
-            let end = history.versions.last().event_id.next();
-            for event in store.events(&history.branch, EventId::FIRST, end).flat_map(|batch| batch.iter()) {
+            for event in history.events() {
                 ends |= [EventType::WorkflowExecutionCompleted, EventType::WorkflowExecutionContinuedAsNew]
                     .contains(&event.event_type());
                 match &event.attributes {
@@ -62,18 +61,15 @@ impl SideEffectsMatchHistory {
                         let booking = receipt(a.result.as_ref()).and_then(|receipt| self.bookings.get(&receipt));
                         let is_match = booking.is_some_and(|booking| *booking == (run.workflow.clone(), activity));
                         if bank::is_booked(activity) && !is_match {
-                            let text = format!(
-                                "{activity:?} of event {} in {cluster} was booked as {booking:?}",
-                                event.event_id
-                            );
+                            let text = format!("{activity:?} of event {} was booked as {booking:?}", event.event_id);
                             return Err(Finding::of(run, text));
                         }
                     }
                     _ => {}
                 }
             }
-            if ends && index == state.histories.current_index() && balance != 0 {
-                return Err(Finding::of(run, format!("it is closed in {cluster}, and {balance} is not accounted for")));
+            if ends && balance != 0 {
+                return Err(Finding::of(run, format!("it is closed, and {balance} is not accounted for")));
             }
         }
         Ok(())

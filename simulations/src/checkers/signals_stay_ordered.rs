@@ -1,31 +1,25 @@
 //! Signals stay in order. A signal that was sent after another signal to the same workflow was acknowledged follows
-//! that signal in the surviving history, across any failover. No order is guaranteed while both sides of a failover may
-//! write.
+//! that signal in the surviving history, across any failover. No order is guaranteed in a workflow to which both sides
+//! of a failover have written.
 
 use std::collections::BTreeMap;
 
 use proto::temporal::api::history::v1::history_event::Attributes;
-use replicator::ids::{EventId, RunKey, WorkflowKey};
+use replicator::ids::{RunId, WorkflowKey};
 
-use super::{Checker, Fact, Finding, Observation, QuiescentWorld, state_of};
-use crate::{
-    exemption::{Exemption, Exemptions},
-    trace::name,
+use super::{
+    Checker, Fact, Finding, Observation,
+    workflows::{History, Workflow, Workflows},
 };
+use crate::exemption::{Exemption, Exemptions};
 
 /// When each signal was first sent and first acknowledged, by a logical clock that counts observations.
+#[derive(Default)]
 pub(super) struct SignalsStayOrdered {
-    may_conflict: bool,
     clock: u64,
     sent: BTreeMap<(WorkflowKey, String), u64>,
-    acknowledged: BTreeMap<(WorkflowKey, String), u64>,
-}
-
-impl SignalsStayOrdered {
-    pub(super) fn new(may_conflict: bool) -> Self {
-        let (sent, acknowledged) = Default::default();
-        Self { may_conflict, clock: 0, sent, acknowledged }
-    }
+    /// With the run that the acknowledgement names.
+    acknowledged: BTreeMap<(WorkflowKey, String), (u64, RunId)>,
 }
 
 impl Checker for SignalsStayOrdered {
@@ -36,57 +30,43 @@ impl Checker for SignalsStayOrdered {
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         self.clock += 1;
         match seen {
-            Observation::ConflictsPossible => self.may_conflict = true,
             Observation::SignalSent { workflow, request_id } => {
                 self.sent.entry(((*workflow).clone(), (*request_id).to_owned())).or_insert(self.clock);
             }
-            Observation::Acknowledged { fact: Fact::Signaled { workflow, request_id, .. } } => {
-                self.acknowledged.entry((workflow.clone(), request_id.clone())).or_insert(self.clock);
+            Observation::Acknowledged { fact: Fact::Signaled { workflow, request_id, run } } => {
+                self.acknowledged.entry((workflow.clone(), request_id.clone())).or_insert((self.clock, *run));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        exemptions.excuse(self.check_all(world), self.may_conflict, Exemption::SignalOrderIfConflictsPossible)
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        workflows.values().try_for_each(|workflow| {
+            let result = workflow.surviving().try_for_each(|history| self.check(workflow, history));
+            exemptions.excuse(result, workflow.has_conflict(), Exemption::SignalOrderInConflict)
+        })
     }
 }
 
 impl SignalsStayOrdered {
-    fn check_all(&self, world: &QuiescentWorld<'_>) -> Result<(), Finding> {
-        for (cluster, store) in world.stores.iter().enumerate() {
-            for run in store.runs() {
-                let state = state_of(store, run)?;
-                let branch = &state.histories.current().branch;
-                let events = store.events(branch, EventId::FIRST, state.next_event_id()).flat_map(|batch| batch.iter());
-                let requests = events.filter_map(|event| match &event.attributes {
-                    Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => Some(&signal.request_id),
-                    _ => None,
-                });
-                self.check(run, requests, name(cluster))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn check<'a>(
-        &self,
-        run: &RunKey,
-        requests: impl Iterator<Item = &'a String>,
-        cluster: &str,
-    ) -> Result<(), Finding> {
+    fn check(&self, workflow: &Workflow<'_>, history: History<'_>) -> Result<(), Finding> {
+        let requests = history.events().filter_map(|event| match &event.attributes {
+            Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => Some(&signal.request_id),
+            _ => None,
+        });
+        // A request that is sent again is a new signal to a later chain.
+        let is_of_chain = |run| workflow.runs.get(run).is_some_and(|it| it.first_run() == history.run.first_run());
         // Of the preceding signals, the one that was sent last.
         let mut latest: Option<(u64, &String)> = None;
         for request in requests {
-            let key = (run.workflow.clone(), request.clone());
-            let acknowledged = self.acknowledged.get(&key);
-            if let (Some(acknowledged), Some((sent, before))) = (acknowledged, latest)
+            let key = (workflow.key.clone(), request.clone());
+            if let (Some((acknowledged, run)), Some((sent, before))) = (self.acknowledged.get(&key), latest)
                 && *acknowledged < sent
+                && is_of_chain(run)
             {
-                let text =
-                    format!("{request} was acknowledged before {before} was sent, but comes after it in {cluster}");
-                return Err(Finding::of(run, text));
+                let text = format!("{request} was acknowledged before {before} was sent, but comes after it");
+                return Err(Finding::of(history.run.key(), text));
             }
             latest = latest.max(self.sent.get(&key).map(|sent| (*sent, request)));
         }

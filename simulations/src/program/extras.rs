@@ -30,6 +30,8 @@ pub enum Extra {
     CancelledChild,
     /// Wait for a child that fails, times out or continues as new.
     FailingChild,
+    /// Start a child that runs for minutes unless its parent close policy ends it, and do not wait for it to close.
+    LastingChild,
     /// The workflow's maximum number of attempts.
     Retry,
     /// The run timeout, in seconds.
@@ -45,7 +47,7 @@ pub enum Extra {
 }
 
 impl Extra {
-    /// The steps, which a worker executes.
+    /// The steps that any program may have.
     pub const STEPS: [Self; 6] =
         [Self::Race, Self::FlakyActivity, Self::Upsert, Self::DetachedChild, Self::CancelledChild, Self::FailingChild];
     /// The start options.
@@ -53,12 +55,12 @@ impl Extra {
         [Self::Retry, Self::RunTimeout, Self::ExecutionTimeout, Self::StartDelay, Self::Reuse, Self::Eager];
 
     pub(super) fn name(self) -> &'static str {
-        ["race", "try", "note", "leave", "stop", "adopt", "retry", "limit", "expire", "delay", "reuse", "eager"]
+        ["race", "try", "note", "leave", "stop", "adopt", "keep", "retry", "limit", "expire", "delay", "reuse", "eager"]
             [self as usize]
     }
 
     pub(super) fn named(name: &str) -> Option<Self> {
-        Self::STEPS.into_iter().chain(Self::OPTIONS).find(|extra| extra.name() == name)
+        Self::STEPS.into_iter().chain([Self::LastingChild]).chain(Self::OPTIONS).find(|extra| extra.name() == name)
     }
 
     /// Appends the step's commands. Returns whether the step is done.
@@ -74,6 +76,8 @@ impl Extra {
             Self::FlakyActivity => flaky_activity(step, variant, facts, commands).is_some_and(|(_, is_over)| is_over),
             Self::Upsert => upsert_attributes(step, variant, facts, commands),
             Self::DetachedChild => start_child(step, "timer:2500", variant, facts, commands),
+            // The variants of the two policies that close a child.
+            Self::LastingChild => start_child(step, "timer:120000", variant % 2 * 2, facts, commands),
             Self::CancelledChild => {
                 start_child(step, "timer:2500", variant, facts, commands) && cancel_child(step, facts, commands)
             }

@@ -9,6 +9,7 @@
 //! t.ends(1, "completed");
 //! ```
 
+mod conflicts;
 mod examples;
 mod incidents;
 mod script;
@@ -36,7 +37,7 @@ pub struct Scenario {
 
 /// All scenarios.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    examples::ALL.iter().chain(incidents::ALL)
+    examples::ALL.iter().chain(conflicts::ALL).chain(incidents::ALL)
 }
 
 /// The scenario with this name.

@@ -75,6 +75,8 @@ impl Script {
                 fail: 0,
                 repeat: 0,
                 sticky: 0,
+                shared: 0,
+                direct: 0,
             },
             backlog: None,
             retention: None,
@@ -126,6 +128,11 @@ impl Script {
         self.add_request(from, workflow, ClientCall::Signal)
     }
 
+    /// A client of a cluster makes any call to a workflow.
+    pub fn calls(&mut self, from: usize, workflow: u32, call: ClientCall) -> &mut Self {
+        self.add_request(from, workflow, call)
+    }
+
     /// An operator fails the namespace over.
     pub fn fails_over(&mut self, to: usize) -> &mut Self {
         self.add_step(StepKind::FailOver { namespace: 0, to, by: to })
@@ -151,6 +158,18 @@ impl Script {
     pub fn workers_think(&mut self, seconds: f64) -> &mut Self {
         let time = Duration::from_secs_f64(seconds);
         self.plan.workers.think = Range(time, time);
+        self
+    }
+
+    /// Workers respond to the cluster that gave them the task.
+    pub fn workers_respond_directly(&mut self) -> &mut Self {
+        self.plan.workers.direct = 1_000_000;
+        self
+    }
+
+    /// One worker with a cache takes the workflow tasks of all clusters.
+    pub fn one_worker_caches_all(&mut self) -> &mut Self {
+        (self.plan.workers.sticky, self.plan.workers.shared) = (1_000_000, 1_000_000);
         self
     }
 

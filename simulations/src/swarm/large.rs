@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    empty, faults,
+    conflicts, empty, faults,
     operators::{self, may_have_sync_replica},
     staged, users,
 };
@@ -38,6 +38,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
     if kind == FailoverKind::Forced {
         staged::add_partitioned_updates(&mut plan, &mut Random::of(seed, "unheard updates", 0));
+        conflicts::add_contested_workflow(&mut plan, &mut Random::of(seed, "contested", 0));
     }
     if !is_calm {
         staged::add_cuts_at_switch(&mut plan, &mut Random::of(seed, "silences", 0));
@@ -73,6 +74,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
     users::add_operations(&mut plan, &mut Random::of(seed, "operations", 0));
     users::add_versions(&mut plan, &mut Random::of(seed, "versions", 0));
+    conflicts::add_pins(&mut plan, &mut Random::of(seed, "pins", 0));
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = may_have_sync_replica(&plan) && Random::of(seed, "partners", 0).chance(300_000);
     plan.archives = Random::of(seed, "archives", 0).chance(120_000);

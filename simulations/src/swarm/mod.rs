@@ -1,6 +1,7 @@
 //! Generates a plan from a seed. Every seed gives a different kind of world: the number of clusters and shards, network
 //! latency, disk speed, the workload, and the kinds and frequency of faults.
 
+mod conflicts;
 mod faults;
 mod large;
 mod operators;
@@ -96,6 +97,8 @@ const SCHEDULES: u32 = 90;
 const ACTIVITIES: u32 = 190;
 /// The first workflow number of batch jobs.
 const BATCHES: u32 = 170;
+/// The workflow that is called on both sides of a partition.
+const CONTESTED: u32 = 95;
 /// The workflow that is updated in a cluster that is partitioned from the new active one.
 const PARTITIONED_UPDATE: u32 = 96;
 /// The first workflow that has children.

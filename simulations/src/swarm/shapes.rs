@@ -44,5 +44,7 @@ pub(super) fn generate_workers(random: &mut Random) -> WorkerShape {
         fail: *random.pick(&[0, 5_000, 100_000]),
         repeat: *random.pick(&[0, 20_000, 200_000]),
         sticky: *random.pick(&[0, 500_000, 1_000_000]),
+        shared: *random.pick(&[0, 500_000, 1_000_000]),
+        direct: *random.pick(&[0, 0, 1_000_000]),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{empty, faults, operators, pick, staged, users};
+use super::{conflicts, empty, faults, operators, pick, staged, users};
 use crate::{
     plan::{ClientCall, ClientRequest, FailoverKind, Plan, Step, StepKind},
     program::{Extra, Instruction, Program},
@@ -44,6 +44,7 @@ pub(super) fn plan(seed: u64) -> Plan {
             .retain(|step| !matches!(&step.what, StepKind::Client(request) if request.call == ClientCall::Delete));
     }
     users::add_versions(&mut plan, random);
+    conflicts::add_pins(&mut plan, random);
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = operators::may_have_sync_replica(&plan) && random.chance(200_000);
     plan
@@ -110,6 +111,7 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
         12..15 if is_forced && 2 < plan.clusters() => staged::add_split_brain,
         12..15 if is_forced && is_whole => staged::add_returning_cluster,
         15..19 => |plan, random| add_workflow(plan, 1, random),
+        19..25 if is_forced => conflicts::add_contested_workflow,
         _ => return,
     };
     // Each generator adds steps only occasionally.

@@ -231,6 +231,7 @@ pub fn peer_history(
         meridian: Some(HistoryExtension {
             start_request_id: view.start_request_id.clone(),
             reset_request_id: view.reset_request_id.clone(),
+            chain_record: view.chain_record.clone(),
         }),
         ..Default::default()
     }))

@@ -94,8 +94,8 @@ impl World {
         if planned.call == ClientCall::Delete {
             self.observe(&Observation::Deleting { workflow: &key });
         }
-        if matches!(planned.call, ClientCall::Signal | ClientCall::SignalWithStart(_)) {
-            self.observe(&Observation::SignalSent { workflow: &key, request_id: &request_id(number) });
+        if matches!(planned.call, ClientCall::Signal | ClientCall::SignalAs(_) | ClientCall::SignalWithStart(_)) {
+            self.observe(&Observation::SignalSent { workflow: &key, request_id: &request_id(&planned.call, number) });
         }
         self.call(from, to, request, Purpose::Client(number));
     }
@@ -125,7 +125,7 @@ impl World {
         match reply {
             Some(Ok(response)) => {
                 let planned_call = self.clients[number].planned.call.clone();
-                let request_id = request_id(number);
+                let request_id = request_id(&planned_call, number);
                 self.clients[number].is_done = true;
                 let mut facts = Vec::new();
                 match (planned_call, response) {
@@ -138,14 +138,15 @@ impl World {
                     }
                     (_, Response::StartedEagerly(started, task)) => {
                         self.coverage.hit("path: started eagerly");
-                        self.deliver_inline_task(self.clients[number].to, task, Default::default(), "client".into());
+                        let to = self.clients[number].to;
+                        self.deliver_inline_task(to, task, (Default::default(), None), "client".into());
                         facts.push(Fact::Started { workflow: key, request_id, run: parse(&started.run_id) });
                     }
                     (_, Response::Updated(updated)) if updated.is_rejected => {
                         self.coverage.hit("path: update rejected")
                     }
                     (_, Response::Queried(_)) => self.coverage.hit("path: queried"),
-                    (ClientCall::Signal, Response::Signaled { run }) => {
+                    (ClientCall::Signal | ClientCall::SignalAs(_), Response::Signaled { run }) => {
                         facts.push(Fact::Signaled { workflow: key, request_id, run });
                     }
                     (ClientCall::SignalWithStart(_), Response::SignaledWithStart(started)) => {

@@ -90,6 +90,8 @@ impl World {
         // second.
         let is_one_write =
             before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
+        let may_be_unreplicated =
+            here.records.get(&request.workflow.namespace).is_none_or(|it| it.members().count() < 2);
         let exchange = Exchange {
             call: &request.call,
             reply,
@@ -99,7 +101,13 @@ impl World {
             after,
             current: here.state(&request.workflow, None).map(AsRef::as_ref),
             store: &here.store,
-            context: ClusterContext { limits: &limits(), is_surely_active: false, may_route: true, has_programs: true },
+            context: ClusterContext {
+                limits: &limits(),
+                is_surely_active: false,
+                may_route: true,
+                may_be_unreplicated,
+                has_programs: true,
+            },
         };
         if let Err((invariant, finding)) = self.checkers.observe(&Observation::Replied { exchange: &exchange }) {
             self.report_violation(invariant, finding);

@@ -7,6 +7,7 @@
 
 mod archive;
 mod batches;
+mod caches;
 mod calls;
 mod clients;
 mod edits;
@@ -68,6 +69,7 @@ pub use calls::peer_history;
 pub use final_runs::FinalRun;
 pub use storage::is_decided_here;
 
+use caches::Caches;
 use calls::{Call, CallId};
 use clients::Client;
 use offers::Offer;
@@ -104,12 +106,11 @@ pub struct World {
     late: BTreeSet<usize>,
     /// The external system in which activities have side effects.
     bank: Bank,
+    caches: Caches,
     random: RandomStreams,
     is_healed: bool,
     /// Whether replication has had time to catch up since the faults were healed.
     is_caught_up: bool,
-    /// Runs that no cluster had after a store was restored.
-    lost_runs: BTreeSet<RunId>,
     /// Until when a worker may hold a workflow task of each run.
     busy_until: BTreeMap<RunId, Timestamp>,
     /// When each run was last seen paused.
@@ -213,6 +214,8 @@ struct TrackedNamespace {
 struct RandomStreams {
     clients: Random,
     workers: Random,
+    /// Which worker process takes a task, and where it responds.
+    processes: Random,
     streams: Random,
     namespaces: Random,
 }
@@ -328,15 +331,16 @@ impl World {
             cut_at_switch: BTreeMap::new(),
             late: plan.late.iter().copied().collect(),
             bank: Bank::default(),
+            caches: Caches::default(),
             random: RandomStreams {
                 clients: Random::of(seed, "clients", 0),
                 workers: Random::of(seed, "workers", 0),
+                processes: Random::of(seed, "processes", 0),
                 streams: Random::of(seed, "streams", 0),
                 namespaces: Random::of(seed, "namespaces", 0),
             },
             is_healed: false,
             is_caught_up: false,
-            lost_runs: BTreeSet::new(),
             busy_until: BTreeMap::new(),
             seen_paused: BTreeMap::new(),
             next_id: 0,

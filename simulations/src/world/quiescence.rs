@@ -8,10 +8,7 @@ use replicator::{
     namespace::Namespace,
     schedule::PREFIX,
     task::{HistoryTask, TaskKind, TransferTask},
-    workflow::{
-        MutableState,
-        external::pending::{Child, ExternalKind},
-    },
+    workflow::MutableState,
 };
 
 use super::{Event, World};
@@ -78,7 +75,6 @@ impl World {
                         state.activities.table.iter().any(|(_, activity)| activity.control.pause.is_some()),
                     ),
                     (ClientCall::GoOn, state.execution.options.pause.is_some()),
-                    (ClientCall::Terminate, self.has_lost_child(tracked.active, run)),
                     (ClientCall::Signal, waits_for_signal(state)),
                 ];
                 let needed =
@@ -87,20 +83,9 @@ impl World {
             }
         }
         for request in requests {
-            let is_repair = request.call == ClientCall::Terminate;
-            self.coverage.exemptions.hit_if(is_repair, Exemption::ParentOfLostChildTerminated);
             self.start_client(request);
         }
         self.after(NUDGE_INTERVAL, Event::Nudge);
-    }
-
-    /// Whether a run waits for a child that was lost with a store before any peer had it. An operator must terminate
-    /// the run.
-    fn has_lost_child(&self, cluster: usize, run: &RunKey) -> bool {
-        let Some(state) = self.clusters[cluster].states.get(run).filter(|_| self.is_caught_up) else { return false };
-        state.pending_externals.table.iter().any(|(_, external)| {
-            matches!(&external.kind, ExternalKind::Child(Child { started: Some((_, child)), .. }) if self.lost_runs.contains(child))
-        })
     }
 
     /// Checks whether the world is quiescent, or should be by now.
@@ -137,7 +122,6 @@ impl World {
         let may_be_late = self.is_faultless && !self.must_be_prompt();
         let exemptions = &mut self.coverage.exemptions;
         exemptions.hit_if(may_be_late, Exemption::PromptnessNotChecked);
-        exemptions.hit_if(self.plan.retention.is_some(), Exemption::EmptyStoresWithRetention);
         exemptions.hit_if(self.plan.is_paired, Exemption::RepliesWithSyncReplica);
         exemptions.hit_if(!self.plan.is_varied, Exemption::IdleShardsNotChecked);
         for quarantined in self.nodes.values().flat_map(|node| node.core.quarantined()) {

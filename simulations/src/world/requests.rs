@@ -30,8 +30,11 @@ use crate::{
 };
 
 /// The request id of the client with this number.
-pub(super) fn request_id(number: usize) -> String {
-    format!("request-{number}")
+pub(super) fn request_id(call: &ClientCall, number: usize) -> String {
+    match call {
+        ClientCall::SignalAs(key) => format!("signal-{key}"),
+        _ => format!("request-{number}"),
+    }
 }
 
 pub(super) fn request(
@@ -42,7 +45,7 @@ pub(super) fn request(
 ) -> Call {
     let workflow_id = key.workflow.to_string();
     let execution = Some(WorkflowExecution { workflow_id: workflow_id.clone(), run_id: String::new() });
-    let (identity, request_id) = ("client".to_owned(), request_id(number));
+    let (identity, request_id) = ("client".to_owned(), request_id(planned_call, number));
     match planned_call {
         ClientCall::Start(program) => Call::Start(start(program, key, &request_id)),
         ClientCall::Join(program) => {
@@ -58,7 +61,7 @@ pub(super) fn request(
             (start.request_eager_execution, start.workflow_start_delay) = (false, None);
             Call::UpdateWithStart(start, update(execution, request_id, Stage::Accepted))
         }
-        ClientCall::Signal => signal(key, &request_id),
+        ClientCall::Signal | ClientCall::SignalAs(_) => signal(key, &request_id),
         ClientCall::Update => Call::Update(update(execution, request_id, Stage::Accepted)),
         ClientCall::AwaitUpdate => Call::Update(update(execution, request_id, Stage::Completed)),
         ClientCall::BadUpdate => Call::Update(update(execution, request_id + BAD_UPDATE, Stage::Accepted)),

@@ -49,15 +49,14 @@ impl World {
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster && !self.late.contains(other));
         here.unfetched_peers = others.collect();
         let runs: Vec<_> = here.store.runs().map(|run| Arc::new(stored(&here.store, run))).collect();
-        let before = std::mem::take(&mut here.runs);
         here.runs = runs.iter().map(|state| (state.run.clone(), RunSummary::of(state))).collect();
         here.states = runs.iter().map(|state| (state.run.clone(), state.clone())).collect();
         let observation = Observation::Restored { cluster, runs: &runs, store: &here.store, lost: &lost };
         if let Err((invariant, finding)) = self.checkers.observe(&observation) {
             self.report_violation(invariant, finding);
         }
-        let gone = before.keys().filter(|run| self.clusters.iter().all(|any| !any.runs.contains_key(run)));
-        self.lost_runs.extend(gone.map(|run| run.run));
+        let records: Vec<_> = self.clusters.iter().flat_map(|any| any.records.values().cloned()).collect();
+        self.observe(&Observation::NamespacesRestored { records: &records });
         self.after(time, Event::Restart(cluster, self.clusters[cluster].incarnation));
         for other in self.clusters[cluster].unfetched_peers.clone() {
             self.after(time, Event::FetchNamespaces(cluster, other));

@@ -89,6 +89,7 @@ impl World {
 
     /// Writes a transaction, and shows the checkers the new durable state.
     fn make_durable(&mut self, cluster: usize, transaction: &Transaction) -> CommitOutcome {
+        self.show_removals(cluster, transaction);
         let outcome = self.clusters[cluster].store.write(transaction);
         let place = Place::Shard(cluster, transaction.shard.0);
         let subject = workflow_of(transaction);
@@ -144,6 +145,18 @@ impl World {
             self.report_violation(invariant, finding);
         }
         outcome
+    }
+
+    /// Shows the checkers the runs that a transaction is about to remove.
+    fn show_removals(&mut self, cluster: usize, transaction: &Transaction) {
+        let here = &self.clusters[cluster];
+        let removed = transaction.removed().filter(|_| here.store.check(transaction) == CommitOutcome::Committed);
+        let verdict = removed
+            .filter_map(|run| here.states.get(run))
+            .try_for_each(|state| self.checkers.observe(&Observation::Removing { cluster, state, store: &here.store }));
+        if let Err((invariant, finding)) = verdict {
+            self.report_violation(invariant, finding);
+        }
     }
 
     /// Schedules the delivery of a write's outcome to its shard.

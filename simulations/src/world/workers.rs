@@ -21,6 +21,7 @@ use replicator::{
 
 use super::{
     Event, World,
+    caches::{CachedTask, Process},
     calls::Purpose,
     offers::Offer,
     requests::signal,
@@ -42,8 +43,11 @@ use crate::{
 pub(super) struct TaskStart {
     offer: Offer,
     request_id: String,
-    worker: Worker,
+    taker: Taker,
 }
+
+/// The worker that gets a task: its version, and its process if the task is for one in particular.
+pub(super) type Taker = (Worker, Option<Process>);
 
 /// Finished work whose result has yet to be reported.
 pub(super) struct Job {
@@ -59,6 +63,8 @@ pub(super) struct Job {
     /// The number of heartbeats that the worker sends first.
     heartbeats: u64,
     worker: Worker,
+    /// Set for a workflow task that a worker with a cache completes.
+    cached: Option<CachedTask>,
 }
 
 impl World {
@@ -124,12 +130,16 @@ impl World {
             }
         };
         let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-        let start = TaskStart { offer, request_id, worker };
+        let process = match &dispatch.queue {
+            DispatchQueue::Sticky(name, _) => Some(Process::of_queue(cluster, name)),
+            _ => None,
+        };
+        let start = TaskStart { offer, request_id, taker: (worker, process) };
         self.call(cluster, cluster, request, Purpose::StartTask(start));
     }
 
     pub(super) fn on_start_reply(&mut self, start: TaskStart, reply: Option<Reply>) {
-        let TaskStart { offer, request_id, worker } = start;
+        let TaskStart { offer, request_id, taker } = start;
         let Offer { cluster, incarnation, ref run, scheduled, ticket } = offer;
         let here = &mut self.clusters[cluster];
         if here.incarnation != incarnation {
@@ -146,7 +156,7 @@ impl World {
             Some(Ok(response)) => {
                 here.matching.remove(run, scheduled, ticket);
                 self.show_grant(cluster, run, scheduled, &request_id, &response);
-                self.deliver_task(cluster, offer.run, response, worker, request_id);
+                self.deliver_task(cluster, offer.run, response, taker, request_id);
             }
         }
     }
@@ -155,7 +165,7 @@ impl World {
         self.coverage.hit("path: activity taken eagerly");
         let (scheduled, response) = (task.scheduled, Response::ActivityTask(Box::new(task)));
         self.show_grant(cluster, run, scheduled, "the worker that scheduled it", &response);
-        self.deliver_task(cluster, run.clone(), response, Worker::default(), identity);
+        self.deliver_task(cluster, run.clone(), response, Taker::default(), identity);
     }
 
     /// Delivers a workflow task that a worker got in the response to another call.
@@ -163,10 +173,10 @@ impl World {
         &mut self,
         cluster: usize,
         task: Box<StartedWorkflowTask>,
-        worker: Worker,
+        taker: Taker,
         identity: String,
     ) {
-        self.deliver_task(cluster, task.view.run.clone(), Response::WorkflowTask(task), worker, identity);
+        self.deliver_task(cluster, task.view.run.clone(), Response::WorkflowTask(task), taker, identity);
     }
 
     /// Whether a worker does something unusual. `chance` is per million.
@@ -190,11 +200,12 @@ impl World {
     }
 
     /// Sends a started task to its worker, which may never receive it.
-    fn deliver_task(&mut self, cluster: usize, run: RunKey, response: Response, worker: Worker, identity: String) {
+    fn deliver_task(&mut self, cluster: usize, run: RunKey, response: Response, taker: Taker, identity: String) {
         if matches!(response, Response::WorkflowTask(_)) {
             self.note_busy(&run, program::WORKFLOW_TASK_TIMEOUT);
         }
         let region = self.random.workers.index(self.clusters.len());
+        let region = if self.random.processes.chance(self.plan.workers.direct) { cluster } else { region };
         let transit = self.network.send(self.now, cluster, region);
         let vanishes = self.random.workers.chance(self.plan.workers.vanish);
         let (SendOutcome::Deliver(transit), false) = (transit, vanishes) else {
@@ -209,20 +220,21 @@ impl World {
             Response::ActivityTask(task) => signal_of(&run, task),
             _ => None,
         };
-        let (work, time) = match response {
+        let ((call, fact, cached), time) = match response {
             Response::WorkflowTask(task) => (
-                self.run_workflow_task(cluster, &run, &task, &worker, identity),
+                self.run_workflow_task(cluster, &run, &task, &taker, identity),
                 self.random.workers.duration(self.plan.workers.think),
             ),
             Response::ActivityTask(task) => {
-                (self.run_activity(&run, &task, identity), self.random.workers.duration(self.plan.workers.act))
+                let (call, fact) = self.run_activity(&run, &task, identity);
+                ((call, fact, None), self.random.workers.duration(self.plan.workers.act))
             }
             _ => return,
         };
-        let (call, fact) = work;
         let heartbeats =
             if claim_of(&call).is_some() && self.varies(300_000) { 1 + self.random.workers.below(3) } else { 0 };
-        let job = Job { region, to: region, run, pending_signal, call, tries: 0, fact, heartbeats, worker };
+        let job =
+            Job { region, to: region, run, pending_signal, call, tries: 0, fact, heartbeats, worker: taker.0, cached };
         self.after(transit + time, Event::Work(Box::new(job)));
     }
 
@@ -232,16 +244,21 @@ impl World {
         cluster: usize,
         run: &RunKey,
         task: &StartedWorkflowTask,
-        worker: &Worker,
+        (worker, process): &Taker,
         identity: String,
-    ) -> (Call, Option<Fact>) {
+    ) -> (Call, Option<Fact>, Option<CachedTask>) {
+        let is_shared = self.random.processes.chance(self.plan.workers.shared);
+        let process = process.unwrap_or(if is_shared { Process::Shared } else { Process::Local(cluster) });
         let branch = &task.view.histories.current().branch;
         let stored = self.clusters[cluster].store.events(branch, EventId::FIRST, task.view.next_event_id);
         let history: Vec<_> = stored.flat_map(|batch| batch.iter()).chain(&task.transient).collect();
         if self.random.workers.chance(self.plan.workers.fail) {
             let cause = WorkflowTaskFailedCause::WorkflowWorkerUnhandledFailure.into();
             let failed = api::RespondWorkflowTaskFailedRequest { cause, identity, ..Default::default() };
-            return (Call::FailWorkflowTask(task.claim.clone(), Box::new(failed)), None);
+            if self.caches.begin(process, run.run, task.claim.version, &history).is_some() {
+                self.caches.evict(process, run.run);
+            }
+            return (Call::FailWorkflowTask(task.claim.clone(), Box::new(failed)), None, None);
         }
         let input = match history.first().and_then(|event| event.attributes.as_ref()) {
             Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) => start.input.clone(),
@@ -254,7 +271,7 @@ impl World {
             answer: Some(program::payloads(signals.to_string().into_bytes())),
             ..Default::default()
         };
-        commands.extend(Program::of_input(input.as_ref()).decide(history));
+        commands.extend(Program::of_input(input.as_ref()).decide(history.iter().copied()));
         if commands
             .iter()
             .any(|c| c.command_type() == proto::temporal::api::enums::v1::CommandType::ContinueAsNewWorkflowExecution)
@@ -267,8 +284,13 @@ impl World {
             }
         }
         let is_sticky = self.random.workers.chance(self.plan.workers.sticky);
-        let sticky_attributes = is_sticky.then(|| StickyExecutionAttributes {
-            worker_task_queue: Some(TaskQueue { name: format!("sticky-{}", name(cluster)), ..TaskQueue::default() }),
+        // Otherwise, or if the process is busy with the run, a worker without a cache has the task.
+        let cached = is_sticky.then(|| self.caches.begin(process, run.run, task.claim.version, &history)).flatten();
+        if cached.is_some_and(|cached| cached.differs_at.is_some()) {
+            self.coverage.hit("path: worker has another branch in its cache");
+        }
+        let sticky_attributes = cached.map(|_| StickyExecutionAttributes {
+            worker_task_queue: Some(TaskQueue { name: process.queue(), ..TaskQueue::default() }),
             schedule_to_start_timeout: Some(proto_duration(STICKY_TIMEOUT)),
         });
         // Some invalid completions close the run, but the callers of a Nexus handler rely on its regular outcome.
@@ -295,7 +317,7 @@ impl World {
             ..Default::default()
         };
         let fact = Fact::WorkflowTaskCompleted { run: run.clone(), scheduled: task.claim.scheduled };
-        (Call::CompleteWorkflowTask(task.claim.clone(), Box::new(completion)), Some(fact))
+        (Call::CompleteWorkflowTask(task.claim.clone(), Box::new(completion)), Some(fact), cached)
     }
 
     fn run_activity(&mut self, run: &RunKey, task: &StartedActivity, identity: String) -> (Call, Option<Fact>) {
@@ -369,6 +391,9 @@ impl World {
             }
             Some(Ok(response)) => {
                 let is_discarded = matches!(response, Response::WorkflowTaskCompleted { reset_to: Some(_), .. });
+                if let Response::WorkflowTaskCompleted { reset_to, .. } = response {
+                    self.keep_cached(&job, reset_to);
+                }
                 if let Some(fact) = job.fact.as_ref().filter(|_| !is_discarded) {
                     self.show_worker_write(fact);
                 }
@@ -379,7 +404,8 @@ impl World {
                         .into_iter()
                         .for_each(|task| self.take_eagerly(job.to, &job.run, task, completion.identity.clone()));
                     if let Some(task) = next {
-                        self.deliver_inline_task(job.to, task, job.worker, completion.identity);
+                        let taker = (job.worker, job.cached.map(|cached| cached.process));
+                        self.deliver_inline_task(job.to, task, taker, completion.identity);
                     }
                 }
                 return;
@@ -394,11 +420,28 @@ impl World {
             }
             // The signal's target does not exist, or no longer does.
             Some(Err(_)) if job.pending_signal.take().is_some() => return self.on_work(job),
-            Some(Err(_)) => return,
+            Some(Err(_)) => return self.evict_cached(&job),
         };
         if job.tries < MAX_TRIES {
             let pause = self.random.workers.duration(pause);
             self.after(pause, Event::Work(Box::new(job)));
+        } else {
+            self.evict_cached(&job);
+        }
+    }
+
+    /// A worker's completion was accepted, and the run stays in its cache.
+    fn keep_cached(&mut self, job: &Job, reset_to: Option<EventId>) {
+        let Some(CachedTask { process, differs_at, has_gone_back }) = job.cached else { return };
+        self.caches.keep(process, job.run.run, reset_to);
+        if let Some(differs_at) = differs_at {
+            self.observe(&Observation::StaleCompletionAccepted { run: &job.run, differs_at, has_gone_back });
+        }
+    }
+
+    fn evict_cached(&mut self, job: &Job) {
+        if let Some(cached) = job.cached {
+            self.caches.evict(cached.process, job.run.run);
         }
     }
 

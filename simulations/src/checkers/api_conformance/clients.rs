@@ -16,7 +16,7 @@ use replicator::{
     workflow::MutableState,
 };
 
-use super::{Exchange, is_running};
+use super::{Exchange, has_inherited_signal, is_running};
 use crate::{
     checkers::{
         Replay, defaults, describe_matches_history,
@@ -28,8 +28,9 @@ use crate::{
 pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
     match (exchange.call, exchange.reply) {
         (Call::Signal(requested), _) => {
-            // A closed run still acknowledges a duplicate of a signal that it has.
-            let is_known = exchange.signals(before).any(|id| *id == requested.request_id && !id.is_empty());
+            // A closed run still acknowledges a duplicate of a signal that it or its chain has.
+            let is_known = exchange.signals(before).any(|id| *id == requested.request_id && !id.is_empty())
+                || has_inherited_signal(before, &requested.request_id);
             let is_new = exchange.succeeds(is_known || is_running(before))? && !is_known;
             same(
                 "its signals",
@@ -100,19 +101,16 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             let priority = defaults::masked(before.priority(), given.priority.as_ref(), paths);
             let has =
                 [response.priority.as_ref(), after.priority()].map(|priority| priority.cloned().unwrap_or_default());
-            let is_same =
-                priority == before.priority().cloned().unwrap_or_default() && before.local.buffered.is_empty();
+            let changes_priority = priority != before.priority().cloned().unwrap_or_default();
             same("its priority", has, [priority.clone(), priority])?;
             let had = before.execution.versioning.as_ref().and_then(|it| it.overridden.as_ref());
             if before.local.buffered.is_empty() && !paths.iter().any(is_of_version) {
                 same("its override", response.versioning_override.as_ref(), had)?;
             }
-            // A failover ends a started workflow task.
-            if is_same
-                && response.versioning_override.as_ref() == had
-                && before.last_write_version() == after.last_write_version()
-            {
-                same("its events", exchange.events(after).count(), exchange.events(before).count())?;
+            if before.local.buffered.is_empty() {
+                let changes = [changes_priority, response.versioning_override.as_ref() != had];
+                let is_named = [!paths.iter().all(is_of_version), paths.iter().any(is_of_version)];
+                check_options_event(exchange, (before, after), changes, is_named)?;
             }
             require(
                 !paths.iter().any(is_of_version)
@@ -193,6 +191,43 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     }
 }
 
+/// An options event has the fields that change, and no others. After a failover it may also have a field that the caller
+/// names and that was last set under an older version, because the old cluster may have changed it. `changes` and
+/// `is_named` are for the priority and the versioning override.
+fn check_options_event<'a>(
+    exchange: &Exchange<'a>,
+    (before, after): (&'a MutableState, &'a MutableState),
+    changes: [bool; 2],
+    is_named: [bool; 2],
+) -> Verdict {
+    let count = exchange.events(before).count();
+    let written = exchange.events(after).skip(count).find_map(|event| match event {
+        E::WorkflowExecutionOptionsUpdatedEventAttributes(it) => {
+            Some([it.priority.is_some(), it.versioning_override.is_some() || it.unset_versioning_override])
+        }
+        _ => None,
+    });
+    // A failover ends a started workflow task.
+    if written.is_none() && before.last_write_version() == after.last_write_version() {
+        same("its events", exchange.events(after).count(), count)?;
+    }
+    require(written != Some([false; 2]), "an options event sets an option")?;
+    // As in Temporal, the event has all options if no branch can lose.
+    if exchange.context.may_be_unreplicated
+        && written.is_some_and(|[priority, sets_override]| sets_override && changes[0] <= priority)
+    {
+        return require(changes.contains(&true), "its event changes an option");
+    }
+    let (version, stamps) = (after.newest_version(), before.setting_versions());
+    let has_failed_over = before.execution.start.version < version || before.chain.has_runs_before(version);
+    for (index, stamp) in [stamps.priority, stamps.versioning_override].into_iter().enumerate() {
+        let is_set = written.is_some_and(|fields| fields[index]);
+        let may_confirm = has_failed_over && is_named[index] && stamp < version.0;
+        require(is_set == changes[index] || is_set && may_confirm, "its event has the options that change")?;
+    }
+    Ok(())
+}
+
 fn is_of_chain(exchange: &Exchange<'_>, first_run: &str) -> Verdict {
     let is_target = exchange.current.is_some_and(|current| current.execution.start.first_run.to_string() == first_run);
     require(is_target || exchange.reply.is_err(), "the request affects only a run of the named chain")
@@ -218,6 +253,17 @@ fn check_external_request<'a>(exchange: &Exchange<'a>, external: &Errand, after:
         Some(What::Cancel(_)) => is_cancelled(exchange, after),
         Some(What::CloseChild(close)) if is_parent && close.asks => is_cancelled(exchange, after),
         Some(What::CloseChild(_)) if is_parent => same("its status", after.execution.status(), Status::Terminated),
+        Some(What::CloseOrphan(close)) if is_parent && start.parent_initiated_event_version == from.version => {
+            match close.asks {
+                true => is_cancelled(exchange, after),
+                false => same("its status", after.execution.status(), Status::Terminated),
+            }
+        }
+        Some(What::CloseOrphan(_)) => require(is_running(after), "only the child of the losing event is closed"),
+        Some(What::RetractClose(retract)) => check_retraction(exchange, retract.initiated_event_id, after),
+        Some(What::Signal(Signal { request: Some(it), .. })) if has_inherited_signal(after, &it.request_id) => {
+            require(exchange.signals(after).all(|id| *id != it.request_id), "a chain gets a signal once")
+        }
         Some(What::Signal(_)) => {
             let is_expected = |event: &E| {
                 matches!(event, E::WorkflowExecutionSignaledEventAttributes(has)
@@ -228,6 +274,15 @@ fn check_external_request<'a>(exchange: &Exchange<'a>, external: &Errand, after:
         }
         _ => Ok(()),
     }
+}
+
+/// A parent that forks to forget a child's close waits for that child again, and keeps all completed workflow tasks.
+fn check_retraction(exchange: &Exchange<'_>, initiated: i64, after: &MutableState) -> Verdict {
+    let has_forked = |before: &&MutableState| before.histories.current().branch != after.histories.current().branch;
+    let Some(before) = exchange.before.filter(has_forked) else { return Ok(()) };
+    require(before.last_write_version() < after.last_write_version(), "its new branch has a higher version")?;
+    same("its last completion", after.workflow_task.last_completed, before.workflow_task.last_completed)?;
+    require(Replay::of(after, exchange.store)?.children.contains_key(&initiated), "it waits for the child again")
 }
 
 fn is_cancelled<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Verdict {

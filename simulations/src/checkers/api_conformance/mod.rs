@@ -18,7 +18,7 @@ use proto::temporal::api::{
 use replicator::{
     io::{Call, Failure, Reply},
     time::Timestamp,
-    workflow::{MutableState, state::execution::Phase, transaction::limits::RunLimits},
+    workflow::{MutableState, chains::record::InputId, state::execution::Phase, transaction::limits::RunLimits},
 };
 
 use super::{
@@ -31,7 +31,7 @@ use crate::{
     store::Store,
 };
 
-pub use workflow_tasks::is_pending_task;
+pub use workflow_tasks::{has_evicted_worker, is_pending_task};
 
 /// Whether a reply is an error whose text contains `words`.
 pub fn is_refused_for(reply: &Reply, words: &str) -> bool {
@@ -68,6 +68,8 @@ pub struct ClusterContext<'a> {
     pub is_surely_active: bool,
     /// Whether workflow rules, rate limits or worker versioning may hold tasks back.
     pub may_route: bool,
+    /// Whether the namespace may have had no other cluster when the call was decided.
+    pub may_be_unreplicated: bool,
     /// Whether the workers run the simulator's own programs.
     pub has_programs: bool,
 }
@@ -93,7 +95,8 @@ impl Checker for ApiConformance {
 impl<'a> Exchange<'a> {
     fn check(&self, exemptions: &mut Exemptions) -> Verdict {
         // A cluster rejects features that its peers have not announced.
-        if self.is_refused_for("upgrade it") && !self.context.is_surely_active {
+        let is_unannounced = self.is_refused_for("upgrade it") || self.is_refused_for("has not announced whether");
+        if is_unannounced && !self.context.is_surely_active {
             exemptions.hit(Exemption::CallRefusedUntilUpgrade);
             return Ok(());
         }
@@ -223,6 +226,12 @@ impl<'a> Exchange<'a> {
             _ => None,
         })
     }
+}
+
+/// Whether an earlier run of the chain has consumed a signal. The record is checked when a run inherits it.
+#[must_use]
+pub fn has_inherited_signal(state: &MutableState, request_id: &str) -> bool {
+    !request_id.is_empty() && state.chain.consumed_under(InputId::signal(request_id)).is_some()
 }
 
 fn is_running(state: &MutableState) -> bool {

@@ -21,7 +21,7 @@ use replicator::{
 };
 
 use super::{
-    Exchange, is_running,
+    Exchange, has_inherited_signal, is_running,
     validation::{
         are_always_valid, are_valid_durations, is_valid_activity, is_valid_cron, is_valid_operation,
         is_valid_retry_policy,
@@ -127,11 +127,46 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
     {
         return Ok(());
     }
+    if matches!(exchange.reply, Err(Failure::NotFound(_))) && may_refuse_restart(exchange, &start) {
+        return require(begun.is_none(), "a refused start starts no run");
+    }
     match exchange.before.filter(|before| !before.local.is_deleted).zip(exchange.after) {
+        Some((before, after)) if is_orphan(exchange.call, before) => check_adoption(exchange, before, after)?,
         Some((before, after)) => check_id_in_use(exchange, &start, before, after)?,
         None => require(exchange.succeeds(true)? && exchange.current.is_some(), "a run starts")?,
     }
     check_response(exchange, &start)
+}
+
+/// A lost child is not started again if it may have been removed, or if a later run has taken its id.
+fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
+    let Call::ExternalRequest(errand) = exchange.call else { return false };
+    let (Some(What::StartChild(child)), Some(from)) = (&errand.what, &errand.from) else { return false };
+    let is_later = |run: &MutableState| {
+        from.version < run.execution.start.version.0 && run.execution.start.request_id != start.request_id
+    };
+    child.is_restart && exchange.before.is_none_or(|before| before.local.is_deleted || is_later(before))
+}
+
+/// Whether a parent starts a child whose id is in use by a child of one of its own losing branches.
+fn is_orphan(call: &Call, run: &MutableState) -> bool {
+    let Call::ExternalRequest(errand) = call else { return false };
+    let (Some(What::StartChild(child)), Some(from)) = (&errand.what, &errand.from) else { return false };
+    let (start, branch) = (&run.execution.start.attributes, &child.parent_history);
+    let version = start.parent_initiated_event_version;
+    let on_branch = branch.iter().find(|item| start.parent_initiated_event_id <= item.event_id);
+    start.parent_workflow_execution == from.execution
+        && branch.last().is_some_and(|last| (1..last.version).contains(&version))
+        && on_branch.is_none_or(|item| item.version != version)
+}
+
+/// The parent adopts an orphan that runs and was not asked to stop. Any other orphan makes way for a new run.
+fn check_adoption<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after: &'a MutableState) -> Verdict {
+    let is_cancel = |event: &E| matches!(event, E::WorkflowExecutionCancelRequestedEventAttributes(_));
+    let adopts = is_running(before) && !exchange.events(before).any(is_cancel);
+    exchange.succeeds(true)?;
+    same("whether a run starts", exchange.current.is_some_and(|current| current.run != before.run), !adopts)?;
+    same("whether the orphan keeps running", is_running(after), adopts)
 }
 
 /// The reuse and conflict policies decide the outcome of a start whose workflow id is in use.
@@ -183,8 +218,12 @@ fn check_id_in_use<'a>(
         };
         let attaches = attach.attach_request_id || attach.attach_links && !start.links.is_empty();
         same("the requests that attached to it", changes(after) - changes(before), usize::from(attaches))?;
-        let has_signal =
-            !signals || begins || id.is_empty() || is_repeated || exchange.signals(after).any(|has| has == id);
+        let has_signal = !signals
+            || begins
+            || id.is_empty()
+            || is_repeated
+            || exchange.signals(after).any(|has| has == id)
+            || has_inherited_signal(before, id);
         return require(
             has_signal && (!attach.attach_request_id || exchange.events(after).any(joins)),
             "the run has the request",

@@ -112,6 +112,9 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     let (Call::CompleteWorkflowTask(claim, _) | Call::FailWorkflowTask(claim, _)) = exchange.call else {
         return Ok(());
     };
+    if has_evicted_worker(before, after) {
+        check_eviction(exchange, claim, before, after)?;
+    }
     if matches!(exchange.reply, Err(Failure::NotFound(_))) {
         return require(!holds_task(after, claim), "the task has ended");
     }
@@ -134,6 +137,32 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(exchange.reply.is_ok() && after.local.sticky.is_none() && is_next, "any worker may retry the task")
         }
     }
+}
+
+/// Whether a completion was refused so that its worker evicts the run.
+#[must_use]
+pub fn has_evicted_worker(before: &MutableState, after: &MutableState) -> bool {
+    before.local.evictions != after.local.evictions
+}
+
+/// Only a worker with a cache is refused, once, and only in a run that began before a failover. It gets the next task.
+fn check_eviction(exchange: &Exchange<'_>, claim: &TaskClaim, before: &MutableState, after: &MutableState) -> Verdict {
+    let (Call::CompleteWorkflowTask(_, completion), Err(_)) = (exchange.call, exchange.reply) else {
+        return Err("a worker is made to evict the run, and its completion is not refused".into());
+    };
+    let queue = completion.sticky_attributes.as_ref().and_then(|it| it.worker_task_queue.as_ref());
+    let queue = &queue.ok_or("a worker without a cache is refused")?.name;
+    require(before.start_clock().0 < claim.version, "the run began under an older version")?;
+    require(!before.local.evictions.contains(claim.version, queue), "a worker is refused once")?;
+    same("the last completion", after.workflow_task.last_completed, before.workflow_task.last_completed)?;
+    if !is_running(after) || after.is_paused() {
+        return Ok(());
+    }
+    require(matches!(exchange.reply, Err(Failure::NotFound(_))), "the refusal is one on which SDKs evict")?;
+    let next = after.workflow_task.pending.as_ref().ok_or("no task follows the refusal")?;
+    same("the attempt of the next task", next.attempt, 1)?;
+    let sticky = after.local.sticky.as_ref().filter(|_| next.sticky).map(|sticky| &sticky.task_queue);
+    require(sticky == Some(queue) || after.execution.versioning.is_some(), "the same worker gets the next task")
 }
 
 fn holds_task(state: &MutableState, claim: &TaskClaim) -> bool {

@@ -1,0 +1,124 @@
+//! A child that only a losing branch or run initiated does not keep running against its parent close policy. The
+//! surviving parent may adopt it, and the policy then applies when that parent closes.
+
+use std::time::Duration;
+
+use proto::temporal::api::{enums::v1::ParentClosePolicy, history::v1::history_event::Attributes as E};
+use replicator::{
+    divergence::Origin,
+    ids::{EventId, NamespaceId, RunId, WorkflowKey},
+    time::Timestamp,
+    version::FailoverVersion,
+};
+
+use super::{
+    Checker, Finding, Observation,
+    replay::time,
+    workflows::{History, Run, Workflow, Workflows},
+};
+use crate::{
+    exemption::{Exemption, Exemptions, first_applicable},
+    plan::{BEGIN, Plan},
+};
+
+/// Finds the children that ran on until they ended by themselves.
+pub(super) struct OrphansAreClosed {
+    healed: Timestamp,
+    has_old_wire: bool,
+}
+
+impl OrphansAreClosed {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self { healed: BEGIN + plan.duration, has_old_wire: plan.old_wire.contains(&true) }
+    }
+
+    fn check(
+        &self,
+        (parent, initiated): (&Workflow<'_>, Origin),
+        (child, first): (&Workflow<'_>, &Run<'_>),
+        exemptions: &mut Exemptions,
+    ) -> Result<(), Finding> {
+        let policy_in = |history: History<'_>| {
+            history.events().find_map(|event| match &event.attributes {
+                Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(it))
+                    if history.origin(event) == initiated =>
+                {
+                    Some(it.parent_close_policy())
+                }
+                _ => None,
+            })
+        };
+        let written = Vec::from_iter(parent.histories().filter(|history| policy_in(*history).is_some()));
+        let is_abandoned = written.iter().any(|history| policy_in(*history) == Some(ParentClosePolicy::Abandon));
+        if is_abandoned || parent.surviving().any(|history| policy_in(history).is_some()) {
+            return Ok(());
+        }
+        let adopters = Vec::from_iter(parent.surviving().filter(|history| has_started(*history, &child.key)));
+        // The children of a run that was reset keep running.
+        let is_reset = |history: &History<'_>| matches!(history.end(), Some(E::WorkflowExecutionTerminatedEventAttributes(it)) if it.identity == RESETTER);
+        let due =
+            adopters.iter().copied().map(end_time).fold(self.healed.max(first.state().execution.start.time), Ord::max);
+        if adopters.iter().any(is_reset) || end_time(child.last_successor(first)) < due + GRACE {
+            return Ok(());
+        }
+        let exemption = first_applicable([
+            (parent.has_lost_data(), Exemption::OrphanOfErasedParent),
+            (parent.is_deleted() || parent.has_removed_run(), Exemption::OrphanOfRemovedParent),
+            (self.has_old_wire, Exemption::OrphanWithOldPeer),
+        ]);
+        let text = || format!("it kept running, and {initiated:?} of {} has lost", parent.key.workflow);
+        exemptions.hit(exemption.ok_or_else(|| Finding::of(first.key(), text()))?);
+        Ok(())
+    }
+}
+
+impl Checker for OrphansAreClosed {
+    fn invariant(&self) -> &'static str {
+        "the child of a losing branch is closed by its parent close policy"
+    }
+
+    fn observe(&mut self, _: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
+        Ok(())
+    }
+
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        for child in workflows.values() {
+            for first in child.runs.values().filter(|run| run.first_run() == run.id()) {
+                let Some((key, initiated)) = initiation(first) else { continue };
+                let Some(parent) = workflows.get(&key) else { continue };
+                self.check((parent, initiated), (child, first), exemptions)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The parent of a run, and the event that initiated the run.
+fn initiation(run: &Run<'_>) -> Option<(WorkflowKey, Origin)> {
+    let start = &run.state().execution.start.attributes;
+    let parent = start.parent_workflow_execution.as_ref()?;
+    let namespace = NamespaceId::parse(&start.parent_workflow_namespace_id).ok()?;
+    let initiated = Origin {
+        run: RunId::parse(&parent.run_id).ok()?,
+        event: EventId(start.parent_initiated_event_id),
+        version: FailoverVersion(start.parent_initiated_event_version),
+    };
+    Some((WorkflowKey { namespace, workflow: parent.workflow_id.as_str().into() }, initiated))
+}
+
+/// Whether a history records the start of a child with this workflow id.
+fn has_started(history: History<'_>, child: &WorkflowKey) -> bool {
+    history.events().any(|event| {
+        matches!(&event.attributes, Some(E::ChildWorkflowExecutionStartedEventAttributes(it))
+        if it.workflow_execution.as_ref().is_some_and(|it| it.workflow_id == child.workflow.as_str()))
+    })
+}
+
+fn end_time(history: History<'_>) -> Timestamp {
+    history.events().next_back().map_or(Timestamp::ZERO, time)
+}
+
+/// The identity with which a reset terminates a run.
+const RESETTER: &str = "history-resetter";
+/// How long the clusters may take to close an orphan. Retries of earlier failures may be a minute apart.
+const GRACE: Duration = Duration::from_secs(75);

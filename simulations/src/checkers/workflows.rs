@@ -1,0 +1,279 @@
+//! Everything that any cluster has stored of each workflow, including removed runs, and the part of it that survived.
+//!
+//! The surviving history is the one that a single cluster could have written: the last current run, the run that was
+//! current where that one started, and so on, each with the branch that it had there. It is derived from the order of
+//! writes, and not from the marks by which the core tracks losers.
+
+use std::{collections::BTreeMap, iter::successors, sync::Arc};
+
+use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes};
+use replicator::{
+    divergence::{InputOutcome, Origin},
+    history::event::next_run,
+    ids::{RunId, RunKey, WorkflowKey},
+    ndc::RunClock,
+    version::VersionHistoryItem,
+    workflow::{MutableState, conflicts::reapplied::LOST_REASON},
+};
+
+use super::{
+    Finding, QuiescentWorld,
+    run_log::{Branch, Replica, RunEntry, RunLog},
+    state_of,
+};
+use crate::exemption::{Exemption, first_applicable};
+
+/// All workflows of a quiescent world.
+pub(super) type Workflows<'a> = BTreeMap<WorkflowKey, Workflow<'a>>;
+
+/// The runs of one workflow id.
+pub(super) struct Workflow<'a> {
+    pub(super) key: WorkflowKey,
+    pub(super) runs: BTreeMap<RunId, Run<'a>>,
+    /// The runs of the surviving history, newest first, each with the index of its branch.
+    surviving: Vec<(RunId, usize)>,
+    log: &'a RunLog,
+}
+
+/// A run, as all clusters together know it.
+pub(super) struct Run<'a> {
+    pub(super) entry: &'a RunEntry,
+    pub(super) replicas: Vec<Replica>,
+    /// The distinct branches of all replicas. The last one has the highest version.
+    branches: Vec<Branch>,
+}
+
+/// One branch of a run.
+#[derive(Clone, Copy)]
+pub(super) struct History<'a> {
+    pub(super) run: &'a Run<'a>,
+    index: usize,
+}
+
+/// Collects the workflows from the stores and from the log.
+pub(super) fn collect<'a>(world: &QuiescentWorld<'_>, log: &'a RunLog) -> Result<Workflows<'a>, Finding> {
+    let mut replicas = log.removed.clone();
+    for (cluster, store) in world.stores.iter().enumerate() {
+        for run in store.runs() {
+            replicas.push(Replica::read(cluster, Arc::new(state_of(store, run)?), store));
+        }
+    }
+    let mut workflows = Workflows::new();
+    for replica in replicas {
+        let key = replica.state.run.clone();
+        let entry = log.runs.get(&key).ok_or_else(|| Finding::of(&key, "no transaction has written it".into()))?;
+        let new = || Workflow { key: key.workflow.clone(), runs: BTreeMap::new(), surviving: Vec::new(), log };
+        let runs = &mut workflows.entry(key.workflow.clone()).or_insert_with(new).runs;
+        runs.entry(key.run).or_insert_with(|| Run { entry, replicas: Vec::new(), branches: Vec::new() }).add(replica);
+    }
+    for (key, workflow) in &mut workflows {
+        let latest = || {
+            let states = log.current.get(key).into_iter().flat_map(BTreeMap::values);
+            states.max_by_key(|state| RunClock::from_state(state)).map(|state| state.run.run)
+        };
+        let current = world.stores.iter().find_map(|store| store.current(key)).or_else(latest);
+        workflow.surviving = workflow.trace_back(current);
+    }
+    Ok(workflows)
+}
+
+impl Workflow<'_> {
+    /// Skips runs that a restore has erased.
+    fn trace_back(&self, current: Option<RunId>) -> Vec<(RunId, usize)> {
+        let before = |(run, _): &(RunId, Option<VersionHistoryItem>)| {
+            let (run, last) = self.log.runs.get(&RunKey { workflow: self.key.clone(), run: *run })?.follows?;
+            Some((run, Some(last)))
+        };
+        let steps = successors(current.map(|run| (run, None)), before).filter_map(|(id, last)| {
+            let branches = &self.runs.get(&id)?.branches;
+            let index = last.and_then(|last| branches.iter().rposition(|branch| branch.versions.contains(last)));
+            Some((id, index.unwrap_or(branches.len() - 1)))
+        });
+        steps.collect()
+    }
+
+    /// The surviving history, newest run first.
+    pub(super) fn surviving(&self) -> impl Iterator<Item = History<'_>> {
+        self.surviving.iter().map(|(run, index)| History { run: &self.runs[run], index: *index })
+    }
+
+    /// Every branch of every run.
+    pub(super) fn histories(&self) -> impl Iterator<Item = History<'_>> {
+        self.runs.values().flat_map(Run::histories)
+    }
+
+    /// The surviving chains, each from its first run to its last. A reset begins another chain, which shares the runs
+    /// before its base.
+    pub(super) fn chains(&self) -> Vec<Vec<History<'_>>> {
+        let mut chains: Vec<Vec<History<'_>>> = Vec::new();
+        for last in self.surviving() {
+            if !chains.iter().flatten().any(|known| known.run.id() == last.run.id()) {
+                let mut chain = Vec::from_iter(successors(Some(last), |later| self.predecessor(later.run)));
+                chain.reverse();
+                chains.push(chain);
+            }
+        }
+        chains
+    }
+
+    /// The branch whose close started a run, or started the base of its reset.
+    fn predecessor(&self, run: &Run<'_>) -> Option<History<'_>> {
+        let start = &run.state().execution.start.attributes;
+        let started = RunId::parse(&start.original_execution_run_id).ok()?;
+        let before = self.runs.get(&RunId::parse(&start.continued_execution_run_id).ok()?)?;
+        before.histories().find(|history| history.next_run() == Some(started))
+    }
+
+    /// The last run that continues `run` over current branches.
+    pub(super) fn last_successor<'a>(&'a self, run: &'a Run<'a>) -> History<'a> {
+        let next = |history: &History<'a>| Some(self.runs.get(&history.next_run()?)?.current());
+        successors(Some(run.current()), next).last().unwrap_or(run.current())
+    }
+
+    /// Whether a history is part of a chain that ran to its end and never lost: all of its branches are current, and it
+    /// was not terminated in favour of another run.
+    fn has_ended_unopposed(&self, history: History<'_>) -> bool {
+        let is_current = |it: History<'_>| it.index == it.run.current().index;
+        let last = self.last_successor(history.run);
+        let mut earlier = successors(self.predecessor(history.run), |later| self.predecessor(later.run));
+        is_current(history) && earlier.all(is_current) && last.next_run().is_none() && !last.has_lost()
+    }
+
+    /// The outcomes that the conflict reports of the clusters give for an input.
+    pub(super) fn outcomes(&self, origin: Origin) -> impl Iterator<Item = InputOutcome> {
+        let replicas = self.runs.values().flat_map(|run| &run.replicas);
+        replicas.filter_map(move |replica| Some(replica.state.local.input_outcomes.get(&origin)?.outcome))
+    }
+
+    /// Whether a conflict report says that an input had no effect, because no run was there for it.
+    pub(super) fn is_reported_as_discarded(&self, origin: Origin) -> bool {
+        use InputOutcome::{NotApplicable, Replaced, WorkflowClosed};
+        self.outcomes(origin).any(|outcome| matches!(outcome, WorkflowClosed | NotApplicable | Replaced))
+    }
+
+    /// Why an input need neither survive nor be reported, if there is a reason. `written`: the histories that have it.
+    pub(super) fn excuse_for_loss(&self, written: &[History<'_>]) -> Option<Exemption> {
+        first_applicable([
+            (written.iter().any(|history| self.has_ended_unopposed(*history)), Exemption::InputInConcurrentChain),
+            (self.is_deleted(), Exemption::WritesOfDeletedWorkflow),
+            (self.has_lost_data(), Exemption::WritesLostWithStore),
+            (!written.is_empty() && self.has_removed_run(), Exemption::ConflictWithExpiredRun),
+        ])
+    }
+
+    /// Whether anything was written outside the surviving history.
+    fn has_diverged(&self) -> bool {
+        self.surviving.len() < self.runs.len() || self.runs.values().any(|run| 1 < run.branches.len())
+    }
+
+    /// Whether both sides of a failover have written to this workflow.
+    pub(super) fn has_conflict(&self) -> bool {
+        self.log.may_conflict && (self.has_diverged() || self.has_lost_data())
+    }
+
+    /// Whether a deletion was requested.
+    pub(super) fn is_deleted(&self) -> bool {
+        self.log.deleted.contains(&self.key)
+    }
+
+    /// Whether a restore erased data that no other cluster had.
+    pub(super) fn has_lost_data(&self) -> bool {
+        self.log.lost.contains(&self.key)
+    }
+
+    /// Whether some cluster has removed a run.
+    pub(super) fn has_removed_run(&self) -> bool {
+        self.runs.values().any(|run| run.entry.removed.is_some())
+    }
+
+    /// Whether a chain started after some cluster had removed a run.
+    pub(super) fn has_started_after_removal(&self) -> bool {
+        let firsts = self.runs.values().filter(|run| run.first_run() == run.id());
+        let started = firsts.filter_map(|run| run.entry.arrived.values().min()).max();
+        self.runs.values().filter_map(|run| run.entry.removed.as_ref()).any(|removed| Some(removed) < started)
+    }
+
+    /// A finding about the workflow as a whole.
+    pub(super) fn finding(&self, text: String) -> Finding {
+        Finding { subject: Some(self.key.workflow.clone()), text }
+    }
+}
+
+impl Run<'_> {
+    fn add(&mut self, replica: Replica) {
+        for branch in &replica.branches {
+            if !self.branches.iter().any(|known| is_prefix(branch, known)) {
+                self.branches.retain(|known| !is_prefix(known, branch));
+                self.branches.push(branch.clone());
+            }
+        }
+        self.branches.sort_by_key(|branch| (branch.versions.last().version, branch.versions.last().event_id));
+        self.replicas.push(replica);
+    }
+
+    /// The state of some replica. Only what is fixed at the run's start is the same in all of them.
+    pub(super) fn state(&self) -> &MutableState {
+        &self.replicas[0].state
+    }
+
+    pub(super) fn key(&self) -> &RunKey {
+        &self.state().run
+    }
+
+    pub(super) fn id(&self) -> RunId {
+        self.key().run
+    }
+
+    /// The first run of its chain.
+    pub(super) fn first_run(&self) -> RunId {
+        self.state().execution.start.first_run
+    }
+
+    pub(super) fn histories(&self) -> impl Iterator<Item = History<'_>> {
+        (0..self.branches.len()).map(|index| History { run: self, index })
+    }
+
+    /// The branch with the highest version.
+    pub(super) fn current(&self) -> History<'_> {
+        History { run: self, index: self.branches.len() - 1 }
+    }
+}
+
+impl<'a> History<'a> {
+    pub(super) fn branch(self) -> &'a Branch {
+        &self.run.branches[self.index]
+    }
+
+    pub(super) fn events(self) -> impl DoubleEndedIterator<Item = &'a HistoryEvent> + use<'a> {
+        events(self.branch())
+    }
+
+    /// Where one of its events was first written.
+    pub(super) fn origin(self, event: &HistoryEvent) -> Origin {
+        self.run.state().origin(event)
+    }
+
+    /// The attributes of the last event.
+    pub(super) fn end(self) -> Option<&'a Attributes> {
+        self.events().next_back()?.attributes.as_ref()
+    }
+
+    fn next_run(self) -> Option<RunId> {
+        RunId::parse(next_run(self.end()?)?).ok()
+    }
+
+    /// Whether it ends with a termination in favour of another run.
+    pub(super) fn has_lost(self) -> bool {
+        matches!(self.end(), Some(Attributes::WorkflowExecutionTerminatedEventAttributes(it)) if it.reason == LOST_REASON)
+    }
+}
+
+fn events(branch: &Branch) -> impl DoubleEndedIterator<Item = &HistoryEvent> {
+    branch.batches.iter().flat_map(|batch| batch.iter())
+}
+
+/// Versions alone do not tell: a cluster closes a run that its writer has removed under the writer's version.
+fn is_prefix(short: &Branch, long: &Branch) -> bool {
+    let has = |last: &HistoryEvent| events(long).rfind(|event| event.event_id == last.event_id) == Some(last);
+    long.versions.contains(short.versions.last()) && events(short).next_back().is_none_or(has)
+}
