@@ -95,7 +95,7 @@ impl Cluster {
             (ports.spawn)(Box::pin(frontend.clone().run_batch_jobs(jobs)));
         }
         let notifications = notifications(&base, &engine, config, &ports).await;
-        let services = Services::new(&base, &engine, &frontend, notifications, config, &ports).await;
+        let services = Box::pin(Services::new(&base, &engine, &frontend, notifications, config, &ports)).await;
         Ok(Self {
             name: config.cluster.name.clone(),
             store: base.store,
