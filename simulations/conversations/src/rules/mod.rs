@@ -137,7 +137,7 @@ impl Rules {
             Box::new(operator_reports::OperatorReports::default()),
             Box::new(awaited_peers::AwaitedPeers::default()),
             Box::new(shard_status::ShardStatus::default()),
-            Box::new(write_limits::WriteLimits),
+            Box::new(write_limits::WriteLimits::default()),
         ];
         let of_one_cluster: Vec<Box<dyn Rule>> = vec![
             Box::new(batch_jobs::BatchJobs),

@@ -38,7 +38,12 @@ impl Rule for QuiescentShard {
                 else {
                     return Ok(());
                 };
-                let now = empty_fields(context).into_iter().filter(|(name, _)| !may_retain(context, name));
+                let now = empty_fields(context);
+                // An expired tombstone that waited for a peer is checked again within minutes, and at once by a restart.
+                let awaits_recheck = before.get("recheck_at") < now.get("recheck_at");
+                let is_retained =
+                    |name: &str| may_retain(context, name) || awaits_recheck && TOMBSTONE_FIELDS.contains(&name);
+                let now = now.into_iter().filter(|(name, _)| !is_retained(name));
                 return same(
                     "the fields that it retains",
                     Vec::from_iter(
@@ -86,6 +91,8 @@ fn empty_fields(context: Context<'_>) -> BTreeMap<String, usize> {
 /// Timers that a standby has deferred, and tasks that no peer needs any more. They wait until they are due, or for the
 /// next write.
 const RETAINED_AFTER_NAMESPACE_CHANGE: [&str; 2] = ["rows", "timers"];
+
+const TOMBSTONE_FIELDS: [&str; 4] = ["by_expiry", "by_run", "expiring", "recheck_at"];
 
 /// Fields that are filled only in a shard that has done work. None of them grows with that work.
 const RETAINED_FIELDS: [&str; 14] = [

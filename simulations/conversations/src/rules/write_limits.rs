@@ -15,7 +15,11 @@ use simulations::{
 
 use super::{ClusterEvent, Context, Disturbance, Rule, prompt_replication::attempts};
 
-pub(super) struct WriteLimits;
+#[derive(Default)]
+pub(super) struct WriteLimits {
+    /// The highest limit on callbacks under which an update was sent. Its callbacks are written when it is accepted.
+    callbacks_of_updates: usize,
+}
 
 impl Rule for WriteLimits {
     fn invariant(&self) -> &'static str {
@@ -23,6 +27,12 @@ impl Rule for WriteLimits {
     }
 
     fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
+        if let ClusterEvent::Step(step, _) = *observed
+            && step.contains("update")
+        {
+            self.callbacks_of_updates =
+                self.callbacks_of_updates.max(context.testbed.settings.limits.defaults.callbacks);
+        }
         if let ClusterEvent::Emitted(output) = *observed {
             return check_record(context, output);
         }
@@ -34,7 +44,7 @@ impl Rule for WriteLimits {
             check_limits(run)?;
             let Some(old) = old else { continue };
             check_counted(context, transaction, old, run)?;
-            check_callbacks(context, old, run)?;
+            check_callbacks(context, old, run, self.callbacks_of_updates)?;
             if is_decided_here(context.at, transaction, &run.run) && old.next_event_id() < run.next_event_id() {
                 check_failed(context, old, run)?;
                 let is_behind = |(_, activity): (_, &Activity)| run.last_write_version() < activity.version;
@@ -78,7 +88,7 @@ fn check_limits(run: &MutableState) -> Verdict {
 }
 
 /// Callers may attach only a limited number of callbacks. Buffered ones count, too.
-fn check_callbacks(context: Context<'_>, old: &MutableState, run: &MutableState) -> Verdict {
+fn check_callbacks(context: Context<'_>, old: &MutableState, run: &MutableState, earlier_limit: usize) -> Verdict {
     let count = |run: &MutableState| {
         let waiting = run.local.buffered.iter().map(|event| match &event.attributes {
             Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => it.attached_completion_callbacks.len(),
@@ -87,6 +97,8 @@ fn check_callbacks(context: Context<'_>, old: &MutableState, run: &MutableState)
         run.callbacks.table.len() + waiting.sum::<usize>()
     };
     let limit = context.testbed.settings.limits.defaults.callbacks.max(count(old));
+    let accepts_update = old.updates.table.len() < run.updates.table.len();
+    let limit = if accepts_update { limit.max(earlier_limit) } else { limit };
     require(
         count(run) <= limit || context.past.had(&[Disturbance::Partition, Disturbance::ChannelFault]),
         "its callbacks are within the limit",
