@@ -236,7 +236,13 @@ fn check_request(context: Context<'_>, run: &MutableState, id: &OutboundId, requ
         {
             let Outcome { result, failure, .. } = completion.outcome.clone().ok_or("it has no outcome")?;
             let last = run.updates.table.get(&update.update_id).and_then(|it| context.event(run, it.event.0));
-            let has_outcome = match last.ok_or("its update has no event")?.attributes.clone() {
+            // An update that only a losing branch accepted has no event in the run that closed without it.
+            require(
+                last.is_some()
+                    || !run.is_open() && context.past.had(&[Disturbance::Partition, Disturbance::ChannelFault]),
+                "its update has an event",
+            )?;
+            let has_outcome = match last.and_then(|event| event.attributes.clone()) {
                 Some(E::WorkflowExecutionUpdateCompletedEventAttributes(it)) => {
                     match it.outcome.and_then(|it| it.value) {
                         Some(Value::Success(all)) => failure.is_none() && result == all.payloads.into_iter().next(),
