@@ -19,7 +19,7 @@ mod recovering;
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-pub(crate) use self::quiescence::InboundStreams;
+pub(crate) use self::quiescence::{InboundStreams, WorkflowStreams};
 use self::{
     confirmations::Confirmations,
     gates::Gates,

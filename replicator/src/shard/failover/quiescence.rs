@@ -23,6 +23,29 @@ impl<'a> InboundStreams<'a> {
     }
 }
 
+/// What the inbound streams have delivered of one workflow. A stream's watermark also passes tasks that are quarantined,
+/// and tasks that were dropped and must be resynced.
+#[derive(Debug)]
+pub(crate) struct WorkflowStreams<'a> {
+    streams: InboundStreams<'a>,
+    is_quarantined: bool,
+}
+
+impl<'a> WorkflowStreams<'a> {
+    pub(crate) fn new(streams: InboundStreams<'a>, is_quarantined: bool) -> Self {
+        Self { streams, is_quarantined }
+    }
+}
+
+impl Quiescence for WorkflowStreams<'_> {
+    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool {
+        let mut resyncing = self.streams.receiver.resyncs().pending_streams(namespace.id);
+        !self.is_quarantined
+            && self.streams.is_quiesced(peer, namespace)
+            && resyncing.all(|stream| stream.cluster != peer)
+    }
+}
+
 impl Quiescence for InboundStreams<'_> {
     fn is_quiesced(&self, cluster: ClusterId, namespace: &Namespace) -> bool {
         let mut shards = self.topology.overlapping_shards(self.shard, cluster).peekable();

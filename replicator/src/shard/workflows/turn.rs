@@ -17,7 +17,12 @@ use crate::{
     ids::{RunId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
     routing::Routing,
-    shard::{Shard, failover::InboundStreams, in_flight::InFlightWrite, work::Work},
+    shard::{
+        Shard,
+        failover::{InboundStreams, WorkflowStreams},
+        in_flight::InFlightWrite,
+        work::Work,
+    },
     stream::{survivor, tail},
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
@@ -85,13 +90,14 @@ impl Shard {
         let quarantined = self.quarantine.recent_runs(key);
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key));
         let mut directives = DirectiveSnapshot::capture(&runs);
+        let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
         let mut draft = Draft {
             key,
             namespace,
             namespaces: &self.namespaces,
             topology: &self.topology,
             peer_features: self.sender.peer_features(),
-            peers: &InboundStreams::new(self.id, &self.topology, &self.receiver),
+            peers: &WorkflowStreams::new(streams, self.quarantine.contains_workflow(key)),
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),
