@@ -1,10 +1,7 @@
 //! Peers have a write within a tenth of a second, by the direct path: nothing is sent twice, fetched or reread without
 //! a reason. Such fallbacks mask many bugs, so nothing else would reveal them.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::server::api::replication::v1::replication_task::Attributes;
 use replicator::{
@@ -23,7 +20,6 @@ use super::{
     Disturbance::{ChannelFault, ConfigChange, InjectedRecord, NamespaceChange, Partition, Restart, Restore, Write},
     Rule,
 };
-use crate::testbed::Cluster;
 
 #[derive(Default)]
 pub(super) struct PromptReplication {
@@ -198,18 +194,12 @@ fn check_converged(context: Context<'_>) -> Verdict {
                 if !may_differ {
                     same("its attempts", attempts(theirs), attempts(ours))?;
                 }
-                // Callbacks of the losing side that find the winner closed have no event. A standby has them among its
-                // pending reapplications instead.
-                let is_pending = |cluster: &Cluster| {
-                    let mut runs = cluster.states().filter(|run| run.run.workflow == ours.run.workflow);
-                    runs.any(|run| run.local.outstanding.reapply.is_some())
-                };
-                let lacks_late = match theirs.callbacks.table.len().cmp(&ours.callbacks.table.len()) {
-                    Ordering::Less => is_pending(other),
-                    Ordering::Equal => false,
-                    Ordering::Greater => is_pending(here),
-                };
-                if ours.is_open() || !lacks_late {
+                // Callbacks of the losing side that find the winner closed have no event. Only a cluster that
+                // was active has them.
+                let has_late = !ours.is_open()
+                    && context.past.had(&[Partition, ChannelFault])
+                    && theirs.callbacks.table.len() != ours.callbacks.table.len();
+                if !has_late {
                     same("its callbacks", callbacks(theirs), callbacks(ours))?;
                 }
             }
