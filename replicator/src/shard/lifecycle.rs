@@ -142,7 +142,7 @@ impl Shard {
         for key in self.workflows.with_parked_work() {
             self.advance(now, &key);
         }
-        self.send_to_all_peers();
+        self.send_to_all_peers(now);
         self.request_resyncs(now);
         self.advance_resyncs();
     }

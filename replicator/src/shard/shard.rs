@@ -295,7 +295,7 @@ impl Shard {
         }
         self.update_memberships(now, id);
         self.remind_rejoined_peers();
-        self.send_to_all_peers();
+        self.send_to_all_peers(now);
         self.request_resyncs(now);
         self.advance_resyncs();
     }

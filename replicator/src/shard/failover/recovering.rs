@@ -150,16 +150,16 @@ impl Shard {
             self.advance_namespace(now, id);
         }
         if self.failover.recoveries.0.is_empty() {
-            self.force_gaps();
+            self.force_gaps(now);
         }
     }
 
     /// Only this cluster can replicate what it wrote before the restore. Treats all older tasks as deleted, so that
     /// every peer detects a gap and requests a resync.
-    fn force_gaps(&mut self) {
+    fn force_gaps(&mut self, now: Timestamp) {
         let Some(ids) = self.storage.task_ids() else { return };
         self.sender.abandon_queue(ids.next());
-        self.send_to_all_peers();
+        self.send_to_all_peers(now);
     }
 }
 

@@ -85,6 +85,19 @@ impl Shard {
         }
     }
 
+    /// A peer requests no resync after a gap for the namespaces that this cluster has left. It must be reminded if this
+    /// cluster rejoins, as if it had left itself.
+    pub(super) fn record_gap_while_absent(&mut self, now: Timestamp, peer: ClusterId) {
+        let here = self.topology.current_id();
+        let members = self.sender.memberships.all.iter().filter(|(_, membership)| **membership == Membership::Member);
+        let left = members
+            .map(|(key, _)| *key)
+            .filter(|(id, cluster)| *cluster == peer && self.namespaces.contains_key(id) && !self.is_member(here, *id));
+        for (id, _) in Vec::from_iter(left) {
+            self.record_departure(now, id, peer);
+        }
+    }
+
     /// Records that a cluster is not a member of the namespace.
     fn record_departure(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         let (key, mut absence) = ((id, cluster), self.absence_of(cluster));

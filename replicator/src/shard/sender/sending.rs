@@ -62,7 +62,7 @@ impl Shard {
         self.sender.resyncs.remove(key);
         self.announce_features(key);
         self.remind_rejoined_peers();
-        self.send_to_peer(key);
+        self.send_to_peer(now, key);
         self.check_handovers();
     }
 
@@ -90,7 +90,7 @@ impl Shard {
             self.on_resync_requested(now, key, extension.wanted);
             self.check_resync_acked(now, key);
         }
-        self.send_to_peer(key);
+        self.send_to_peer(now, key);
         self.check_handovers();
     }
 
@@ -107,21 +107,21 @@ impl Shard {
         } else {
             self.sender.last_send_tick = tick;
             self.timers.clear(Timer::Send);
-            self.send_to_all_peers();
+            self.send_to_all_peers(now);
         }
     }
 
     /// Sends the readable tasks to every peer.
-    pub(in crate::shard) fn send_to_all_peers(&mut self) {
+    pub(in crate::shard) fn send_to_all_peers(&mut self, now: Timestamp) {
         let open: Vec<StreamKey> =
             self.sender.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
         for key in open {
-            self.send_to_peer(key);
+            self.send_to_peer(now, key);
         }
         self.check_handovers();
     }
 
-    fn send_to_peer(&mut self, key: StreamKey) {
+    fn send_to_peer(&mut self, now: Timestamp, key: StreamKey) {
         if !self.is_ready() {
             return;
         }
@@ -137,7 +137,7 @@ impl Shard {
                 if end <= floor {
                     return;
                 }
-                self.send_gap(key, end);
+                self.send_gap(now, key, end);
                 continue;
             }
             self.fill_lanes(key, end);
@@ -198,7 +198,7 @@ impl Shard {
     }
 
     /// Announces a gap, because tasks that the peer lacks were deleted. The stream continues with new writes.
-    fn send_gap(&mut self, key: StreamKey, end: TaskId) {
+    fn send_gap(&mut self, now: Timestamp, key: StreamKey, end: TaskId) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let is_new = source.acked == TaskId(0);
         source.skip_gap(TaskId(end.0 - 1));
@@ -209,6 +209,7 @@ impl Shard {
         };
         self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
         self.report(Report::GapAnnounced { to: key.cluster, is_new });
+        self.record_gap_while_absent(now, key.cluster);
     }
 
     /// Announces to a peer which namespaces it has rejoined.
@@ -302,7 +303,7 @@ impl Shard {
         let is_exhaustive = rows.len() < MAX_FRAME_TASKS;
         rows.retain(|row| row.task.key.id < end);
         self.add_to_lanes(key, rows, is_exhaustive.then_some(end), refill);
-        self.send_to_peer(key);
+        self.send_to_peer(now, key);
         self.check_handovers();
     }
 }
