@@ -3,7 +3,7 @@
 //! Each concern has one file for its state and one for the shard's steps that change it: `gates` and `promoting`
 //! (failover), `handovers` and `pausing` (graceful failover), `recoveries` and `recovering` (a restored store),
 //! `confirmations` and `confirming` (synchronous replication), `reapplications` and `reapplying` (the inputs of losing
-//! branches).
+//! branches). `quiescence` tells whether a peer's last writes have arrived.
 
 mod confirmations;
 mod confirming;

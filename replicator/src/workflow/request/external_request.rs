@@ -72,7 +72,7 @@ fn start_child(draft: &mut Draft<'_>, from: &Sender, body: &StartChild) -> Resul
     let Some(orphan) = compensation::find_orphan(draft, from, body) else {
         return start::start(draft, request, parent);
     };
-    // The start adopts a running orphan, whose close then reaches it as that of a twin. Any other orphan makes way.
+    // The start adopts a running orphan, whose close then reaches it as that of a twin. Any other orphan is replaced.
     let transition = draft.transition(orphan).expect("the run is loaded");
     if transition.run.state.execution.is_running() {
         if !transition.cancel_requested() {
@@ -337,7 +337,7 @@ fn find_twin(
     }
     let twin =
         state.pending_externals.children_with_id(&from.namespace_id, &from.execution.as_ref()?.workflow_id).next()?;
-    // An orphan that was terminated makes way for the twin, unless the twin had already adopted it.
+    // The termination of an orphan is not the twin's close, unless the twin had already adopted it.
     let started = state.pending_externals.child(twin)?.started;
     let is_adopted = started.is_some_and(|(_, run)| RunId::parse(&closed.first_run_id).is_ok_and(|first| first == run));
     (is_adopted || !closed.event.as_ref().is_some_and(compensation::is_orphan_termination)).then_some(twin)

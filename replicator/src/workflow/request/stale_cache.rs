@@ -2,7 +2,7 @@
 //!
 //! An SDK keeps a run in its cache and skips the event ids that it has seen, even in a full history. A worker that handled
 //! a losing branch would continue the winner from that state. The server cannot know what a worker has seen in another
-//! cluster, but every SDK evicts a run when its completion is refused. So the first completion of each worker is refused,
+//! cluster, but an SDK evicts a run when its completion is refused. So the first completion of each worker is refused,
 //! in every run that may have had another branch.
 
 use proto::temporal::api::enums::v1::WorkflowTaskFailedCause;
