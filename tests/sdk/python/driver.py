@@ -300,12 +300,15 @@ async def answer(driver: Driver, request: dict[str, Any]) -> dict[str, Any]:
 
 
 async def main() -> None:
+    # The SDK's core logs to standard output from its own threads, which could split a response.
+    responses = os.fdopen(os.dup(sys.stdout.fileno()), "w")
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
     driver = Driver()
     lines = asyncio.StreamReader(limit=1 << 24)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
 
     async def serve(line: bytes) -> None:
-        print(json.dumps(await answer(driver, json.loads(line))), flush=True)
+        print(json.dumps(await answer(driver, json.loads(line))), file=responses, flush=True)
 
     serving = set()
     while line := await lines.readline():
