@@ -17,7 +17,7 @@ use proto::meridian::routing::v1::{
 };
 use replicator_types::{
     ids::NamespaceId,
-    routing::{self, Routing},
+    routing::{self, Overridden, Routing},
 };
 use store::Unavailable;
 use tokio::time::sleep;
@@ -50,7 +50,7 @@ struct Shared {
 #[derive(Default)]
 struct Known {
     all: Arc<routing::Routings>,
-    /// The version and the digest of each document.
+    /// The version and the digest of each document. A peer of an earlier release has the same digest for the same values.
     documents: BTreeMap<NamespaceId, (Option<i64>, u64)>,
     listener: Option<Listener>,
 }
@@ -98,7 +98,7 @@ impl Routings {
         if known.documents.get(&namespace).is_some_and(|(newest, _)| version <= *newest) {
             return false;
         }
-        known.documents.insert(namespace, (version, documents::digest(&record)));
+        known.documents.insert(namespace, (version, documents::digest(&routing::without_stamps(&record))));
         let routing = Arc::new(Routing::new(record));
         known.listener.iter().for_each(|listener| listener(namespace, routing.clone()));
         Arc::make_mut(&mut known.all).insert(namespace, routing);
@@ -111,13 +111,17 @@ impl Routings {
     ///
     /// When `decide` fails, the record would be too large, or the store is unavailable.
     pub async fn change(&self, namespace: NamespaceId, mut decide: Decide) -> Result<(), Status> {
+        let cluster = self.0.clusters.own().name.to_string();
         let bounded = move |record: &mut Record| {
-            let max_size = MAX_SIZE.max(record.encoded_len());
+            let (before, size) = (record.clone(), |record: &Record| routing::without_stamps(record).encoded_len());
             decide(record)?;
-            if max_size < record.encoded_len() {
+            if MAX_SIZE.max(size(&before)) < size(record) {
                 let text =
                     format!("the deployments and task queue settings of a namespace may have at most {MAX_SIZE} bytes");
                 return Err(Status::failed_precondition(text));
+            }
+            if *record != before {
+                routing::stamp_changes(&before, record, &cluster);
             }
             Ok(())
         };
@@ -153,7 +157,9 @@ impl Routings {
     async fn merge(&self, id: &str, theirs: Record) -> Result<Option<NamespaceId>, Status> {
         let Some(namespace) = self.shared(id) else { return Ok(None) };
         let merge = move |ours: &mut Record| {
-            routing::merge(ours, theirs.clone());
+            for Overridden { field, cluster } in routing::merge(ours, theirs.clone()) {
+                tracing::warn!(%namespace, field, cluster, "a change of task routing was overridden by one in another cluster");
+            }
             Ok(())
         };
         self.write(namespace, Box::new(merge)).await.map(|_| Some(namespace))

@@ -7,12 +7,14 @@
 
 pub mod build_ids;
 mod directive;
+mod fields;
 mod record;
 mod table;
 
 pub use self::{
     directive::{Affinity, DispatchDirective, Version, inherit_priority},
-    record::{Entry, merge, next_change_time, queues_of},
+    fields::{Overridden, merge, stamp_changes, without_stamps},
+    record::{Entry, next_change_time, queues_of},
     table::{Routing, Routings, Split, is_in_force},
 };
 

@@ -1,7 +1,7 @@
 //! The stamps of a record's entries, and the merge of two records.
 //!
-//! Of two entries, the one of the later generation wins. Within a generation the later change wins, and builds and task
-//! queues are merged as a union. Clusters that received the same records therefore agree, and a worker's first poll in
+//! Of two entries, the one of the later generation wins. Within a generation builds and task queues are merged as a
+//! union, and `fields.rs` chooses the value of each field. Clusters that received the same records therefore agree, and a worker's first poll in
 //! one cluster does not undo an operator's change in another.
 
 use alloc::{collections::BTreeMap, string::String};
@@ -78,8 +78,8 @@ pub fn queues_of(build: &Build) -> impl Iterator<Item = (TaskQueueType, &str)> {
     })
 }
 
-/// Merges a peer's record into ours.
-pub fn merge(ours: &mut Record, theirs: Record) {
+/// Merges a peer's entries into ours, each as a whole.
+pub(super) fn merge_whole(ours: &mut Record, theirs: Record) {
     let queues = |ours: &mut BTreeMap<String, u32>, theirs: BTreeMap<String, u32>| {
         theirs.into_iter().for_each(|(name, bits)| *ours.entry(name).or_default() |= bits);
     };

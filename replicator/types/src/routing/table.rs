@@ -37,7 +37,13 @@ pub struct Split {
 impl Routing {
     /// The routing of a namespace without a record.
     pub const NONE: &'static Self = &Self {
-        record: Record { deployments: BTreeMap::new(), queues: BTreeMap::new(), rules: BTreeMap::new() },
+        record: Record {
+            deployments: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            rules: BTreeMap::new(),
+            fields: BTreeMap::new(),
+            merged: BTreeMap::new(),
+        },
         splits: BTreeMap::new(),
         rules: Vec::new(),
     };

@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeSet, string::ToString};
 
 use proto::{
-    meridian::routing::v1::Record,
+    meridian::routing::v1::{Deployment, Record},
     temporal::api::{
         deployment::v1::RoutingConfig,
         enums::v1::TaskQueueType::{Activity, Workflow},
@@ -80,7 +80,8 @@ fn clusters_that_received_the_same_records_agree_in_any_order() {
         let mut records = [Record::default(), Record::default(), Record::default()];
         for step in 0..30 {
             let (other, now, build) = (records[random(3)].clone(), Timestamp(random(4) as i64), random(2).to_string());
-            let record = &mut records[random(3)];
+            let cluster = random(3);
+            let (before, record) = (records[cluster].clone(), &mut records[cluster]);
             match (random(10), record.deployments.get_mut("shop").filter(|deployment| deployment.exists())) {
                 (0, Some(deployment)) => deployment.delete(),
                 (1, Some(deployment)) => deployment.builds.entry(build).or_default().delete(),
@@ -93,7 +94,14 @@ fn clusters_that_received_the_same_records_agree_in_any_order() {
                     let ids = record.queues.entry("q".into()).or_default().build_ids.get_or_insert_default();
                     (ids.changed, ids.retired) = (next_change_time(ids.changed, now), [(step.to_string(), 0)].into());
                 }
-                (4 | 5, _) => merge(record, other),
+                (7, Some(deployment)) => {
+                    deployment.stamp = deployment.next_stamp(now);
+                    deployment.routing.get_or_insert_default().revision_number = step;
+                }
+                (4 | 5, _) => {
+                    merge(record, other);
+                    continue;
+                }
                 _ => version(&build).register_poller(
                     record,
                     [Workflow, Activity][random(2)],
@@ -101,13 +109,58 @@ fn clusters_that_received_the_same_records_agree_in_any_order() {
                     now,
                 ),
             }
+            stamp_changes(&before, record, &cluster.to_string());
         }
         let merged = |order: &[usize]| {
             let mut all = Record::default();
-            order.iter().for_each(|from| merge(&mut all, records[*from].clone()));
+            order.iter().for_each(|from| drop(merge(&mut all, records[*from].clone())));
             all
         };
         assert_eq!(merged(&[0, 1, 2]), merged(&[2, 1, 0, 1]), "seed {seed}");
         assert_eq!(merged(&[0, 1, 2]), merged(&[1, 2, 0]), "seed {seed}");
     }
+}
+
+/// The record after an operator in `cluster` has changed the deployment `shop` at `time`.
+fn changed(before: &Record, cluster: &str, time: i64, change: fn(&mut Deployment)) -> Record {
+    let mut after = before.clone();
+    let deployment = after.deployments.get_mut("shop").unwrap();
+    deployment.stamp = deployment.next_stamp(Timestamp(time));
+    change(deployment);
+    stamp_changes(before, &mut after, cluster);
+    after
+}
+
+#[test]
+fn a_later_change_of_another_field_does_not_undo_a_rollout() {
+    let rolled_back = changed(&ramping(50.0), "a", 10, |deployment| deployment.routing = None);
+    let mut both = changed(&ramping(50.0), "b", 20, |deployment| deployment.manager = "ci".into());
+    assert_eq!(merge(&mut both, rolled_back), []);
+    assert_eq!((both.deployments["shop"].routing.as_ref(), both.deployments["shop"].manager.as_str()), (None, "ci"));
+}
+
+#[test]
+fn only_a_concurrent_change_is_reported_as_overridden() {
+    let first = changed(&ramping(50.0), "a", 30, |deployment| deployment.manager = "first".into());
+    let second = changed(&first, "b", 10, |deployment| deployment.manager = "second".into());
+    let third = changed(&second, "b", 11, |deployment| deployment.manager = "third".into());
+    let mut in_sequence = first.clone();
+    assert_eq!(merge(&mut in_sequence, third), []);
+    assert_eq!(in_sequence.deployments["shop"].manager, "third", "whatever the clocks say");
+
+    let overridden = [Overridden { field: "deployment \"shop\"#1 manager".into(), cluster: "a".into() }];
+    for change in [|deployment: &mut Deployment| deployment.manager = "later".into(), Entry::delete] {
+        let mut concurrent = changed(&ramping(50.0), "b", 40, change);
+        assert_eq!(merge(&mut concurrent, first.clone()), overridden);
+        assert_eq!(merge(&mut concurrent, first.clone()), [], "once");
+    }
+}
+
+#[test]
+fn a_peer_without_stamps_of_fields_converges() {
+    let mut ours = changed(&ramping(50.0), "a", 10, |deployment| deployment.routing = None);
+    let mut theirs = without_stamps(&changed(&ramping(50.0), "b", 20, |deployment| deployment.manager = "ci".into()));
+    assert_eq!(merge(&mut ours, theirs.clone()).len(), 1);
+    record::merge_whole(&mut theirs, without_stamps(&ours));
+    assert_eq!(without_stamps(&ours), theirs);
 }
