@@ -42,6 +42,7 @@ impl Shard {
             }
         }
         for row in in_flight.replication_tasks {
+            self.schedule_frontier(now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
                 self.timers.set_if_unset(Timer::Record, now + RECORD_WRITE_DELAY);

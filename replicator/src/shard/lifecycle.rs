@@ -143,6 +143,7 @@ impl Shard {
             self.advance(now, &key);
         }
         self.send_to_all_peers(now);
+        self.schedule_frontier(now);
         self.request_resyncs(now);
         self.advance_resyncs();
     }

@@ -42,6 +42,7 @@ impl Shard {
             Timer::WorkflowRetry => self.workflows.next_due(),
             // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.
             Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded),
+            Timer::Frontier | Timer::LostTargets => self.timers.get(timer).filter(|_| self.queues_loaded),
             Timer::Acquire
             | Timer::Reapply
             | Timer::Recovery
@@ -77,6 +78,8 @@ impl Shard {
             Timer::UnknownNamespaces => self.expire_unknown_namespaces(now),
             Timer::Ack => self.send_acks(now),
             Timer::Send => self.schedule_send(now),
+            Timer::Frontier => self.announce_frontier(),
+            Timer::LostTargets => self.recheck_other_namespaces(now),
             Timer::OwnershipCheck => {
                 self.postpone_ownership_check(now);
                 self.timers.set_if_unset(Timer::Record, now);

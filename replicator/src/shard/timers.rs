@@ -46,6 +46,8 @@ timers! {
     Ack,
     /// Send the replication tasks that were written since the last send, or could not be read.
     Send,
+    /// Announce how far peers have applied this shard's writes.
+    Frontier,
     /// Issue a write to check that the shard is still owned.
     OwnershipCheck,
     /// Persist the watermarks that were acknowledged to peers.

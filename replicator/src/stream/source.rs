@@ -173,6 +173,13 @@ impl Source {
         !has_close && created <= maybe_sent || self.needs_resync && created <= self.next_task_at_close
     }
 
+    /// Whether the peer has applied every task below `end`.
+    #[must_use]
+    pub fn has_applied_below(&self, end: TaskId) -> bool {
+        let is_quarantined = self.first_quarantined != TaskId(0) && self.first_quarantined < end;
+        end <= self.acked.next() && !is_quarantined && !self.needs_resync
+    }
+
     /// Whether the peer has all tasks of a namespace below `end`, and has quarantined none of them.
     #[must_use]
     pub fn has_all(&self, namespace: NamespaceId, end: TaskId) -> bool {

@@ -190,6 +190,14 @@ defects! {
     OrphanIsLeftRunning,
     /// A cluster learns of a peer's features only if that peer has connected to it.
     FeaturesNeedAcknowledgement,
+    /// A cluster that removes a run assumes that third clusters have received its close.
+    FrontierIsIgnored,
+    /// Retention removes a run whose losing branch has not been settled.
+    RetentionOvertakesReapplication,
+    /// A branch that retention removed before it was replicated is not reported.
+    ExpiredBranchIsNotReported,
+    /// The caller of a Nexus operation keeps waiting for a handler that was lost.
+    LostHandlerIsAwaited,
     /// Writes are acknowledged to callers before the synchronous replica has them.
     PartnerIsNotWaitedFor,
     /// The quorum appoints a synchronous replica that is missing writes acknowledged before its appointment.

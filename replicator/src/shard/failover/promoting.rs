@@ -131,6 +131,27 @@ impl Shard {
         others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }
 
+    /// Whether a member of the namespace other than `peer` may have written what has not arrived.
+    pub(in crate::shard) fn has_unquiesced_third_peer(&self, id: NamespaceId, peer: ClusterId) -> bool {
+        self.unquiesced_peers(id).iter().any(|name| self.topology.id_of(name) != Some(peer))
+    }
+
+    /// Makes the runs of other namespaces look for their children and Nexus handlers, if a failover may have lost some.
+    /// The failovers of a whole region share one pass.
+    pub(in crate::shard) fn recheck_other_namespaces(&mut self, now: Timestamp) {
+        let may_lack_writes = |id: &NamespaceId| {
+            !self.unquiesced_peers(*id).is_empty() || self.namespaces.get(id).is_some_and(|it| it.resumed_in.is_some())
+        };
+        let lacking: Vec<_> = self.failover.failed_over.iter().copied().filter(may_lack_writes).collect();
+        self.failover.failed_over.clear();
+        let callers = self.namespaces.keys().copied().filter(|id| lacking.iter().any(|other| other != id));
+        for id in callers.filter(|id| self.is_active(*id)).collect::<Vec<_>>() {
+            for task in self.queues.calls_of(id) {
+                self.reprocess_task(now, task);
+            }
+        }
+    }
+
     fn promote(&mut self, now: Timestamp, namespace: &Namespace, from: &ClusterName) {
         let peer = self.topology.id_of(from);
         let streams = self.receiver.targets().filter(|target| target.is_open && Some(target.key.cluster) == peer);

@@ -1,6 +1,7 @@
 //! Replication from peers: the inbound streams, their acknowledgements, and the resyncs that this shard needs.
 
 mod acknowledged;
+mod frontiers;
 mod receiving;
 mod resyncing;
 mod unknown_namespaces;
@@ -9,7 +10,7 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{acknowledged::AckedWatermarks, unknown_namespaces::UnknownNamespaces};
+use self::{acknowledged::AckedWatermarks, frontiers::Frontiers, unknown_namespaces::UnknownNamespaces};
 use crate::{
     ids::{NamespaceId, TaskId},
     io::StreamKey,
@@ -25,6 +26,8 @@ pub(crate) struct Receiver {
     targets: BTreeMap<StreamKey, Target>,
     /// The watermarks that were acknowledged to peers.
     acknowledged: AckedWatermarks,
+    /// How far third clusters have applied the writes of peers.
+    frontiers: Frontiers,
     /// The resyncs that this shard needs. Those that a previous owner recorded are missing until the shard record is
     /// loaded.
     resyncs: Resyncs,
@@ -44,6 +47,11 @@ impl Receiver {
     /// Returns all inbound streams.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &Target> {
         self.targets.values()
+    }
+
+    /// How far third clusters have applied the writes of peers.
+    pub(crate) fn frontiers(&self) -> &Frontiers {
+        &self.frontiers
     }
 
     /// The resyncs that this shard needs or has completed.
@@ -72,12 +80,14 @@ impl Receiver {
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
         self.resyncs.restore(record);
         self.acknowledged.restore(record);
+        self.frontiers.restore(record);
     }
 
     /// Saves the state to the shard record.
     pub(crate) fn save(&self, record: &mut ShardRecord) {
         self.resyncs.store(record);
         self.acknowledged.save(record);
+        self.frontiers.save(record);
     }
 
     /// Resets the persisted state after a restore from a backup, because the store lacks some of what was received.
@@ -107,5 +117,6 @@ impl Receiver {
     /// Drops the streams of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
         self.targets.retain(|key, _| topology.name_of(key.cluster).is_some());
+        self.frontiers.retain(topology);
     }
 }

@@ -126,6 +126,10 @@ impl Shard {
         let high = TaskId(messages.exclusive_high_watermark);
         let Some(target) = self.receiver.targets.get_mut(&key) else { return };
         let extension = messages.meridian.unwrap_or_default();
+        if let Some(frontier) = extension.frontier {
+            self.receiver.frontiers.update((key.cluster, key.shard), frontier);
+            self.timers.set_if_unset(Timer::StoreAcks, now + RECORD_WRITE_DELAY);
+        }
         if extension.gap {
             return self.on_gap(now, key, high);
         }

@@ -8,9 +8,9 @@
 //!
 //! A cluster may be disconnected from this one only, and receive new runs from a third. So runs to which it wrote are
 //! remembered, too. It learns of other runs from their replication tasks, which are retained for it after the events
-//! are deleted.
+//! are deleted. If a peer closed the run, that peer's frontier tells who lacks the close (`frontier.rs`).
 //!
-//! "Before" and "afterwards" compare task ids of this shard, never clocks.
+//! "Before" and "afterwards" compare task ids, never clocks.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +23,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 use crate::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
+    ndc::RunClock,
     version::Topology,
     workflow::MutableState,
 };
@@ -155,16 +156,35 @@ pub(crate) struct RunFootprint {
     close_task_id: TaskId,
     /// The clusters that wrote to the run.
     writers: Vec<ClusterId>,
+    /// The close, if a peer wrote it.
+    pub(super) remote_close: Option<RemoteClose>,
+}
+
+/// A close that a peer wrote, with task ids of that peer's shard.
+#[derive(Clone, Copy)]
+pub(super) struct RemoteClose {
+    pub(super) writer: ClusterId,
+    /// The run's first event, unless other clusters have written to the run.
+    pub(super) started: Option<TaskId>,
+    pub(super) closed: TaskId,
 }
 
 impl RunFootprint {
     pub(crate) fn from_state(state: &MutableState, topology: &Topology) -> Self {
         let items = state.histories.all().iter().flat_map(|history| history.versions.items());
-        let writers = items.filter_map(|item| topology.owner(item.version));
+        let writers: Vec<_> = items.filter_map(|item| topology.owner(item.version)).collect();
+        let (start, end) = (RunClock::at_start(state), RunClock::from_state(state));
+        let closer = topology.owner(end.version).filter(|closer| *closer != topology.current_id() && !state.is_open());
+        let remote_close = closer.map(|writer| RemoteClose {
+            writer,
+            started: writers.iter().all(|other| *other == writer).then_some(start.task),
+            closed: end.task,
+        });
         Self {
             start_task_id: state.local.first_write_task_id,
             close_task_id: state.local.close_replication_task_id,
-            writers: writers.collect(),
+            writers,
+            remote_close,
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod announcing;
 mod features;
+mod frontier;
 mod memberships;
 mod progress;
 mod rejoining;
@@ -13,7 +14,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{features::SourceFeatures, memberships::Memberships, resyncs::ResyncSessions};
+use self::{features::SourceFeatures, frontier::OwnFrontier, memberships::Memberships, resyncs::ResyncSessions};
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, StreamKey, StreamRole},
@@ -41,6 +42,8 @@ pub(crate) struct Sender {
     resyncs: ResyncSessions,
     /// Which clusters are members of each namespace, and what those that left may still have.
     memberships: Memberships,
+    /// How far the peers have applied this shard's writes.
+    frontier: OwnFrontier,
 }
 
 impl Sender {
@@ -67,6 +70,7 @@ impl Sender {
 
     /// Adds a durable replication task. Returns whether that changed the shard record.
     pub(crate) fn add(&mut self, now: Timestamp, row: BacklogTask) -> bool {
+        self.frontier.on_written(row.task.key.id.next());
         self.queue.add(now, row)
     }
 
@@ -74,6 +78,7 @@ impl Sender {
     /// the in-memory state has nothing newer than the record.
     pub(crate) fn restore(&mut self, record: &ShardRecord, end: TaskId, is_first: bool) {
         self.queue.restore(record);
+        self.frontier.on_written(end);
         if is_first {
             self.memberships = Memberships::from_record(record);
         }

@@ -2,10 +2,10 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use super::memberships::{Absence, Membership, RunFootprint};
+use super::memberships::{Absence, Membership, RemoteClose, RunFootprint};
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, NamespaceId, ShardId, TaskId, WorkflowKey},
+    ids::{ClusterId, NamespaceId, ShardId, TaskId, WorkflowKey, shard_of},
     io::{BacklogTask, Lag, StreamKey, StreamRole},
     shard::{
         Shard,
@@ -192,8 +192,18 @@ impl Shard {
             let absence = membership.absence().filter(|_| !planted(Defect::LeaverIsForgotten));
             absence.is_some_and(missed_close)
                 || self.sources_for_workflow(*cluster, workflow).any(|source| source.may_have_open(started, ended))
+                || footprint.remote_close.is_some_and(|close| self.may_lack_remote_close(*cluster, workflow, close))
         };
         others.filter(may_have).map(|(cluster, _)| cluster).collect()
+    }
+
+    /// Whether the frontier of the peer that closed a run shows that another cluster may have the run open.
+    fn may_lack_remote_close(&self, cluster: ClusterId, workflow: &WorkflowKey, close: RemoteClose) -> bool {
+        let Some(shards) = self.topology.shards_of(close.writer) else { return false };
+        let writer = (close.writer, shard_of(workflow.namespace, &workflow.workflow, shards));
+        self.receiver.frontiers().may_have_open(writer, cluster, close.started, close.closed)
+            && self.is_member(cluster, workflow.namespace)
+            && !planted(Defect::FrontierIsIgnored)
     }
 
     fn sources_for_workflow(&self, cluster: ClusterId, workflow: &WorkflowKey) -> impl Iterator<Item = &Source> {

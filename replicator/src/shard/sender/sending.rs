@@ -28,6 +28,7 @@ use crate::{
 impl Shard {
     /// Handles an event of an outbound stream.
     pub(in crate::shard) fn on_source_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
+        self.schedule_frontier(now);
         match event {
             StreamEvent::Opened => self.open_source(now, key),
             StreamEvent::Closed => {
@@ -61,6 +62,7 @@ impl Shard {
         // The peer repeats its resync requests.
         self.sender.resyncs.remove(key);
         self.announce_features(key);
+        self.sender.frontier.on_stream_opened();
         self.remind_rejoined_peers();
         self.send_to_peer(now, key);
         self.check_handovers();

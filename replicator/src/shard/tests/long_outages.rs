@@ -429,8 +429,9 @@ fn the_successor_of_a_run_that_continued_elsewhere_is_closed() {
     assert_eq!(world.phase(A, first), "completed");
 }
 
-/// `a` closed a run. `c` received the close and removed the run. `b` was partitioned from `a` only, took over, and
-/// replicated an attempt of the run's activity to `c`. So `c` has the run again, until `b` learns that it is closed.
+/// `a` closed a run. `c` received the close and removed the run, without having received the frontier of `a`. `b` was
+/// partitioned from `a` only, took over, and replicated an attempt of the run's activity to `c`. So `c` has the run
+/// again, until `b` learns that it is closed.
 #[test]
 fn a_run_that_came_back_from_a_third_cluster_is_removed_again() {
     let mut world = streaming_world(3);
@@ -462,4 +463,71 @@ fn a_run_that_came_back_from_a_third_cluster_is_removed_again() {
     exchange(&mut world);
     clear_dispatches(&mut world);
     check_not_open(&mut world, run);
+}
+
+/// Delivers everything but the frames from `a` to `b`.
+fn exchange_apart(world: &mut World) {
+    for _ in 0..50 {
+        world.frames.retain(|(from, to, _)| (*from, *to) != (A, B));
+        world.deliver_frame();
+        world.tick(20);
+    }
+}
+
+/// `a` closed a run, and `b` is partitioned from `a` only. The frontier of `a` tells `c` that `b` lacks the close.
+#[test]
+fn a_third_cluster_passes_on_the_removal_of_a_run_whose_close_a_peer_lacks() {
+    let mut world = streaming_world(3);
+    let run = world.start(A, 0);
+    world.work(A, vec![activity("pack")]);
+    exchange(&mut world);
+    world.terminate(A);
+    exchange_apart(&mut world);
+    world.tick_far(120);
+    exchange_apart(&mut world);
+    assert_eq!(world.phase(B, run), "running");
+    world.tick_far(PAST_RETENTION);
+    assert_eq!(tombstones(&world, C), 1);
+    exchange_apart(&mut world);
+    clear_dispatches(&mut world);
+    world.failover(B, &[B, C]);
+    exchange_apart(&mut world);
+    check_not_open(&mut world, run);
+}
+
+#[test]
+fn a_run_whose_close_every_cluster_has_leaves_no_tombstone() {
+    let mut world = streaming_world(3);
+    let run = world.start(A, 0);
+    world.terminate(A);
+    exchange(&mut world);
+    world.tick_far(120);
+    exchange(&mut world);
+    // The frontier is stored, so it does not matter that its source is gone.
+    world.tick_far(120);
+    cut(&mut world, A);
+    world.restart_with_peers(C);
+    world.tick_far(PAST_RETENTION);
+    assert_eq!([A, B, C].map(|cluster| (world.has(cluster, run), tombstones(&world, cluster))), [(false, 0); 3]);
+}
+
+#[test]
+fn a_conflict_of_which_both_sides_have_expired_is_reported() {
+    let mut world = streaming_world(2);
+    let run = world.start(A, 0);
+    exchange(&mut world);
+    cut(&mut world, A);
+    world.failover(B, &[B]);
+    world.signal(A, "lost");
+    world.terminate(A);
+    world.terminate(B);
+    world.tick_far(PAST_RETENTION);
+    world.deliver_namespace(&[A]);
+    come_back(&mut world, A, Retained::Tasks);
+    let tasks = world.clusters[B].store.tasks.values().filter(|task| task.run.run == run);
+    let branches = tasks.filter_map(|task| match &task.kind {
+        TaskKind::ExpiredBranch(branch) => Some([&branch.remote, &branch.local].map(ToString::to_string)),
+        _ => None,
+    });
+    assert_eq!(branches.collect::<Vec<_>>(), [["4@1", "2@1 3@2"]]);
 }

@@ -85,15 +85,22 @@ impl Shard {
         let waiting_run = first.incoming.run.run;
         let is_other_run = waiting_run != run;
         // The peer may respond later. But if it does not, the newer run matters more than the end of the older one.
-        let can_wait = matches!(first.origin, InboundOrigin::Streamed(_))
+        let is_streamed = |task: &InboundTask| matches!(task.origin, InboundOrigin::Streamed(_));
+        let can_wait = is_streamed(first)
+            || waiting.iter().any(is_streamed) && !self.quarantine.contains_workflow(workflow)
             || self.quarantine.recent_runs(workflow).contains(&waiting_run);
         // A restored peer responds only after its resync, which is waiting for this task.
         let can_wait = can_wait && !self.sender.is_restored_peer_waiting(first.stream.cluster, workflow.namespace);
+        let may_lack_close = || self.has_unquiesced_third_peer(workflow.namespace, first.stream.cluster);
         let is_obsolete = !is_other_run && gap.0.is_some() && is_on_dropped_branch(&first.incoming, gap, &loaded);
         let missing = match loaded {
             _ if is_obsolete => Err(String::new()),
             // The peer has no later events of the run, or has been unreachable for a while.
             Loaded::PeerHistory(history) if is_other_run && history.history_batches.is_empty() => Ok(None),
+            // If the peer has removed the run, it has written that removal, which follows on its stream.
+            Loaded::PeerNotFound if is_other_run && can_wait && may_lack_close() => {
+                Err(RUN_REMOVED_AT_PEER.to_string())
+            }
             Loaded::PeerNotFound if is_other_run => Ok(None),
             Loaded::Failed(_) if is_other_run && !can_wait => Ok(None),
             // Never delete anything because the peer does not have it. It may have removed the run while serving the
@@ -106,6 +113,7 @@ impl Shard {
             Loaded::Failed(problem) => Err(alloc::format!("the events before it cannot be fetched: {problem}")),
             _ => Err("an answer to another question".to_string()),
         };
+        let Some(slot) = self.workflows.get_mut(workflow) else { return };
         let mut rejected = None;
         match missing {
             Ok(None) => {}
