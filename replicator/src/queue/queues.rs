@@ -134,6 +134,13 @@ impl Queues {
         all.filter(|task| task.run.workflow.namespace == namespace).cloned().collect()
     }
 
+    /// Returns the namespace's tasks that cover calls to other workflows.
+    #[must_use]
+    pub fn calls_of(&self, namespace: NamespaceId) -> Vec<HistoryTask> {
+        let calls = self.transfer.values().filter(|task| task.kind == TaskKind::Transfer(TransferTask::Call));
+        calls.filter(|task| task.run.workflow.namespace == namespace).cloned().collect()
+    }
+
     /// Returns the namespace's runs that have a started workflow task, found by its start-to-close timer.
     pub fn runs_with_started_task(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
         let is_timeout = move |task: &&HistoryTask| {

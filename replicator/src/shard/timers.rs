@@ -34,6 +34,8 @@ timers! {
     Tombstones,
     /// Retry the pending reapplications.
     Reapply,
+    /// Look for children and Nexus handlers that a failover of their namespace may have lost.
+    LostTargets,
     /// Retry workflows whose read or write failed.
     WorkflowRetry,
     /// Resume the namespaces of a restored store even though some tasks are still quarantined.

@@ -1,12 +1,14 @@
 //! After a forced failover, no input is lost or applied twice, nobody waits for ever, and the newest setting wins.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use tests::{
-    request::command::{complete, continue_as_new, fail, timer},
+    request::command::{complete, continue_as_new, fail, operation, timer},
     wait,
 };
 
-use crate::partition::{self, Case, Side, child};
+use crate::partition::{self, Case, Side, child, text};
 
 #[test]
 fn a_conflict_has_an_outcome_that_one_cluster_could_have_reached() {
@@ -23,6 +25,49 @@ fn a_conflict_has_an_outcome_that_one_cluster_could_have_reached() {
             ("failback", a_signal_that_the_winner_had_is_not_reapplied_after_a_failback),
         ],
     );
+}
+
+/// The new cluster waits for half a minute, in case the handler is still on its way.
+#[test]
+fn a_nexus_handler_that_a_failover_lost_is_started_again() {
+    partition::run("lost-handler", &[("handlers", the_caller_asks_for_its_handlers)]);
+}
+
+fn the_caller_asks_for_its_handlers(case: &Case<'_>) {
+    let (a, b) = (case.a, case.b);
+    let target = json!({"worker": {"namespace": "default", "taskQueue": "bank"}});
+    a.call_operator("CreateNexusEndpoint", json!({"spec": {"name": "bank", "target": target}}));
+    a.start("caller", json!({}));
+    a.work(
+        "caller",
+        &[operation("bank", json!({"operation": "kept"})), operation("bank", json!({"operation": "lost"}))],
+    );
+    let mut requests = BTreeMap::new();
+    for _ in 0..2 {
+        let task = a.poll("Nexus", "bank");
+        let request = task["request"]["startOperation"].clone();
+        let name = text(&request["operation"]);
+        // The second handler's start is as good as unreplicated.
+        let run =
+            if name == "kept" { a.start(&name, json!({})) } else { "01234567-89ab-7def-8123-456789abcdef".into() };
+        let event = "eventID=1&eventType=WorkflowExecutionStarted&referenceType=EventReference";
+        let url = format!("temporal:///namespaces/default/workflows/{name}/{run}/history?{event}");
+        let links = json!([{"url": url, "type": "temporal.api.common.v1.Link.WorkflowEvent"}]);
+        let response = json!({"startOperation": {"asyncSuccess": {"operationToken": name, "links": links}}});
+        a.call("RespondNexusTaskCompleted", json!({"taskToken": task["taskToken"], "response": response}));
+        requests.insert(name, request);
+    }
+    a.until_event("caller", "NEXUS_OPERATION_STARTED", 2);
+    case.cut();
+    case.force_failover();
+    let task = b.poll("Nexus", "bank");
+    for field in ["operation", "requestId", "payload"] {
+        assert_eq!(task["request"]["startOperation"][field], requests["lost"][field]);
+    }
+    let response = json!({"startOperation": {"syncSuccess": {}}});
+    b.call("RespondNexusTaskCompleted", json!({"taskToken": task["taskToken"], "response": response}));
+    b.until_event("caller", "NEXUS_OPERATION_COMPLETED", 1);
+    case.heal();
 }
 
 /// One parent closes before the clusters reconnect, and one after.

@@ -204,6 +204,12 @@ impl<'a> Side<'a> {
         }
     }
 
+    /// A call that names no namespace.
+    #[track_caller]
+    pub(crate) fn call_operator(&self, rpc: &str, request: Value) {
+        self.runtime.block_on(self.client.call_with_retries(rpc, request)).expect(rpc);
+    }
+
     /// Starts a workflow on a task queue of its name, with a request id that the other cluster does not use.
     #[track_caller]
     pub(crate) fn start(&self, id: &str, fields: Value) -> String {
@@ -218,7 +224,7 @@ impl<'a> Side<'a> {
         self.call("SignalWorkflowExecution", merged(request::signal(id), fields));
     }
 
-    /// The next task of a queue. `kind` is `Workflow` or `Activity`.
+    /// The next task of a queue. `kind` is `Workflow`, `Activity` or `Nexus`.
     #[track_caller]
     pub(crate) fn poll(&self, kind: &str, queue: &str) -> Value {
         let poll = json!({"taskQueue": {"name": queue}, "identity": "worker"});

@@ -17,6 +17,8 @@ mod reapplying;
 mod recoveries;
 mod recovering;
 
+use alloc::collections::BTreeSet;
+
 use proto::meridian::persistence::v1::ShardRecord;
 
 pub(crate) use self::quiescence::{InboundStreams, WorkflowStreams};
@@ -47,6 +49,8 @@ pub(crate) struct Failover {
     confirmations: Confirmations,
     /// How long the reapplication of losing branches' inputs is deferred.
     reapplications: Reapplications,
+    /// Namespaces that have just failed over, and whose workflows those of other namespaces may wait for.
+    failed_over: BTreeSet<NamespaceId>,
 }
 
 impl Failover {

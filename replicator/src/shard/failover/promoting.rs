@@ -12,10 +12,10 @@ use core::time::Duration;
 use super::{gates::Gate, quiescence::InboundStreams};
 use crate::{
     defects::{Defect, planted},
-    ids::NamespaceId,
+    ids::{ClusterId, NamespaceId},
     io::{Failure, Output, Report, StreamKey},
     namespace::Namespace,
-    shard::Shard,
+    shard::{Shard, timers::Timer},
     stream::Target,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
@@ -33,6 +33,10 @@ impl Shard {
         let id = namespace.id;
         let me = self.topology.current().clone();
         let was_active = previous.is_some_and(|previous| previous.is_active_in(&me));
+        if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
+            self.failover.failed_over.insert(id);
+            self.timers.set_if_unset(Timer::LostTargets, now + RECHECK_DELAY);
+        }
         match (previous, was_active, namespace.is_active_in(&me)) {
             (None, _, is_active) => {
                 self.recover_if_unknown(now, id);
@@ -216,3 +220,5 @@ impl Shard {
 /// The maximum time for which a promoted namespace waits for the old active cluster. It covers a round trip between
 /// distant regions plus a group commit, and is too short for users to notice.
 const GATE_TIMEOUT: Duration = Duration::from_millis(250);
+/// By this time after a failover, the clusters that are connected have quiesced.
+const RECHECK_DELAY: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@ use crate::{
     ids::{ClusterId, ShardId},
     io::{StreamKey, StreamRole},
     namespace::Namespace,
-    shard::receiver::Receiver,
+    shard::{receiver::Receiver, sender::Sender},
     version::Topology,
     workflow::transaction::draft::Quiescence,
 };
@@ -28,12 +28,13 @@ impl<'a> InboundStreams<'a> {
 #[derive(Debug)]
 pub(crate) struct WorkflowStreams<'a> {
     streams: InboundStreams<'a>,
+    sender: &'a Sender,
     is_quarantined: bool,
 }
 
 impl<'a> WorkflowStreams<'a> {
-    pub(crate) fn new(streams: InboundStreams<'a>, is_quarantined: bool) -> Self {
-        Self { streams, is_quarantined }
+    pub(crate) fn new(streams: InboundStreams<'a>, sender: &'a Sender, is_quarantined: bool) -> Self {
+        Self { streams, sender, is_quarantined }
     }
 }
 
@@ -43,6 +44,13 @@ impl Quiescence for WorkflowStreams<'_> {
         !self.is_quarantined
             && self.streams.is_quiesced(peer, namespace)
             && resyncing.all(|stream| stream.cluster != peer)
+    }
+
+    fn are_former_members_quiesced(&self, namespace: &Namespace) -> bool {
+        let is_member = |cluster: &ClusterId| namespace.peers(self.streams.topology).any(|peer| peer == *cluster);
+        self.sender
+            .known_members(namespace.id)
+            .all(|cluster| is_member(&cluster) || self.is_quiesced(cluster, namespace))
     }
 }
 

@@ -62,6 +62,11 @@ impl Sender {
         &self.peer_features
     }
 
+    /// The other clusters that are members of a namespace, or have been.
+    pub(crate) fn known_members(&self, id: NamespaceId) -> impl Iterator<Item = ClusterId> + '_ {
+        self.memberships.of_namespace(id).map(|(cluster, _)| cluster)
+    }
+
     /// For tests, which do not wait for the first acknowledgement.
     #[cfg(test)]
     pub(crate) fn peer_features_mut(&mut self) -> &mut AnnouncedFeatures {

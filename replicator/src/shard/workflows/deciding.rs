@@ -40,7 +40,7 @@ use crate::{
             external_request,
             lost_children::{self, Postponed},
         },
-        nexus,
+        nexus::{self, lost_handlers},
         request::{self, Handled},
         tasks::{
             dispatch,
@@ -287,7 +287,9 @@ impl Turn {
     }
 
     fn complete_call(&mut self, draft: &mut Draft<'_>, id: CallId, outcome: CallOutcome) {
-        match external_request::handle_response(draft, id.run.run, id.event, id.is_after_close, outcome) {
+        let handled = lost_handlers::handle_response(draft, id.run.run, id.event, outcome)
+            .and_then(|()| external_request::handle_response(draft, id.run.run, id.event, id.is_after_close, outcome));
+        match handled {
             Ok(()) => {
                 self.completed_calls.push(id.clone());
                 self.work_to_retry.push(Work::CallCompleted(id, outcome));
@@ -347,6 +349,7 @@ impl Turn {
             TaskKind::Transfer(TransferTask::Reapply) => self.reapply(draft, task),
             TaskKind::Transfer(TransferTask::Call) => {
                 lost_children::recheck(draft, task.run.run);
+                lost_handlers::recheck(draft, task.run.run);
                 self.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Transfer(_) => {

@@ -97,7 +97,7 @@ impl Shard {
             namespaces: &self.namespaces,
             topology: &self.topology,
             peer_features: self.sender.peer_features(),
-            peers: &WorkflowStreams::new(streams, self.quarantine.contains_workflow(key)),
+            peers: &WorkflowStreams::new(streams, &self.sender, self.quarantine.contains_workflow(key)),
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),

@@ -10,7 +10,7 @@ use core::time::Duration;
 use super::pending::{ExternalKind, PendingExternal};
 use crate::{
     history::event::{self, HistoryEvent},
-    ids::{EventId, RunId},
+    ids::{EventId, NamespaceId, RunId},
     namespace::Namespace,
     time::Timestamp,
     workflow::{
@@ -19,23 +19,28 @@ use crate::{
     },
 };
 
-/// Ask for the children that started under an older version, if this cluster may lack them.
+/// Ask for the children that a failover may have lost.
 pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
-    let version = draft.namespace.failover_version;
     let Some(state) = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.execution.is_running()) else {
         return;
     };
-    let is_older =
-        |(_, started): &(EventId, EventId)| state.histories.current().versions.version_of(*started) < Some(version);
-    let children: Vec<_> = state.pending_externals.started_children().filter(is_older).collect();
-    if !children.is_empty() && draft.may_lack_writes() {
-        let run = draft.runs.get_mut(&id).expect("it was just read");
-        children.into_iter().for_each(|(initiated, _)| run.recheck_child(initiated));
+    let may_be_lost = |(initiated, started): &(EventId, EventId)| {
+        let since = state.histories.current().versions.version_of(*started).unwrap_or_default();
+        let child = state.pending_externals.child(*initiated);
+        child.is_some_and(|child| draft.may_have_lost(target_of(draft, &child.attributes.namespace_id), since))
+    };
+    for (initiated, _) in state.pending_externals.started_children().filter(may_be_lost).collect::<Vec<_>>() {
+        draft.runs.get_mut(&id).expect("it was just read").recheck_child(initiated);
     }
 }
 
+/// The namespace of a child.
+fn target_of<'a>(draft: &Draft<'a>, id: &str) -> &'a Namespace {
+    NamespaceId::parse(id).ok().and_then(|id| draft.namespaces.get(&id)).unwrap_or(draft.namespace)
+}
+
 /// Until when a child that is asked for may still be on its way from the old active cluster.
-pub(super) fn wait_until(namespace: &Namespace) -> Option<Timestamp> {
+pub(in crate::workflow) fn wait_until(namespace: &Namespace) -> Option<Timestamp> {
     namespace.failover_history.last().map(|(time, _)| *time + MAX_WAIT)
 }
 
@@ -51,8 +56,12 @@ pub enum Postponed {
 /// A child does not exist. Start it again, unless it may have closed and been removed. Returns whether it will be.
 pub(super) fn restart(draft: &mut Draft<'_>, id: RunId, initiated: EventId) -> Result<bool, Postponed> {
     let run = &draft.runs[&id];
-    let is_older = |external: &PendingExternal| external.version < draft.namespace.failover_version;
-    if !run.state.pending_externals.table.get(&initiated).is_some_and(is_older) {
+    let has_failed_over = |external: &PendingExternal| {
+        external.version < draft.namespace.failover_version
+            || matches!(&external.kind, ExternalKind::Child(child)
+                if draft.may_have_lost(target_of(draft, &child.attributes.namespace_id), external.version))
+    };
+    if !run.state.pending_externals.table.get(&initiated).is_some_and(has_failed_over) {
         return Ok(false);
     }
     if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
@@ -82,8 +91,7 @@ fn is_retained(draft: &Draft<'_>, initiated: &HistoryEvent) -> bool {
     else {
         return false;
     };
-    let target = crate::ids::NamespaceId::parse(&child.namespace_id).ok().and_then(|id| draft.namespaces.get(&id));
-    let retention = target.unwrap_or(draft.namespace).retention;
+    let retention = target_of(draft, &child.namespace_id).retention;
     initiated.event_time.is_some_and(|time| draft.now < Timestamp::from(time) + retention)
 }
 

@@ -73,7 +73,8 @@ pub enum ExternalKind {
     Cancel(Arc<RequestCancelExternalWorkflowExecutionInitiatedEventAttributes>),
     /// The run is itself a child and closed with this event. Its parent must be notified.
     NotifyParent(Arc<HistoryEvent>),
-    /// A request that undoes an effect of a losing branch (`conflicts/compensations.rs`). Cluster-local.
+    /// A request that undoes an effect of a losing branch (`conflicts/compensations.rs`), or asks for a Nexus handler
+    /// (`nexus/lost_handlers.rs`). Cluster-local.
     Compensation(Arc<wire::Compensation>),
 }
 

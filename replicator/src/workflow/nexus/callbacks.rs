@@ -44,6 +44,13 @@ pub(super) fn is_finished(state: CallbackState) -> bool {
     matches!(state, CallbackState::Succeeded | CallbackState::Failed)
 }
 
+fn is_finished_internal(callback: &Callback) -> bool {
+    let variant = callback.callback.as_ref().and_then(|callback| callback.variant.as_ref());
+    matches!(variant, Some(common::callback::Variant::Nexus(to)) if to.url == crate::nexus::SYSTEM_URL)
+        && callback.update.is_none()
+        && is_finished(state(callback))
+}
+
 impl Callbacks {
     /// The callbacks that wait for the workflow to close.
     #[must_use]
@@ -117,6 +124,24 @@ impl Callbacks {
         }
         if !waiting.is_empty() {
             self.table.get_mut(&numbers[0]).expect("it was listed").outcome = Some(outcome);
+        }
+    }
+
+    /// Whether a callback of the workflow to a caller in this deployment has finished.
+    pub(in crate::workflow) fn has_finished_internal(&self) -> bool {
+        self.table.iter().any(|(_, callback)| is_finished_internal(callback))
+    }
+
+    /// Schedule those callbacks again. A caller that has the outcome ignores it.
+    pub(in crate::workflow) fn schedule_internal_again(&mut self, outcome: Outcome) {
+        let numbers = self.numbers(None);
+        for number in &numbers {
+            if let Some(callback) = self.table.get_mut(number).filter(|callback| is_finished_internal(callback)) {
+                callback.progress = Some(CallbackProgress { state: CallbackState::Scheduled.into(), attempts: None });
+            }
+        }
+        if let Some(first) = numbers.first().and_then(|number| self.table.get_mut(number)) {
+            first.outcome = Some(outcome);
         }
     }
 

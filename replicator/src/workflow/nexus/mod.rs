@@ -8,6 +8,7 @@ mod callbacks;
 mod completion;
 mod describe;
 pub(super) mod events;
+pub mod lost_handlers;
 mod operations;
 mod outbound;
 mod update_callbacks;

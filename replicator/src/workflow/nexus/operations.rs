@@ -53,6 +53,8 @@ pub struct Operation {
     pub start: Option<Start>,
     /// Set once the workflow has requested cancellation.
     pub cancellation: Option<Box<Cancellation>>,
+    /// Whether the start request is sent again, because the handler was lost. Not replicated.
+    pub is_restarting: bool,
     /// The effect of buffered events. Not replicated.
     buffered: Buffered,
 }
@@ -135,6 +137,7 @@ impl Operations {
             attempts: Box::default(),
             start: None,
             cancellation: None,
+            is_restarting: false,
             buffered: Buffered::default(),
         };
         self.table.insert(at.event, operation);
@@ -214,6 +217,7 @@ impl ItemCollection for Operations {
             attempts: Some(operation.attempts.as_ref().clone()),
             start: operation.start.clone(),
             cancellation: operation.cancellation.as_deref().cloned(),
+            is_restarting: operation.is_restarting,
         };
         row.encode_to_vec().into()
     }
@@ -227,6 +231,7 @@ impl ItemCollection for Operations {
             attempts: row.attempts.unwrap_or_default().into(),
             start: row.start,
             cancellation: row.cancellation.map(Box::new),
+            is_restarting: row.is_restarting,
             buffered: Buffered::default(),
         };
         Ok((encoding::event_from_key(key)?, operation))

@@ -49,7 +49,7 @@ pub struct PendingOutbound<'a> {
 /// All pending outbound requests of a run.
 pub fn pending_outbound(state: &MutableState) -> impl Iterator<Item = PendingOutbound<'_>> {
     let operations = state.operations.open().filter_map(|(scheduled, operation)| {
-        let (purpose, attempts) = match operation.token() {
+        let (purpose, attempts) = match operation.token().filter(|_| !operation.is_restarting) {
             None => (Purpose::Start(scheduled), Some(&*operation.attempts)),
             Some(_) => (Purpose::Cancel(scheduled), operation.cancelling()?.attempts.as_ref()),
         };
@@ -188,6 +188,9 @@ impl Transition<'_> {
         failover::on_version_change(self);
         let Some(operation) = self.run.state.operations.table.get_mut(&scheduled) else { return };
         attempts::record(&mut operation.attempts, &delivery, self.now, self.entropy);
+        if matches!(delivery, Delivery::Started(..)) && core::mem::take(&mut operation.is_restarting) {
+            Arc::make_mut(&mut operation.scheduled).input = None;
+        }
         match delivery {
             Delivery::Started(token, links) => self.start_operation(scheduled, token, links, self.now),
             Delivery::Ended(outcome, links) => self.end_operation(scheduled, outcome, links),

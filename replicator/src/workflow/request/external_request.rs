@@ -15,7 +15,7 @@ use proto::{
     },
 };
 
-use super::{Handled, cancel, compensation, find, signal, start, terminate};
+use super::{Handled, ask_handler, cancel, compensation, find, signal, start, terminate};
 use crate::{
     history::{
         EventRange,
@@ -29,7 +29,7 @@ use crate::{
     workflow::{
         EventMeta, MutableState,
         conflicts::failover,
-        external::{external_request::child_start_event, pending::Child},
+        external::{external_request::child_start_event, lost_children, pending::Child},
         identity::SERVER,
         kinds::schedules,
         transaction::draft::{Draft, Need, Transition},
@@ -45,13 +45,12 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
         Some(errand::What::CloseChild(body)) => close_child(draft, errand, from, *body),
         Some(errand::What::ChildClosed(closed)) => child_closed(draft, request, from, closed),
         Some(errand::What::AskChild(_)) => {
-            let may_wait = errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until));
-            return match handle_recheck(draft, request, from) {
-                Err(Failure::NotFound(_)) if may_wait && draft.may_lack_writes() => {
-                    Err(Failure::Unavailable("the child may still arrive from the old active cluster".into()))
-                }
-                handled => handled,
-            };
+            let handled = handle_recheck(draft, request, from);
+            return unless_in_flight(draft, errand, handled);
+        }
+        Some(errand::What::AskHandler(body)) => {
+            let handled = ask_handler::handle(draft, request, body);
+            return unless_in_flight(draft, errand, handled);
         }
         Some(errand::What::CloseOrphan(body)) => compensation::close_orphan(draft, errand, from, *body),
         Some(errand::What::RetractClose(body)) => {
@@ -62,10 +61,27 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
     response.map(Handled::Replied)
 }
 
+/// Asks for a retry if a workflow that was not found may still arrive.
+fn unless_in_flight(draft: &Draft<'_>, errand: &Errand, handled: Result<Handled, Failure>) -> Result<Handled, Failure> {
+    let until = errand.wait_until.map(Timestamp::from).max(lost_children::wait_until(draft.namespace));
+    match handled {
+        Err(Failure::NotFound(_)) if until.is_some_and(|until| draft.now < until) && draft.may_lack_writes() => {
+            Err(Failure::Unavailable("the workflow may still arrive from the old active cluster".into()))
+        }
+        handled => handled,
+    }
+}
+
 fn start_child(draft: &mut Draft<'_>, from: &Sender, body: &StartChild) -> Result<Response, Failure> {
     let request = body.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
     if body.is_restart && !may_restart(draft, from) {
         return Err(Failure::NotFound("the child was removed, or another run has its workflow id".into()));
+    }
+    // A peer of an earlier release does not replicate the request id by which a retry is recognised.
+    if let Some(run) =
+        current_child(draft, from).filter(|run| draft.runs[run].state.execution.start.request_id.is_empty())
+    {
+        return Ok(start::started_response(draft, run, false));
     }
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });

@@ -5,6 +5,7 @@
 //! that lost its updates is discarded. Every change is self-contained, and is written when the draft closes, whether or
 //! not the request was rejected.
 
+mod ask_handler;
 mod buffered;
 mod cancel;
 mod cancel_activity;

@@ -285,15 +285,16 @@ impl TaskGenerator<'_> {
     }
 
     /// A single task covers all of the run's pending calls to other workflows, Nexus handlers and callback receivers.
-    /// In a replicated namespace, it also makes a promoted cluster look for the run's children.
+    /// In a replicated namespace, it also makes a promoted cluster look for the run's children and handlers.
     fn calls(&mut self, state: &mut MutableState) {
-        let has_children = || {
+        let waits_for_others = || {
             state.last_write_version() != FailoverVersion::EMPTY
-                && state.pending_externals.started_children().next().is_some()
+                && (state.pending_externals.started_children().next().is_some()
+                    || nexus::lost_handlers::has_handlers(state))
         };
         let needs_call =
             state.pending_externals.needing_call().next().is_some() || nexus::pending_outbound(state).next().is_some();
-        let needs_call = (needs_call || has_children()) && !state.execution.is_zombie();
+        let needs_call = (needs_call || waits_for_others()) && !state.execution.is_zombie();
         let slot = &mut state.local.outstanding.call;
         if needs_call && slot.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Call);

@@ -93,6 +93,11 @@ pub trait Quiescence: core::fmt::Debug {
     /// Whether the peer has stopped writing for the namespace as of its present failover version, and this shard has
     /// everything that the peer wrote for it.
     fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool;
+
+    /// Whether that is also so for every cluster that has left the namespace.
+    fn are_former_members_quiesced(&self, _namespace: &Namespace) -> bool {
+        true
+    }
 }
 
 /// Data that must be read before a decision can be made.
@@ -352,8 +357,23 @@ impl Draft<'_> {
     /// Whether events may have been written under an earlier version that this shard does not have.
     #[must_use]
     pub fn may_lack_writes(&self) -> bool {
-        self.namespace.resumed_in.is_some()
-            || self.namespace.peers(self.topology).any(|peer| !self.peers.is_quiesced(peer, self.namespace))
+        self.may_lack_writes_in(self.namespace)
+    }
+
+    fn may_lack_writes_in(&self, namespace: &Namespace) -> bool {
+        let active = self.topology.id_of(&namespace.active);
+        let mut standbys = namespace.peers(self.topology).filter(|peer| Some(*peer) != active);
+        namespace.resumed_in.is_some()
+            || standbys.any(|peer| !self.peers.is_quiesced(peer, namespace))
+            || !self.peers.are_former_members_quiesced(namespace)
+    }
+
+    /// Whether a failover may have lost a workflow in `target`, or its reply, which a run has been waiting for since an
+    /// event of version `since`.
+    #[must_use]
+    pub fn may_have_lost(&self, target: &Namespace, since: FailoverVersion) -> bool {
+        since < self.namespace.failover_version && self.may_lack_writes()
+            || target.id != self.namespace.id && !target.failover_history.is_empty() && self.may_lack_writes_in(target)
     }
 
     fn not_active(&self, active: String) -> Failure {

@@ -1,0 +1,142 @@
+//! Nexus handlers that a forced failover or a restore has lost: the caller's history shows the operation as started, but
+//! no reachable cluster has the workflow that handles it, or that workflow's completion.
+//!
+//! A cluster that may lack writes asks for each handler that the started event links to (`request/ask_handler.rs`). If it
+//! does not exist, the start request is sent again, with the same request id.
+
+use alloc::{string::ToString, sync::Arc, vec::Vec};
+
+use proto::{
+    meridian::{
+        errand::v1::{AskHandler, Errand, errand::What},
+        nexus::v1::Outcome,
+        persistence::v1::Compensation,
+    },
+    temporal::api::{
+        common::v1::link::{self, workflow_event::Reference},
+        enums::v1::EventType,
+        failure::v1::{ServerFailureInfo, failure::FailureInfo},
+    },
+};
+
+use super::{Operation, events::failure};
+use crate::{
+    defects::{Defect, planted},
+    history::event::{self, Attributes},
+    ids::{EventId, NamespaceId, RunId, TaskId},
+    io::{CallOutcome, RefusalReason},
+    workflow::{
+        MutableState,
+        api_values::execution,
+        chains::reset,
+        conflicts::failover,
+        external::{external_request::sender, lost_children::Postponed, pending::ExternalKind},
+        request,
+        transaction::draft::{Draft, Need},
+    },
+};
+
+/// Whether the run waits for an operation that a workflow handles.
+#[must_use]
+pub fn has_handlers(state: &MutableState) -> bool {
+    state.operations.open().any(|(_, operation)| handler_of(operation).is_some())
+}
+
+fn handler_of(operation: &Operation) -> Option<&link::WorkflowEvent> {
+    operation.start.as_ref()?.links.iter().find_map(|link| match &link.variant {
+        Some(link::Variant::WorkflowEvent(handler)) if RunId::parse(&handler.run_id).is_ok() => Some(handler),
+        _ => None,
+    })
+}
+
+/// Ask for the handlers of a run's operations, if a failover may have lost them or their completions.
+pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
+    let Some(state) = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.execution.is_running()) else {
+        return;
+    };
+    let ask = |(scheduled, operation): (EventId, &Operation)| {
+        let handler = handler_of(operation).filter(|_| !operation.is_restarting)?;
+        let target = draft.namespaces.values().find(|namespace| namespace.name == handler.namespace)?;
+        if !draft.may_have_lost(target, operation.version) || planted(Defect::LostHandlerIsAwaited) {
+            return None;
+        }
+        let attached_request_id = match &handler.reference {
+            Some(Reference::RequestIdRef(attached))
+                if attached.event_type() == EventType::WorkflowExecutionOptionsUpdated =>
+            {
+                attached.request_id.clone()
+            }
+            _ => Default::default(),
+        };
+        let what =
+            What::AskHandler(AskHandler { request_id: operation.scheduled.request_id.clone(), attached_request_id });
+        let from = Some(sender(state, draft.namespace, scheduled, operation.version));
+        let request = Compensation {
+            namespace_id: target.id.to_string(),
+            target: Some(execution(&handler.workflow_id, &handler.run_id)),
+            request: Some(Errand { from, what: Some(what), wait_until: None }),
+        };
+        Some((scheduled, operation.version, request))
+    };
+    for (scheduled, version, request) in state.operations.open().filter_map(ask).collect::<Vec<_>>() {
+        let run = draft.runs.get_mut(&id).expect("it was just read");
+        // No task has so low an id.
+        run.state.pending_externals.add_compensation(TaskId(scheduled.0), version, request);
+        run.note_bookkeeping();
+    }
+}
+
+/// Handle the response to the run's call with this key, if it asked for a handler.
+///
+/// # Errors
+///
+/// What must happen first. Nothing was changed.
+pub fn handle_response(draft: &mut Draft<'_>, id: RunId, key: EventId, outcome: CallOutcome) -> Result<(), Postponed> {
+    let is_lost = outcome == CallOutcome::Refused(RefusalReason::NotFound) && draft.require_active_for(id).is_ok();
+    let Some(run) = draft.runs.get(&id).filter(|run| is_lost && run.state.execution.is_running()) else {
+        return Ok(());
+    };
+    let Some(ExternalKind::Compensation(call)) = run.state.pending_externals.table.get(&key).map(|it| &it.kind) else {
+        return Ok(());
+    };
+    let Some(What::AskHandler(asked)) = call.request.as_ref().and_then(|request| request.what.as_ref()) else {
+        return Ok(());
+    };
+    let scheduled = EventId(-key.0);
+    let Some(operation) = run.state.operations.by_request_id(scheduled, &asked.request_id) else { return Ok(()) };
+    let target = NamespaceId::parse(&call.namespace_id).ok().and_then(|id| draft.namespaces.get(&id));
+    // Otherwise the handler may have finished, and been removed.
+    let is_retained = target.is_some_and(|target| draft.now < operation.scheduled_time + target.retention);
+    let is_canceled = operation.cancellation.is_some();
+    if is_canceled || !is_retained {
+        fail(draft, id, scheduled, is_canceled);
+        return Ok(());
+    }
+    if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
+        return Err(Postponed::AfterWrite);
+    }
+    let range = reset::required_range(run);
+    let Some(batches) = draft.loaded_ranges.get(&range) else { return Err(Postponed::Needs(Need::Events(range))) };
+    let event = batches.iter().flat_map(|batch| batch.events()).find(|event| event::id(event) == scheduled);
+    let run = draft.runs.get_mut(&id).expect("it was just read");
+    let operation = run.state.operations.table.get_mut(&scheduled).expect("it was just read");
+    if let Some(Attributes::NexusOperationScheduledEventAttributes(it)) = event.and_then(|it| it.attributes.as_ref()) {
+        Arc::make_mut(&mut operation.scheduled).input.clone_from(&it.input);
+    }
+    operation.is_restarting = true;
+    run.note_bookkeeping();
+    Ok(())
+}
+
+fn fail(draft: &mut Draft<'_>, id: RunId, scheduled: EventId, is_canceled: bool) {
+    let mut transition = draft.transition(id).expect("the run is loaded");
+    failover::on_version_change(&mut transition);
+    let info = FailureInfo::ServerFailureInfo(ServerFailureInfo { non_retryable: true });
+    let failure = Some(failure(LOST_REASON, info));
+    transition.end_operation(scheduled, Outcome { result: None, failure, is_canceled }, Vec::new());
+    request::enforce_limit(draft, id);
+    request::release_callers(draft, id);
+}
+
+/// The failure of an operation whose handler is not started again.
+pub const LOST_REASON: &str = "the workflow that handled the operation no longer exists after a failover";
