@@ -28,6 +28,7 @@ use crate::{
         chains::reset,
         conflicts::reapplied::is_input,
         request,
+        state::execution::Phase,
         transaction::draft::{Draft, Need},
     },
 };
@@ -261,7 +262,12 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
             false => pending.set_reapplied_through(entry.branch, last),
         }
     }
-    draft.runs.get_mut(&source).expect("reapplication removes no run").changes.changed = true;
+    let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
+    // Operators get a whole retention period to read the report.
+    if let Phase::Closed(close) = &mut run.state.execution.phase {
+        close.delete_after = close.delete_after.max(draft.now + draft.namespace.retention);
+    }
+    run.changes.changed = true;
 }
 
 /// Reset the current run if it is closed, the namespace is configured for that, and it lacks an input. Returns `false` if

@@ -113,7 +113,9 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
 fn check_retention(state: &mut MutableState, now: Timestamp, retention: Duration, is_active: bool) -> TimerOutcome {
     let is_recent = state.execution.close().is_some_and(|close| now < close.time + STANDBY_GRACE_PERIOD);
     let has_pending_calls = state.pending_externals.needing_call().next().is_some() || state.callbacks.blocks_removal();
-    let must_retain = (is_active || is_recent) && has_pending_calls
+    let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories)
+        && !planted(Defect::RetentionOvertakesReapplication);
+    let must_retain = (is_active || is_recent) && (has_pending_calls || is_unsettled)
         || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
     let resolved = state.local.conflict_resolved_at;
     match &mut state.execution.phase {
@@ -122,8 +124,8 @@ fn check_retention(state: &mut MutableState, now: Timestamp, retention: Duration
             close.delete_after = close.retention_end(resolved, retention);
             TimerOutcome::Stale
         }
-        // The run still has to notify its parent, close a child or deliver a callback, or it has not been archived
-        // yet.
+        // The run still has to notify its parent, close a child, deliver a callback or have its losing inputs reapplied,
+        // or it has not been archived yet.
         Phase::Closed(close) if close.delete_after <= now && must_retain => {
             close.delete_after = now + DELETION_RETRY_INTERVAL;
             TimerOutcome::Stale
