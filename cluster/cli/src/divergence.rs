@@ -52,7 +52,44 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub(crate) struct Divergences {
     runs: Vec<Run>,
+    expired_branches: Vec<ExpiredBranch>,
     totals: Totals,
+}
+
+/// A conflict that was not resolved, because one side had been removed.
+#[derive(Debug, Serialize)]
+pub struct ExpiredBranch {
+    workflow_id: Text,
+    run_id: Text,
+    /// The peer's branch, as `3@1 7@12`.
+    remote: String,
+    /// The run's branch in this cluster.
+    local: String,
+    /// The last event common to both.
+    kept_up_to: Option<String>,
+}
+
+impl From<wire::ExpiredBranch> for ExpiredBranch {
+    fn from(expired: wire::ExpiredBranch) -> Self {
+        Self {
+            workflow_id: expired.workflow_id.into(),
+            run_id: expired.run_id.into(),
+            remote: branch(&expired.remote),
+            local: branch(&expired.local),
+            kept_up_to: expired.kept_up_to.as_ref().map(item),
+        }
+    }
+}
+
+impl fmt::Display for ExpiredBranch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { workflow_id, run_id, remote, local, .. } = self;
+        write!(
+            f,
+            "Workflow {workflow_id}, run {run_id}: another cluster had [{remote}] and this one [{local}]. One was \
+             removed before they met, so no input was reapplied."
+        )
+    }
 }
 
 /// What the conflicts of some runs cost, including events and effects that are not listed.
@@ -171,17 +208,18 @@ impl Report {
             winning_version: self.won_by.unwrap_or_default(),
             ..Default::default()
         };
-        let mut runs = Vec::new();
+        let (mut runs, mut expired_branches) = (Vec::new(), Vec::new());
         loop {
             let page = client.list_divergences(request.clone()).await;
             let page = page.map_err(|status| self.address.failed("list the conflicts", &status))?.into_inner();
             runs.extend(page.runs.into_iter().map(Run::from));
+            expired_branches.extend(page.expired_branches.into_iter().map(ExpiredBranch::from));
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
                 break;
             }
         }
-        Divergences::new(runs).write(output)
+        Divergences { expired_branches, ..Divergences::new(runs) }.write(output)
     }
 }
 
@@ -195,7 +233,7 @@ pub const MAX_REPORT_BYTES: usize = 256 << 20;
 
 impl Divergences {
     fn new(runs: Vec<Run>) -> Self {
-        Self { totals: Totals::of(&runs), runs }
+        Self { totals: Totals::of(&runs), runs, expired_branches: Vec::new() }
     }
 }
 
@@ -316,9 +354,10 @@ fn text(text: String) -> Option<Text> {
 
 impl fmt::Display for Divergences {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.runs.iter().all(|run| run.conflicts.is_empty()) {
+        if self.runs.iter().all(|run| run.conflicts.is_empty()) && self.expired_branches.is_empty() {
             return f.write_str("No conflicts: no history diverged.");
         }
+        self.expired_branches.iter().try_for_each(|branch| writeln!(f, "{branch}\n"))?;
         for (index, run) in self.runs.iter().enumerate() {
             if index > 0 {
                 writeln!(f)?;
@@ -495,6 +534,7 @@ mod tests {
                 schedule_id: name.into(),
                 is_duplicate: true,
                 previous_run_id: String::new(),
+                previous_run_removed: false,
             }),
             ..Default::default()
         };

@@ -3,7 +3,7 @@
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use cli::{
-    divergence::{Conflict, MAX_REPORT_BYTES, Run, Totals},
+    divergence::{Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals},
     time::format_timestamp,
     tree::{Item, Tree, VersionHistory},
 };
@@ -31,6 +31,7 @@ use super::{
 struct Diverged {
     namespace: String,
     runs: Vec<Run>,
+    expired: Vec<ExpiredBranch>,
     /// The token for the next page.
     after: Option<String>,
 }
@@ -85,7 +86,8 @@ pub(super) async fn diverged(
         .filter(|token| !token.is_empty())
         .map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
     let runs = response.runs.into_iter().map(Run::from).collect();
-    View::live(format!("Conflicts in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, after })
+    let expired = response.expired_branches.into_iter().map(ExpiredBranch::from).collect();
+    View::live(format!("Conflicts in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, expired, after })
 }
 
 #[derive(Template)]

@@ -6,15 +6,18 @@
 //! reapplied to the winner.
 //!
 //! `classes` says what each event type means when it loses. `events` lists the events with their outcomes, `effects`
-//! derives what they did outside their run, and `lookups` reads the present state of the workflows concerned.
+//! derives what they did outside their run, and `lookups` reads the present state of the workflows concerned. `workers`
+//! finds the workers that served both sides, and `expired` the conflicts of which one side was removed.
 
 mod classes;
 mod effects;
 mod events;
+mod expired;
 mod lookups;
 mod pages;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::time::Duration;
 
@@ -50,6 +53,7 @@ use self::{
     events::{add_event, item},
     lookups::{before, unexpected_response},
     pages::Pages,
+    workers::Workers,
 };
 use super::{Operations, page_size, routing::host_response, run_id};
 
@@ -75,11 +79,15 @@ impl DivergenceService for Operations {
     ) -> Result<Response<ListDivergencesResponse>, Status> {
         let request = request.into_inner();
         let namespace = self.namespace(&request.namespace)?.id;
-        let (mut shard, mut after) = decode_token(&request.next_page_token)?;
         let size = page_size(request.page_size);
+        if let Some(position) = expired::Position::from_token(&request.next_page_token) {
+            let page = self.expired_branches(namespace, request.winning_version, position, size).await?;
+            return Ok(Response::new(page));
+        }
+        let (mut shard, mut after) = decode_token(&request.next_page_token)?;
         let (mut runs, mut bytes, began) = (Vec::new(), 0, Instant::now());
         while shard.0 <= self.history.shard_count() {
-            let tasks = self.diverged(shard, after).await?;
+            let tasks = self.stored_tasks(shard, Category::Divergence, after).await?;
             after = tasks.last().map(|task| task.key);
             for task in tasks.iter().filter(|task| task.run.workflow.namespace == namespace) {
                 let run = match self.divergence(task.run.workflow.clone(), Some(task.run.run)).await {
@@ -93,21 +101,27 @@ impl DivergenceService for Operations {
                 let is_slow = !runs.is_empty() && began.elapsed() >= PAGE_TIME;
                 if runs.len() == size || bytes >= PAGE_BYTES || is_slow {
                     let next_page_token = token(shard, task.key.id).into();
-                    return Ok(Response::new(ListDivergencesResponse { runs, next_page_token }));
+                    return Ok(Response::new(ListDivergencesResponse { runs, next_page_token, ..Default::default() }));
                 }
             }
             if after.is_none() {
                 shard.0 += 1;
             }
         }
-        Ok(Response::new(ListDivergencesResponse { runs, ..Default::default() }))
+        let expired = self.expired_branches(namespace, request.winning_version, expired::Position::FIRST, size).await?;
+        Ok(Response::new(ListDivergencesResponse { runs, ..expired }))
     }
 }
 
 impl Operations {
-    /// A page of a shard's diverged runs, starting after the given one.
-    async fn diverged(&self, shard: ShardId, after: Option<TaskKey>) -> Result<Vec<HistoryTask>, Status> {
-        let load = Load::Tasks { category: Category::Divergence, after, limit: TASK_PAGE_SIZE };
+    /// A page of one of a shard's queues, starting after the given task.
+    async fn stored_tasks(
+        &self,
+        shard: ShardId,
+        category: Category,
+        after: Option<TaskKey>,
+    ) -> Result<Vec<HistoryTask>, Status> {
+        let load = Load::Tasks { category, after, limit: TASK_PAGE_SIZE };
         match self.store.load(shard, load).await {
             Loaded::Tasks(tasks) => Ok(tasks),
             Loaded::Failed(why) => Err(Status::unavailable(why)),
@@ -175,17 +189,19 @@ impl Operations {
             resolved: diverged.suppressed_by.map(|winner| winner.time).or(diverged.resolved).map(Into::into),
             ..Conflict::default()
         };
-        let mut has_effects = false;
+        let (mut has_effects, mut workers) = (false, Workers::default());
         let mut pages = Pages::new(&self.history, &on_branch, conflict.first..conflict.end);
         while let Some(events) = pages.next().await? {
             let outcomes = self.input_outcomes(&diverged.run.workflow, diverged.run.run, &events).await?;
             for (event, outcome) in events.iter().zip(outcomes) {
                 has_effects |= classify(event).subject().is_some();
+                workers.add(event);
                 add_event(&mut report, event, outcome);
             }
         }
+        let mixed = before(deadline, self.workers_of_both_sides(workers, view, conflict)).await.unwrap_or_default();
         // Most losing branches have no effects, and need no more than their own events.
-        if !has_effects && conflict.winning_run.is_none() {
+        if !has_effects && conflict.winning_run.is_none() && mixed.is_empty() {
             return Ok(report);
         }
         let mut collector = Collector::new(self.loser(view, conflict));
@@ -193,6 +209,7 @@ impl Operations {
         while let Some(events) = pages.next().await? {
             events.iter().for_each(|event| collector.add(event));
         }
+        mixed.into_iter().for_each(|(identity, started)| collector.add_worker(&started, identity));
         let effects = collector.finish();
         if let Some(winner) = conflict.winning_run {
             report.lost_run = Some(self.lost_run(effects.run, view, winner, deadline).await);
@@ -222,7 +239,8 @@ impl Operations {
         }
     }
 
-    /// Adds to what the events of a losing run say whether the same request started the winner.
+    /// Adds to what the events of a losing run say whether the same request started the winner, and whether its
+    /// predecessor is still there.
     async fn lost_run(&self, run: LostRun, view: &RunView, winner: RunId, deadline: Instant) -> LostRun {
         let winner = before(deadline, self.view(&view.run.workflow, Some(winner))).await;
         // All runs of a chain have the request id of the first.
@@ -231,7 +249,15 @@ impl Operations {
                 && !view.start_request_id.is_empty()
                 && winner.start_request_id == view.start_request_id
         });
-        LostRun { is_duplicate, ..run }
+        let is_removed = |previous| async move {
+            let previous = self.view(&view.run.workflow, Some(previous)).await;
+            Ok(previous.is_err_and(|status| status.code() == tonic::Code::NotFound))
+        };
+        let previous_run_removed = match RunId::parse(&run.previous_run_id) {
+            Ok(previous) => before(deadline, is_removed(previous)).await.unwrap_or_default(),
+            Err(_) => false,
+        };
+        LostRun { is_duplicate, previous_run_removed, ..run }
     }
 
     /// The outcome of each event that is an input, as far as this cluster knows; `None` for other events.
@@ -280,7 +306,7 @@ fn token(shard: ShardId, id: TaskId) -> Vec<u8> {
     [shard.0.to_be_bytes().as_slice(), &id.0.to_be_bytes()].concat()
 }
 
-/// The number of diverged runs read at a time.
+/// The number of tasks read at a time.
 const TASK_PAGE_SIZE: usize = 100;
 /// A page of the report ends with the run with which it reaches this size,
 const PAGE_BYTES: usize = 1 << 20;

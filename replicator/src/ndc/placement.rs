@@ -338,6 +338,14 @@ fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
             with_chain || start > winner || draft.topology.is_mine(winner.version) && start.version < winner.version
         }
     };
+    // Its chain ran to its end before the current one, but this cluster started that one without knowing it.
+    let is_concurrent = !lost
+        && state.execution.close().is_some_and(|close| close.next_run.is_none())
+        && draft.topology.is_mine(winner.version)
+        && start.version < winner.version
+        && (pending.run_lost || run.changes.created)
+        && other.descends_from(state) != Some(true)
+        && !draft.is_recovering;
     let is_replacement = !state.is_same_chain(other) || state.lineage.reset_that_created(id).is_some();
     let newest_loser = other.local.newest_loser.max(Some(state.start_clock()).filter(|_| lost && is_replacement));
     let version = if start > winner { other.last_write_version() } else { winner.version };
@@ -347,6 +355,9 @@ fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
         run.state.local.suppressed_by =
             lost.then_some(Suppression { run: current, version, time: draft.now, shared: None });
         run.changes.changed = true;
+    }
+    if is_concurrent {
+        run.state.local.suppressed_by = Some(Suppression { run: current, version, time: draft.now, shared: None });
     }
     let pending = &mut run.state.local.pending_reapplications;
     run.changes.changed |= core::mem::replace(&mut pending.lost_with_chain, lost && with_chain) != (lost && with_chain);
@@ -368,5 +379,5 @@ fn is_repeated_start(one: &MutableState, other: &MutableState) -> bool {
 }
 
 /// Termination reason for a run that a reconnecting cluster still has open, but that was closed and removed elsewhere.
-const CLOSED_REMOTELY_REASON: &str =
+pub const CLOSED_REMOTELY_REASON: &str =
     "it had ended in another cluster, which has removed it since; this cluster was away";

@@ -46,6 +46,7 @@ impl Queues {
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
             | TaskKind::Tombstone(_)
+            | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => None,
         };
     }

@@ -31,6 +31,7 @@ impl Shard {
                     self.tombstones.add(&task);
                     self.send_late_removal(&task.run);
                 }
+                TaskKind::ExpiredBranch(_) => self.tombstones.add(&task),
                 TaskKind::Transfer(_) => {
                     // The namespace may have become active here while the write was in flight.
                     if is_local(&task.kind) || in_flight.is_undispatched {

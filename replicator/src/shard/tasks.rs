@@ -48,6 +48,7 @@ impl Shard {
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
             | TaskKind::Tombstone(_)
+            | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => {}
         }
     }

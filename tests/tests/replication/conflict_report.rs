@@ -21,6 +21,8 @@ fn the_report_says_what_a_failover_cost() {
             ("parents", the_report_says_whether_a_parent_has_a_close_that_lost),
             ("closes", a_close_that_lost_names_its_callback_and_the_children_that_it_closed),
             ("chains", a_middle_run_was_executed_and_discarded),
+            ("workers", a_worker_that_served_both_sides_is_named),
+            ("concurrent", a_workflow_that_ran_to_its_end_on_the_losing_side_is_listed),
             ("schedules", a_scheduled_time_that_ran_on_both_sides_is_listed_with_both_runs),
         ],
     );
@@ -211,6 +213,32 @@ fn a_scheduled_time_that_ran_on_both_sides_is_listed_with_both_runs(case: &Case<
     assert_eq!(b.conflicts(&id).iter().map(|it| text(&it["run_id"])).collect::<Vec<_>>(), [lost.as_str()]);
     let shown = divergence(b, &id, &lost);
     assert!(shown.contains("Schedule ticks started it. The same scheduled time started the winning run."), "{shown}");
+}
+
+fn a_worker_that_served_both_sides_is_named(case: &Case<'_>) {
+    let (a, b) = (case.a, case.b);
+    a.start("mixed", json!({}));
+    case.cut();
+    case.force_failover();
+    b.work("mixed", &[]);
+    a.work("mixed", &[]);
+    case.heal();
+    let conflict = until_effects(case, "mixed", &[["worker-cache", "mixed", "possible"]]);
+    assert_eq!(conflict["effects"][0]["name"], "worker");
+}
+
+/// Different requests started the two runs, and the first had closed before the second began.
+fn a_workflow_that_ran_to_its_end_on_the_losing_side_is_listed(case: &Case<'_>) {
+    let (a, b) = (case.a, case.b);
+    case.cut();
+    let first = a.start("twice", json!({}));
+    a.work("twice", &[complete()]);
+    case.force_failover();
+    let second = b.start("twice", json!({}));
+    case.heal();
+    let conflict = until_conflict(b, "twice", &first);
+    assert_eq!((&conflict["winning_run"], &conflict["lost_run"]["closed_by_itself"]), (&json!(second), &json!(true)));
+    assert_eq!(b.conflicts("twice").len(), 1);
 }
 
 /// Waits until both clusters report one conflict of the workflow, with effects of these kinds, workflows and states.

@@ -42,6 +42,9 @@ pub struct LostRun {
     /// Whether the same request, or the same scheduled time, started the winning run.
     duplicate: bool,
     previous_run: Option<Text>,
+    /// Whether that run has been removed, so that its inputs are not listed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    previous_run_removed: bool,
 }
 
 impl From<wire::Effect> for Effect {
@@ -71,6 +74,7 @@ impl From<wire::LostRun> for LostRun {
             duplicate: run.is_duplicate,
             schedule_id: text(run.schedule_id),
             previous_run: text(run.previous_run_id),
+            previous_run_removed: run.previous_run_removed,
         }
     }
 }
@@ -101,6 +105,9 @@ impl fmt::Display for LostRun {
         write!(f, "This run {outcome} (status: {}).", self.status.as_deref().unwrap_or(UNKNOWN))?;
         if let Some(run) = &self.previous_run {
             write!(f, " It continued run {run}.")?;
+        }
+        if self.previous_run_removed {
+            f.write_str(" That run has been removed: if it lost too, its inputs were not reapplied.")?;
         }
         if let Some(schedule) = &self.schedule_id {
             write!(f, " Schedule {schedule} started it.")?;

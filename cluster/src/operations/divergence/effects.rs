@@ -100,6 +100,11 @@ impl Collector {
         self.end(attributes);
     }
 
+    /// Takes a worker that has served both sides, with its last task of the losing side.
+    pub(super) fn add_worker(&mut self, started: &HistoryEvent, identity: String) {
+        self.report_at(started, EffectState::Possible, self.here(EffectKind::WorkerCache, identity));
+    }
+
     pub(super) fn finish(mut self) -> Effects {
         for entry in std::mem::take(&mut self.open).into_values() {
             self.report(entry);
@@ -415,6 +420,10 @@ pub(super) fn explanation(kind: EffectKind, state: EffectState) -> String {
         K::CloseToCallback => "the callback may have been given the close that lost",
         K::CloseToArchive => "the archive may have been given the close that lost",
         K::ParentClosePolicy => "the close that lost may have closed or canceled this child",
+        K::WorkerCache => {
+            "the worker took a task of the losing side after one of the winner, and may have continued the winner from a \
+             wrong state"
+        }
         K::Unspecified => "",
     };
     let now = match state {

@@ -270,4 +270,4 @@ pub(super) fn unexpected_response() -> Status {
 const TERMINATED: i32 = WorkflowExecutionStatus::Terminated as i32;
 
 /// The maximum number of events that are searched in a parent or in a winner.
-const MAX_SEARCHED_EVENTS: i64 = 10_000;
+pub(super) const MAX_SEARCHED_EVENTS: i64 = 10_000;

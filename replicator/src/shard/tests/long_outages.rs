@@ -1,7 +1,11 @@
 //! Clusters that were disconnected for longer than the retention period: no run that was closed or deleted meanwhile is
 //! reopened in any cluster.
 
-use std::{string::String, vec, vec::Vec};
+use std::{
+    string::{String, ToString},
+    vec,
+    vec::Vec,
+};
 
 use super::{
     resync::{cut, exchange, reconnect, reconnect_pair, set_backlog_limit, streaming_world},
@@ -11,7 +15,7 @@ use crate::{
     divergence::View,
     ids::RunId,
     io::{Call, Frame, Response},
-    task::Category,
+    task::{Category, TaskKind},
 };
 
 /// Runs are retained for a day after they close.

@@ -10,7 +10,7 @@
 //! that peer may not know that it closed.
 //!
 //! A tombstone is kept for as long as the run would have been retained, and until every cluster that may have a copy
-//! has received the removal. Tombstones have their own queue.
+//! has received the removal. Tombstones have their own queue, which also holds the records of expired branches.
 
 mod expiring;
 
@@ -35,6 +35,8 @@ use crate::{
 pub(crate) struct Tombstones {
     by_run: BTreeMap<WorkflowKey, BTreeMap<RunId, (TaskKey, Box<Tombstone>)>>,
     by_expiry: BTreeMap<TaskKey, RunKey>,
+    /// The records of expired branches, each with the last version of the peer's branch.
+    expired_branches: BTreeMap<RunKey, BTreeMap<TaskKey, FailoverVersion>>,
     /// Tombstones that are being removed, or have expired and wait for a cluster to receive the removal.
     expiring: BTreeSet<TaskKey>,
     /// When the waiting tombstones are rechecked.
@@ -44,19 +46,30 @@ pub(crate) struct Tombstones {
 impl Tombstones {
     /// Adds a tombstone that was written or loaded. Of several for one run, the one that covers more takes effect.
     pub(crate) fn add(&mut self, task: &HistoryTask) {
+        self.by_expiry.insert(task.key, task.run.clone());
+        if let TaskKind::ExpiredBranch(_) = &task.kind {
+            self.expired_branches.entry(task.run.clone()).or_default().insert(task.key, task.version);
+        }
         let TaskKind::Tombstone(tombstone) = &task.kind else { return };
         let runs = self.by_run.entry(task.run.workflow.clone()).or_default();
         let known = runs.get(&task.run.run);
         if known.is_none_or(|(_, known)| !known.removal.is_expired && tombstone.removal.covers(known.removal.last())) {
             runs.insert(task.run.run, (task.key, tombstone.clone()));
         }
-        self.by_expiry.insert(task.key, task.run.clone());
+    }
+
+    /// Whether an expired branch of the run with this last version is recorded.
+    pub(crate) fn has_expired_branch(&self, run: &RunKey, last: FailoverVersion) -> bool {
+        self.expired_branches.get(run).is_some_and(|branches| branches.values().any(|known| *known == last))
     }
 
     /// Removes a tombstone that was deleted from the store.
     pub(crate) fn remove(&mut self, key: TaskKey) {
         self.expiring.remove(&key);
         let Some(run) = self.by_expiry.remove(&key) else { return };
+        if self.expired_branches.get_mut(&run).is_some_and(|known| known.remove(&key).is_some() && known.is_empty()) {
+            self.expired_branches.remove(&run);
+        }
         let Some(runs) = self.by_run.get_mut(&run.workflow) else { return };
         if runs.get(&run.run).is_some_and(|(known, _)| *known == key) {
             runs.remove(&run.run);

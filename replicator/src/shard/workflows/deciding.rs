@@ -28,11 +28,13 @@ use crate::{
         work::{InboundOrigin, InboundTask, Work},
     },
     stream::{
+        Incoming,
+        incoming::IncomingKind,
         receive::{self, BranchSwitch, ReceiveOutcome},
         survivor,
         whole_run::{self, WholeRunTasks},
     },
-    task::{Category, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
     version::{Gap, VersionHistoryItem},
     workflow::{
         conflicts::failover,
@@ -124,6 +126,8 @@ pub(super) struct Turn {
     pub(super) fired_timers: Vec<TaskKey>,
     /// Runs to be removed.
     pub(super) deletions: Vec<Deletion>,
+    /// Peers' branches that cannot be merged with this cluster's, because one of the two was removed.
+    pub(super) expired_branches: Vec<(RunId, ExpiredBranch)>,
     /// Whether the draft holds local decisions or replicated changes; it never holds both. So a peer's writes are not
     /// forwarded to other peers, and no reply is lost when a peer's task invalidates the draft.
     mode: Mode,
@@ -203,6 +207,9 @@ impl Turn {
                 None => context.quarantine.contains_run(run).then_some(Blocker::Quarantine),
             },
         };
+        if !facts.is_redelivered {
+            self.note_expired_branch(draft, &inbound.incoming, context.tombstones);
+        }
         match admit(&mut inbound, &facts) {
             Admission::Apply => self.decide(draft, Work::Incoming(inbound)),
             Admission::Skipped => {}
@@ -224,6 +231,33 @@ impl Turn {
                     self.finish_incoming(inbound);
                 }
             }
+        }
+    }
+
+    /// Records a conflict for the report if it cannot be resolved, because this cluster or the peer has removed the run.
+    fn note_expired_branch(&mut self, draft: &Draft<'_>, incoming: &Incoming, tombstones: &Tombstones) {
+        let run = &incoming.run;
+        let stored = draft.runs.get(&run.run).map(|run| &run.state.histories);
+        let remote = match &incoming.kind {
+            IncomingKind::Deletion { removal: Some(removal), .. } if removal.is_expired => &removal.versions,
+            IncomingKind::History(history) if stored.is_none() => &history.versions,
+            IncomingKind::Reference { versions, .. } if stored.is_none() => versions,
+            _ => return,
+        };
+        let last = remote.last();
+        let local = match stored {
+            Some(histories) => Some(&histories.current().versions).filter(|_| histories.containing(last).is_none()),
+            // A task that goes further than a deletion brings the run back.
+            None => {
+                tombstones.removal(run).filter(|it| incoming.is_deletion() || it.covers(last)).map(|it| &it.versions)
+            }
+        };
+        let Some(branch) = local.and_then(|local| ExpiredBranch::between(remote, local)) else { return };
+        let is_noted =
+            |(other, noted): &(RunId, ExpiredBranch)| *other == run.run && noted.remote.last().version == last.version;
+        let is_known = tombstones.has_expired_branch(run, last.version) || self.expired_branches.iter().any(is_noted);
+        if !is_known && !planted(Defect::ExpiredBranchIsNotReported) {
+            self.expired_branches.push((run.run, branch));
         }
     }
 
@@ -374,6 +408,7 @@ impl Turn {
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
             | TaskKind::Tombstone(_)
+            | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => {}
         }
     }

@@ -12,7 +12,7 @@ use crate::{
     ids::{ClusterId, RunId, RunKey, WorkflowKey},
     io::{CurrentWrite, RunChange, RunWrite, VisibilityWrite},
     shard::{Shard, sender::RunFootprint},
-    task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, Tombstone},
+    task::{ExpiredBranch, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
     workflow::transaction::close::ClosedDraft,
 };
@@ -47,6 +47,13 @@ impl Shard {
                 closed,
             );
         }
+    }
+
+    /// The record of an expired branch. The report has it for as long as it would have had a losing branch.
+    pub(super) fn expired_branch_task(&mut self, now: Timestamp, run: RunKey, branch: ExpiredBranch) -> HistoryTask {
+        let fire_time = now + self.namespaces[&run.workflow.namespace].retention.max(MIN_TOMBSTONE_RETENTION);
+        let key = TaskKey { fire_time, id: self.storage.task_ids().expect("only an owner decides").next() };
+        HistoryTask { key, run, version: branch.remote.last().version, kind: TaskKind::ExpiredBranch(Box::new(branch)) }
     }
 
     /// Deletes a run, and discards all other changes that the turn made to it.

@@ -30,7 +30,7 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
 /// The outcome of each input: as this cluster decided it, or as the workflow's current run shows it.
 pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
     let id = find::run(draft, request)?;
-    let MutableState { local, lineage, .. } = &draft.runs[&id].state;
+    let MutableState { local, lineage, histories, .. } = &draft.runs[&id].state;
     // The caller does not know which events a reset run shares with its base run.
     let with_writer = |Input { origin, request_id }: &Input| {
         let run = if origin.run == id { lineage.original_run(id, origin.event) } else { origin.run };
@@ -51,7 +51,13 @@ pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Inp
         };
         Some(InputResolution { outcome, into: Some(run) })
     };
-    let outcomes = inputs.iter().map(with_writer);
-    let outcomes = outcomes.map(|input| decided.get(&input.origin).copied().or(discarded).or_else(|| seen(&input)));
+    // A run whose chain ran to its end beside the current one has processed its inputs itself.
+    let has_ended = local.suppressed_by.is_some() && !local.pending_reapplications.run_lost;
+    let processed = Some(InputResolution { outcome: InputOutcome::NotApplicable, into: None })
+        .filter(|_| has_ended && !local.pending_reapplications.has_pending(histories));
+    let outcomes = inputs
+        .iter()
+        .map(with_writer)
+        .map(|input| decided.get(&input.origin).copied().or(discarded).or_else(|| seen(&input)).or(processed));
     Ok(Response::InputOutcomes(outcomes.collect()))
 }

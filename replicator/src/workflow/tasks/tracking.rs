@@ -47,6 +47,7 @@ impl MutableState {
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
             | TaskKind::Tombstone(_)
+            | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => false,
         }
     }

@@ -248,7 +248,10 @@ fn task_summary(cluster: &Cluster) -> String {
                 TaskKind::Visibility(_) => "visibility".to_string(),
                 TaskKind::Transfer(TransferTask::Delete) => "delete".to_string(),
                 TaskKind::Transfer(TransferTask::Call) => "call".to_string(),
-                TaskKind::Replication(_) | TaskKind::Quarantined(_) | TaskKind::Tombstone(_) => {
+                TaskKind::Replication(_)
+                | TaskKind::Quarantined(_)
+                | TaskKind::Tombstone(_)
+                | TaskKind::ExpiredBranch(_) => {
                     unreachable!("not kept")
                 }
             }

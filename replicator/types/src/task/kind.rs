@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::{
     history::Branch,
     ids::{ClusterId, EventId, RunId, RunKey},
-    task::{Category, Quarantined, Removal, TaskKey, Tombstone},
+    task::{Category, ExpiredBranch, Quarantined, Removal, TaskKey, Tombstone},
     time::Timestamp,
     version::{Base, FailoverVersion, VersionHistory},
 };
@@ -50,6 +50,9 @@ pub enum TaskKind {
     Diverged,
     /// Marks a run that was removed. Never executed.
     Tombstone(Box<Tombstone>),
+    /// The run diverged, and one side was removed. Never executed: it is for the conflict report, and expires
+    /// like a tombstone.
+    ExpiredBranch(Box<ExpiredBranch>),
     /// Write a change of the run to separate visibility stores. The core neither writes nor reads these tasks.
     Visibility(Bytes),
 }
@@ -64,7 +67,7 @@ impl TaskKind {
             Self::Replication(_) => Category::Replication,
             Self::Quarantined(_) => Category::Quarantine,
             Self::Diverged => Category::Divergence,
-            Self::Tombstone(_) => Category::Tombstone,
+            Self::Tombstone(_) | Self::ExpiredBranch(_) => Category::Tombstone,
             Self::Visibility(_) => Category::Visibility,
         }
     }

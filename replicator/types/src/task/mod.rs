@@ -9,4 +9,4 @@ mod stored;
 pub use key::{Category, TaskKey};
 pub use kind::{HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch};
 pub use quarantined::Quarantined;
-pub use removal::{Removal, Tombstone};
+pub use removal::{ExpiredBranch, Removal, Tombstone};

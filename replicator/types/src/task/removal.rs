@@ -90,6 +90,30 @@ pub struct Tombstone {
     pub awaits: Vec<ClusterId>,
 }
 
+/// Two branches of a run that cannot be merged, because one was removed before they met.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ExpiredBranch {
+    /// The peer's branch.
+    pub remote: VersionHistory,
+    /// This cluster's branch.
+    pub local: VersionHistory,
+}
+
+impl ExpiredBranch {
+    /// `None` unless each of the two branches has events that the other lacks.
+    #[must_use]
+    pub fn between(remote: &VersionHistory, local: &VersionHistory) -> Option<Self> {
+        let has_forked = !local.contains(remote.last()) && !remote.contains(local.last());
+        has_forked.then(|| Self { remote: remote.clone(), local: local.clone() })
+    }
+
+    /// The last event that both branches have.
+    #[must_use]
+    pub fn shared(&self) -> Option<VersionHistoryItem> {
+        self.remote.lowest_common_ancestor(&self.local)
+    }
+}
+
 /// Version history items in their message form.
 pub(super) fn items(items: &[VersionHistoryItem]) -> Vec<wire::VersionHistoryItem> {
     let item =

@@ -11,8 +11,8 @@ use proto::{
 };
 
 use super::{
-    HistoryReplicationTask, HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind, TimerTask,
-    Tombstone, TransferTask, WrittenBatch,
+    ExpiredBranch, HistoryReplicationTask, HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind,
+    TimerTask, Tombstone, TransferTask, WrittenBatch,
     removal::{items, versions},
 };
 use crate::{
@@ -71,6 +71,10 @@ impl HistoryTask {
                 since: quarantined.since.0,
             }),
             TaskKind::Diverged => Kind::Diverged(nothing),
+            TaskKind::ExpiredBranch(branch) => Kind::ExpiredBranch(wire::TaskExpiredBranch {
+                remote: items(branch.remote.items()),
+                local: items(branch.local.items()),
+            }),
             TaskKind::Visibility(change) => Kind::Visibility(change.clone()),
             TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled, attempt: n }) => {
                 Kind::TimerWorkflowTaskStartToClose(attempt(*scheduled, *n))
@@ -143,6 +147,7 @@ impl HistoryTask {
             }
             Kind::TransferReapply(_) => TaskKind::Transfer(TransferTask::Reapply),
             Kind::Diverged(_) => TaskKind::Diverged,
+            Kind::ExpiredBranch(t) => TaskKind::ExpiredBranch(expired_branch(&t)?),
             Kind::Visibility(change) => TaskKind::Visibility(change),
             Kind::TransferDelete(_) => TaskKind::Transfer(TransferTask::Delete),
             Kind::TransferCall(_) => TaskKind::Transfer(TransferTask::Call),
@@ -225,6 +230,11 @@ fn to_cluster(to: Option<ClusterId>) -> i32 {
 
 fn one_cluster(to: i32) -> Option<ClusterId> {
     (to != 0).then_some(ClusterId(to))
+}
+
+fn expired_branch(stored: &wire::TaskExpiredBranch) -> Result<Box<ExpiredBranch>, MalformedTask> {
+    let branch = |items| versions(items, None).ok_or(MalformedTask("expired branch"));
+    Ok(Box::new(ExpiredBranch { remote: branch(&stored.remote)?, local: branch(&stored.local)? }))
 }
 
 fn last_and_before(removal: &Removal) -> (VersionHistoryItem, Vec<history::VersionHistoryItem>) {
@@ -356,6 +366,8 @@ mod tests {
             successor: Some(RunId::from_bytes([7; 16])),
             current_task_id: Some(TaskId(12)),
         };
+        let local = crate::version::VersionHistory::new(removal.last());
+        kinds.push(TaskKind::ExpiredBranch(Box::new(ExpiredBranch { remote: removal.versions.clone(), local })));
         let awaits = vec![ClusterId(2), ClusterId(3)];
         kinds.push(TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));
         kinds.push(TaskKind::Quarantined(Box::new(Quarantined {
