@@ -5,15 +5,49 @@
 
 use std::collections::BTreeMap;
 
-/// Why an exemption exists, with a few words of explanation.
+use self::Limit::{EffectsThatStay, OlderPeers, RemovedRuns, RepeatedWork, Restores, WorkerOnBothSides};
+
+/// Why an exemption exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Reason {
-    /// It stands for a known limit in `docs/supported.md`.
-    KnownLimit(&'static str),
-    /// The behaviour cannot be avoided, or cannot be judged from outside.
+    /// It stands for a known limit of failovers.
+    KnownLimit(Limit),
+    /// The behaviour is specified, or cannot be judged from outside.
     Inherent(&'static str),
-    /// It can hide a fault, or is wider than any known limit.
-    Unlisted(&'static str),
+    /// The check is not run. It would not concern a conflict.
+    Unchecked(&'static str),
+}
+
+/// A known limit of failovers, as `docs/supported.md` lists them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Limit {
+    /// Work that was not replicated is done again.
+    RepeatedWork,
+    /// Some effects of the losing side stay.
+    EffectsThatStay,
+    /// A worker must not serve both sides.
+    WorkerOnBothSides,
+    /// Removed runs are not merged.
+    RemovedRuns,
+    /// A restore loses what no peer has.
+    Restores,
+    /// Older peers resolve less.
+    OlderPeers,
+}
+
+impl Limit {
+    /// The sentence with which the limit begins in the document.
+    #[must_use]
+    pub fn title(self) -> &'static str {
+        match self {
+            RepeatedWork => "Work that was not replicated is done again",
+            EffectsThatStay => "Some effects of the losing side stay",
+            WorkerOnBothSides => "A worker must not serve both sides",
+            RemovedRuns => "Removed runs are not merged",
+            Restores => "A restore loses what no peer has",
+            OlderPeers => "Older peers resolve less",
+        }
+    }
 }
 
 impl Reason {
@@ -23,21 +57,23 @@ impl Reason {
         match self {
             Self::KnownLimit(_) => "known limit",
             Self::Inherent(_) => "inherent",
-            Self::Unlisted(_) => "unlisted",
+            Self::Unchecked(_) => "unchecked",
         }
     }
 
-    /// The explanation.
+    /// A few words of explanation.
     #[must_use]
     pub fn text(self) -> &'static str {
-        let (Self::KnownLimit(text) | Self::Inherent(text) | Self::Unlisted(text)) = self;
-        text
+        match self {
+            Self::KnownLimit(limit) => limit.title(),
+            Self::Inherent(text) | Self::Unchecked(text) => text,
+        }
     }
 }
 
 /// Defines [`Exemption`] from a list of variants, each with its name, reason and description.
 macro_rules! exemptions {
-    ($($variant:ident = $name:literal, $class:ident($reason:literal), $description:literal;)*) => {
+    ($($variant:ident = $name:literal, $class:ident($reason:expr), $description:literal;)*) => {
         /// A case that the simulator does not report as a violation.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         pub enum Exemption {
@@ -77,27 +113,27 @@ macro_rules! exemptions {
 
 exemptions! {
     // Acknowledged writes.
-    WritesOfDeletedWorkflow = "writes-of-deleted-workflow",
-        Unlisted("wider than the deleted run"),
-        "Once the deletion of one run is requested, acknowledged writes to any run of that workflow may be missing.";
+    WritesOfDeletedRun = "writes-of-deleted-run",
+        KnownLimit(RemovedRuns),
+        "Acknowledged writes may be missing if a caller deleted the run that had them.";
     ConflictWithExpiredRun = "conflict-with-expired-run",
-        Unlisted("retention does not wait for a conflict to be resolved"),
-        "An input that was written outside the surviving history need not be reported if retention has removed a run \
-         of its workflow.";
+        KnownLimit(RemovedRuns),
+        "An input may be missing if retention removed its run before the conflict was resolved, and the report names \
+         that run, an earlier one of its side, or a later one that lost.";
     WritesLostWithStore = "writes-lost-with-store",
-        Inherent("data that no peer had"),
+        KnownLimit(Restores),
         "Acknowledged writes to a workflow may be missing if a restore erased data of it that no other cluster had.";
     InputRecordedAsLost = "input-recorded-as-lost",
-        Inherent("the workflow had closed"),
+        KnownLimit(EffectsThatStay),
         "An acknowledged signal or update may be missing if a run records that it could not be reapplied.";
     InputInConcurrentChain = "input-in-concurrent-chain",
-        Unlisted("the report does not name a chain that ended by itself"),
+        KnownLimit(RepeatedWork),
         "An input counts as applied in a chain that ran to its end on current branches, beside the surviving one.";
     UpdateRepeatedInLaterRun = "update-repeated-in-later-run",
         Inherent("an update id belongs to one run"),
         "An update that its caller sends again may take effect again in a later run of its chain.";
     InputRepeatedWithOldPeer = "input-repeated-with-old-peer",
-        Inherent("an old peer"),
+        KnownLimit(OlderPeers),
         "A signal or update may take effect again in a later run of its chain if a cluster runs an earlier release.";
     StartRepeatedWithIdReuse = "start-repeated-with-id-reuse",
         Inherent("only the current run deduplicates a start"),
@@ -107,116 +143,105 @@ exemptions! {
         "A client's request or a parent's event may start another run after a run of that workflow was removed, or \
          once its deletion is requested.";
     StartRepeatedInConflict = "start-repeated-in-conflict",
-        Inherent("both sides may accept it"),
+        KnownLimit(RepeatedWork),
         "One request may start several runs of a workflow to which both sides of a failover have written.";
     SignalOrderInConflict = "signal-order-in-conflict",
-        Inherent("the loser's signals come last"),
+        KnownLimit(RepeatedWork),
         "The signals of a workflow to which both sides of a failover have written may be out of order.";
     ChildRepeatedInConflict = "child-repeated-in-conflict",
-        Inherent("both sides may start it"),
+        KnownLimit(RepeatedWork),
         "One event may start several runs of a child to which both sides of a failover have written.";
-    WriteUncheckedOnSyncReplica = "write-unchecked-on-sync-replica",
-        Unlisted("leaves a guarantee untested"),
-        "The synchronous replica is not checked for terminations, attached starts and the writes of workers; each \
-         skip counts.";
 
     // Cancellation requests.
     CancelRecordedAsInapplicable = "cancel-recorded-as-inapplicable",
-        Inherent("its target had closed or was another run"),
+        KnownLimit(EffectsThatStay),
         "A cancellation request may be without effect if a cluster recorded that it could not be reapplied.";
-    CancelOfTerminatedWorkflow = "cancel-of-terminated-workflow",
-        Unlisted("wider than a termination of its target"),
-        "A cancellation request may be lost if a surviving run of its workflow is terminated.";
 
     // Conflicts.
     ConflictAfterForcedFailover = "conflict-after-forced-failover",
-        Inherent("both sides may write"),
+        KnownLimit(RepeatedWork),
         "Any run may have a conflict in a world whose failovers are forced.";
     ConflictAfterInterruptedFailover = "conflict-after-interrupted-failover",
-        Unlisted("wider than the interrupted failover"),
-        "Once a handover is taken back or a promoted cluster stops waiting for a resync, any run of any namespace \
-         may have a conflict.";
-    ConflictOnRemovedRun = "conflict-on-removed-run",
-        Unlisted("a graceful failover can conflict"),
-        "With three or more clusters, a run that some cluster has removed may have a conflict although no failover \
-         was forced.";
+        KnownLimit(RepeatedWork),
+        "The runs of a namespace may have conflicts once its handover is taken back, or its new cluster stops waiting \
+         for a resync.";
     CloseAfterEndOfWrites = "close-after-end-of-writes",
-        Unlisted("wider than the close of a losing run"),
-        "A shard that has reported the end of its writes may still terminate any run or fail its workflow task.";
+        KnownLimit(RepeatedWork),
+        "A shard that has reported the end of its writes may still terminate a run of its own that has lost.";
     WorkerServesBothSides = "worker-serves-both-sides",
-        KnownLimit("a worker that serves both sides of a partition"),
+        KnownLimit(WorkerOnBothSides),
         "A worker's cache may differ from the history if it includes a task that the worker got from the old active \
          cluster after a task of the same run from the new one.";
     OlderOptionWithOldPeer = "older-option-with-old-peer",
-        Inherent("an old peer"),
+        KnownLimit(OlderPeers),
         "An older change of an option may follow a newer one in an earlier run if a cluster runs an earlier release.";
     TerminationBeforeReplacementArrives = "termination-before-replacement-arrives",
-        Unlisted("the wait for the losing side is limited"),
+        KnownLimit(EffectsThatStay),
         "A termination may be reapplied although the run that followed it loses, if that run has not arrived yet.";
     OrphanOfErasedParent = "orphan-of-erased-parent",
-        Inherent("data that no peer had"),
+        KnownLimit(Restores),
         "A child may keep running if a restore erased data of its parent that no other cluster had.";
     OrphanOfRemovedParent = "orphan-of-removed-parent",
-        Unlisted("a removal does not wait for a conflict to be resolved"),
-        "The child of a losing branch may keep running if a run of its parent was deleted or has expired.";
+        KnownLimit(RemovedRuns),
+        "The child of a losing branch may keep running if its parent's run was deleted, or is reported as removed \
+         before the conflict was resolved.";
+    OperationOfExpiredHandler = "operation-of-expired-handler",
+        KnownLimit(RemovedRuns),
+        "A Nexus operation may fail if its handler is gone after a failover, and retention may have removed it.";
     OrphanWithOldPeer = "orphan-with-old-peer",
-        Inherent("an old peer"),
+        KnownLimit(OlderPeers),
         "The child of a losing branch may keep running if a cluster runs an earlier release.";
     BatchProgressOnOtherBranch = "batch-progress-on-other-branch",
-        Inherent("the losing side was further ahead"),
+        KnownLimit(RepeatedWork),
         "The progress of a batch job may go back when another branch becomes current.";
     CallbackStillDue = "callback-still-due",
-        Unlisted("a callback can be delivered again"),
-        "A callback may still be due at the end of a world that has three or more clusters or where conflicts are \
-         possible.";
+        KnownLimit(RepeatedWork),
+        "A standby may still have a callback as due at the end of a world that has three or more clusters, or where \
+         conflicts are possible.";
     EarlyOperationTimeout = "early-operation-timeout",
-        Unlisted("wider than a clock that is behind"),
-        "A Nexus operation may time out early by any amount under another failover version than the one that \
-         scheduled it.";
+        Inherent("a clock may be behind"),
+        "In a world where a clock jumps or drifts, a Nexus operation may time out early under another failover \
+         version than the one that scheduled it.";
 
     // Attempts.
     AttemptRepeatedAfterFailover = "attempt-repeated-after-failover",
-        Inherent("the start may not have been replicated"),
+        KnownLimit(RepeatedWork),
         "An attempt with the same scheduled event id and number may go to a second worker in another cluster or \
          under another failover version.";
     AttemptRepeatedOnOtherBranch = "attempt-repeated-on-other-branch",
-        Unlisted("wider than the limit on forgotten attempts"),
+        KnownLimit(RepeatedWork),
         "A cluster may give an attempt of an activity or workflow task with the same scheduled event id and number \
          to a second worker once another branch is current.";
     AttemptLostWithStore = "attempt-lost-with-store",
-        Inherent("data that no peer had"),
+        KnownLimit(Restores),
         "A restored cluster may start an attempt again if it lost data of that workflow that no other cluster had.";
     SpeculativeTaskAttempt = "speculative-task-attempt",
         Inherent("a discarded task's id is used again"),
         "A speculative workflow task is not checked for going to one worker only; each skip counts.";
     RetryAfterConflict = "retry-after-conflict",
-        Unlisted("wider than the attempts that conflicted"),
+        KnownLimit(RepeatedWork),
         "The activities of a run that has more than one branch need not follow their retry policy.";
     RetryAfterRestore = "retry-after-restore",
-        Unlisted("wider than the data that was lost"),
-        "Once any store is restored, no activity in any cluster needs to follow its retry policy.";
+        KnownLimit(Restores),
+        "The activities of a run that existed before a restore need not follow their retry policy.";
     RetryDelayOfLargeFailure = "retry-delay-of-large-failure",
         Inherent("the stored failure is truncated"),
         "A retry may have any delay after a failure that is large enough to be truncated.";
 
     // Removed runs.
-    ClosedRunDispatchedWhereRemoved = "closed-run-dispatched-where-removed",
-        KnownLimit("a removed run can reopen with three clusters"),
-        "With three or more clusters and until they have caught up, a cluster may dispatch a run that it has \
-         removed as closed, if another cluster has it open.";
     ClosedRunDispatchedElsewhere = "closed-run-dispatched-elsewhere",
-        Inherent("the close may not have been replicated"),
+        KnownLimit(RepeatedWork),
         "Until clusters have caught up, one may dispatch a run that another has closed and removed.";
     RemovedCloseOnLosingBranch = "removed-close-on-losing-branch",
-        Inherent("another branch won"),
+        KnownLimit(RepeatedWork),
         "A removed run is not checked for staying closed if a cluster continues another branch although it knows of \
          the close; each skip counts.";
     DeletedRunMayReopen = "deleted-run-may-reopen",
-        Unlisted("wider than a deletion that loses a conflict"),
-        "No removed run of a workflow with a requested deletion is checked for staying closed; each skip counts.";
+        KnownLimit(RemovedRuns),
+        "A deleted run is not checked for staying closed in a world where conflicts are possible; each skip counts.";
     RemovedRunRemains = "removed-run-remains",
-        Unlisted("wider than a deletion that loses a conflict"),
-        "Any deleted or expired run may still be stored at the end of a world where conflicts are possible.";
+        KnownLimit(RemovedRuns),
+        "A removed run may still be stored at the end if another cluster has continued it under a higher version.";
     EarlyRemovalWithClockFault = "early-removal-with-clock-fault",
         Inherent("a clock may jump back"),
         "Any closed run may be removed before its retention expires in a world where a clock jumps or drifts.";
@@ -224,49 +249,40 @@ exemptions! {
         Inherent("removals are replicated"),
         "A run that is neither deleted nor expired may be removed if some cluster has removed it before.";
     RunExpiredBeforeAgreement = "run-expired-before-agreement",
-        Unlisted("retention does not wait for other clusters"),
-        "Clusters may remove a run with different events if both sides of a failover have written to its workflow, \
-         or one of them closed it without the writer's close.";
-    ArchiveOfDeletedWorkflow = "archive-of-deleted-workflow",
-        Unlisted("wider than the deleted run"),
-        "No run of a workflow with a requested deletion needs to be archived.";
+        KnownLimit(RemovedRuns),
+        "Clusters may remove a run with different events if the report of one of them says so.";
+    ArchiveOfDeletedRun = "archive-of-deleted-run",
+        Inherent("a caller has deleted it"),
+        "A run that a caller deleted need not be archived.";
 
     // Replication.
     TaskOfRemovedRun = "task-of-removed-run",
         Inherent("the run no longer exists"),
-        "A peer may lack an acknowledged or deleted replication task if the sender has removed the run, or a \
-         tombstone covers the task.";
+        "A peer may lack an acknowledged or deleted replication task if the sender has removed the run or its \
+         namespace, or a tombstone covers the task.";
     TaskDroppedFromBoundedBacklog = "task-dropped-from-bounded-backlog",
         Inherent("the peer is resynced"),
-        "A cluster with a bounded backlog may delete any replication task that a peer lacks.";
-    TaskAfterGap = "task-after-gap",
-        Unlisted("does not end with the resync"),
-        "Once a cluster announces a gap to a peer or recovers from a restore, the peer may lack any of its \
-         acknowledged or deleted tasks.";
-    TaskOfUnknownNamespace = "task-of-unknown-namespace",
-        Unlisted("does not end with the resync"),
-        "Once a cluster reports a namespace as unknown, or the namespace is removed, the cluster may lack any of \
-         its acknowledged or deleted tasks.";
-    TaskForLateOrRestoredCluster = "task-for-late-or-restored-cluster",
-        Unlisted("does not end with the resync"),
-        "A cluster may lack any acknowledged or deleted task after its restore, and at any time if it joins late or \
-         ever leaves.";
+        "A cluster that has a bounded backlog, or was restored, may delete any replication task that a peer lacks.";
+    TaskCoveredByResync = "task-covered-by-resync",
+        Inherent("the peer is resynced"),
+        "A peer may lack a task that was written before a gap was announced to it, before a restore, or before it had \
+         joined and synchronized the namespaces.";
     TemporaryQuarantine = "temporary-quarantine",
         Inherent("a fault delays what the task needs"),
         "A task may be quarantined for one of the reasons that pass by themselves.";
     QuarantineAfterDeletion = "quarantine-after-deletion",
-        KnownLimit("a deletion that loses a conflict"),
+        KnownLimit(RemovedRuns),
         "A task of a workflow with a requested deletion may be quarantined because its sender lacks the events \
          before it.";
     CurrentRunWithOldPeer = "current-run-with-old-peer",
-        Inherent("an old peer"),
+        KnownLimit(OlderPeers),
         "Clusters may disagree on the current run of a workflow with a requested deletion if one of them runs an \
          earlier release.";
     ChainRecordWithOldPeer = "chain-record-with-old-peer",
-        Inherent("an old peer"),
+        KnownLimit(OlderPeers),
         "Clusters may differ in the chain record of a run if one of them runs an earlier release.";
     StartRequestIdWithOldPeer = "start-request-id-with-old-peer",
-        Inherent("an old peer"),
+        KnownLimit(OlderPeers),
         "The runs of a chain may differ in their start request id if a cluster runs an earlier release.";
 
     // Calls and views.
@@ -278,24 +294,27 @@ exemptions! {
         Inherent("its runs are being deleted"),
         "A call in a removed namespace is not compared with the API; each skip counts.";
     CallWithSyncReplica = "call-with-sync-replica",
-        Unlisted("leaves synchronous replication untested"),
-        "No call is compared with the API in a world with a synchronous replica; each skip counts.";
+        Inherent("its reply may describe an earlier state"),
+        "A call that waits for a synchronous replica is not compared with the API if its workflow has changed again \
+         before the reply; each skip counts.";
     CallDuringRemoval = "call-during-removal",
-        Unlisted("wider than the removed run"),
-        "A call is not compared with the API if its cluster removed any run before the reply; each skip counts.";
+        Inherent("its run may be gone"),
+        "A call is not compared with the API if its cluster removed a run of its workflow before the reply; each skip \
+         counts.";
     CallNotIsolated = "call-not-isolated",
         Inherent("its effect cannot be told from others"),
         "Most rules of the API are skipped for a call if something else changed its run before the reply; each skip \
          counts.";
-    CallRefusedUntilUpgrade = "call-refused-until-upgrade",
-        Unlisted("hides refusals without an old peer"),
-        "Any call may be refused with a demand to upgrade a peer, even if all clusters run this release; each skip \
+    CallRefusedUntilAnnounced = "call-refused-until-announced",
+        Inherent("the features of a peer are not known yet"),
+        "A call that needs a feature may be refused until its shard has heard from every other cluster; each skip \
          counts.";
     EagerTaskNotRequired = "eager-task-not-required",
-        Unlisted("wider than rules and worker versions"),
-        "No check requires that a caller who asks for a task in the reply gets one; each such call counts.";
+        Inherent("the task may be for other workers"),
+        "In a world with worker versions or workflow rules, a caller who asks for a task in the reply need not get \
+         one; each such call counts.";
     QueryBeforeFirstTask = "query-before-first-task",
-        Unlisted("wider than an inactive namespace"),
+        Unchecked("the checker does not know whether the namespace is active"),
         "A query may fail while its run waits for its first workflow task, even if that is due before the deadline; \
          each skip counts.";
     FormerShardOwner = "former-shard-owner",
@@ -303,11 +322,11 @@ exemptions! {
         "Replies, dispatches and notifications are not checked if another host has acquired the shard; each skip \
          counts.";
     DescriptionNotSampled = "description-not-sampled",
-        Unlisted("saves time"),
+        Unchecked("saves time"),
         "A run's description is compared with its history after only some decisions; each skip counts.";
     StaleBuildIds = "stale-build-ids",
-        Unlisted("visibility can be out of date"),
-        "The search attribute `BuildIds` of any run may be out of date in visibility.";
+        Inherent("the server skips that write, as documented"),
+        "The visibility record of an open run may lack `BuildIds` if its only value is `unversioned`.";
     StatusNotFullyCounted = "status-not-fully-counted",
         Inherent("the shard says that it does not know"),
         "What a shard reports as unreplicated is not checked while it reports the count as incomplete; each skip \
@@ -315,28 +334,28 @@ exemptions! {
 
     // The final phase, and repairs by the simulator.
     QuarantineRemainsAfterDeletion = "quarantine-remains-after-deletion",
-        KnownLimit("a deletion that loses a conflict"),
+        KnownLimit(RemovedRuns),
         "A task of a workflow with a requested deletion may stay in quarantine for ever if its sender lacks the \
          events before it.";
     QuarantineRemainsWithoutRun = "quarantine-remains-without-run",
-        Unlisted("a task stays until an operator skips it"),
+        KnownLimit(RemovedRuns),
         "A task may stay in quarantine for ever if neither its sender nor its receiver has the run.";
     CallbackToLostCallerRefused = "callback-to-lost-caller-refused",
-        Unlisted("hides a callback that is retried for days"),
+        KnownLimit(RepeatedWork),
         "Once clusters have caught up, the simulator turns a reply that the target of a Nexus request is not ready \
          into a final refusal.";
     PromptnessNotChecked = "promptness-not-checked",
-        Unlisted("leaves delays untested"),
-        "A world without faults is not checked for delays if it is large or scripted, or has a limited cache or \
-         small pages; counts once per world.";
+        Unchecked("such worlds queue up work"),
+        "A world without faults is not checked for delays if it is large or scripted, or has a limited cache or small \
+         pages; counts once per world.";
     RepliesWithSyncReplica = "replies-with-sync-replica",
-        Unlisted("leaves synchronous replication untested"),
+        Unchecked("a reply may wait for the replica"),
         "In a world with a synchronous replica, no check requires a shard to reply promptly or at all; counts once \
          per world.";
     IdleShardsNotChecked = "idle-shards-not-checked",
-        Unlisted("the simulator does not report callers that left"),
-        "The shards of a large or scripted world are not checked for waiting callers, cache size and stream status \
-         at the end; counts once per world.";
+        Unchecked("such worlds do not report callers that left"),
+        "The shards of a large or scripted world are not checked for waiting callers, cache size and stream status at \
+         the end; counts once per world.";
 
     // The quorum.
     QuorumFailoverWithOtherChange = "quorum-failover-with-other-change",
@@ -403,7 +422,17 @@ pub(crate) fn first_applicable<const N: usize>(candidates: [(bool, Exemption); N
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{Exemption, Exemptions};
+    use super::{Exemption, Exemptions, Reason};
+
+    #[test]
+    fn the_exemptions_stand_for_exactly_the_documented_limits_of_failovers() {
+        let (_, section) =
+            include_str!("../../docs/supported.md").split_once("\n## Known limits of failovers").unwrap();
+        let items = section.split("\n## ").next().unwrap().split("\n- ").skip(1);
+        let documented: BTreeSet<_> = items.map(|item| item.split(".**").next().unwrap().trim_matches('*')).collect();
+        let limits = Exemption::ALL.iter().map(|it| it.reason()).filter(|it| matches!(it, Reason::KnownLimit(_)));
+        assert_eq!(limits.map(Reason::text).collect::<BTreeSet<_>>(), documented);
+    }
 
     #[test]
     fn names_are_unique_and_in_kebab_case() {

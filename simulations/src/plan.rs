@@ -342,6 +342,12 @@ impl Plan {
     pub fn may_conflict(&self) -> bool {
         self.kind == FailoverKind::Forced
     }
+
+    /// Whether no clock jumps or drifts.
+    #[must_use]
+    pub fn has_steady_clocks(&self) -> bool {
+        !self.steps.iter().any(|step| matches!(step.what, StepKind::Skew(..) | StepKind::Drift(..)))
+    }
 }
 
 impl StepKind {

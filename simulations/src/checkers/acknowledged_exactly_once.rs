@@ -101,7 +101,7 @@ impl Checker for AcknowledgedExactlyOnce {
                 (Some(workflow), _) if is_present(workflow, fact) => {}
                 (workflow, _) => {
                     let exemption = first_applicable([
-                        (workflow.is_some_and(Workflow::is_deleted), Exemption::WritesOfDeletedWorkflow),
+                        (workflow.is_some_and(|it| it.is_deleted_with(&[])), Exemption::WritesOfDeletedRun),
                         (is_lost, Exemption::WritesLostWithStore),
                     ]);
                     exemptions.hit(exemption.ok_or_else(missing)?);
@@ -173,7 +173,7 @@ fn is_present(workflow: &Workflow<'_>, fact: &Fact) -> bool {
 
 /// What a branch may record only once.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Once<'a> {
+pub(super) enum Once<'a> {
     /// The completion of the workflow task with this scheduled event.
     WorkflowTask(i64),
     /// The completion of the activity with this scheduled event.
@@ -182,7 +182,7 @@ enum Once<'a> {
     Attachment(&'a str),
 }
 
-fn once_of<'a>(workflow: &WorkflowKey, event: &'a HistoryEvent) -> Option<Once<'a>> {
+pub(super) fn once_of<'a>(workflow: &WorkflowKey, event: &'a HistoryEvent) -> Option<Once<'a>> {
     Some(match event.attributes.as_ref()? {
         Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(it) if !it.attached_request_id.is_empty() => {
             Once::Attachment(&it.attached_request_id)

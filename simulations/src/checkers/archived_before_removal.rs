@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use replicator::{
-    ids::{NamespaceId, RunKey, WorkflowKey},
+    ids::{NamespaceId, RunId, RunKey},
     version::FailoverVersion,
 };
 
@@ -19,8 +19,8 @@ pub(super) struct ArchivedBeforeRemoval {
     is_enabled: bool,
     runs: BTreeSet<RunKey>,
     ends: BTreeSet<(RunKey, FailoverVersion)>,
-    /// Explicitly deleted workflows and removed namespaces need not be archived.
-    deleted: BTreeSet<WorkflowKey>,
+    /// Explicitly deleted runs and removed namespaces need not be archived.
+    deleted: BTreeSet<RunId>,
     removed: BTreeSet<NamespaceId>,
 }
 
@@ -29,13 +29,13 @@ impl ArchivedBeforeRemoval {
         Self { is_enabled: plan.archives, ..Self::default() }
     }
 
-    /// Whether it is a violation that a run of this workflow is not archived.
-    fn is_required(&self, workflow: &WorkflowKey, exemptions: &mut Exemptions) -> bool {
+    /// Whether it is a violation that this run is not archived.
+    fn is_required(&self, RunKey { workflow, run }: &RunKey, exemptions: &mut Exemptions) -> bool {
         if workflow.workflow.as_str().starts_with("temporal-sys-") || self.removed.contains(&workflow.namespace) {
             return false;
         }
-        let is_deleted = self.deleted.contains(workflow);
-        exemptions.hit_if(is_deleted, Exemption::ArchiveOfDeletedWorkflow);
+        let is_deleted = self.deleted.contains(run);
+        exemptions.hit_if(is_deleted, Exemption::ArchiveOfDeletedRun);
         !is_deleted
     }
 }
@@ -48,16 +48,15 @@ impl Checker for ArchivedBeforeRemoval {
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             _ if !self.is_enabled => {}
-            Observation::Deleting { workflow } => _ = self.deleted.insert((*workflow).clone()),
             Observation::NamespaceRemoved { namespace } => _ = self.removed.insert(*namespace),
             Observation::Archived { state } => {
                 self.runs.insert(state.run.clone());
                 self.ends.insert((state.run.clone(), state.last_write_version()));
             }
             Observation::Committed { cluster, transaction, runs, .. } => {
-                if let Some(run) = transaction
-                    .removed()
-                    .find(|run| !self.runs.contains(run) && self.is_required(&run.workflow, exemptions))
+                self.deleted.extend(runs.iter().filter(|state| state.local.is_deleted).map(|state| state.run.run));
+                if let Some(run) =
+                    transaction.removed().find(|run| !self.runs.contains(run) && self.is_required(run, exemptions))
                 {
                     return Err(Finding::of(run, format!("cluster {cluster} removes it, and the archive lacks it")));
                 }
@@ -65,7 +64,7 @@ impl Checker for ArchivedBeforeRemoval {
                     let is_archived = self.ends.contains(&(state.run.clone(), state.last_write_version()));
                     if !is_archived
                         && state.local.outstanding.archive.is_none()
-                        && self.is_required(&state.run.workflow, exemptions)
+                        && self.is_required(&state.run, exemptions)
                     {
                         return Err(Finding::of(&state.run, format!("cluster {cluster} will never archive its close")));
                     }

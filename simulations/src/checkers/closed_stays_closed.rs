@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use replicator::{
-    ids::{RunKey, WorkflowKey},
+    ids::{RunId, RunKey},
     version::{VersionHistories, VersionHistoryItem},
     workflow::state::execution::Phase,
 };
@@ -27,14 +27,17 @@ pub(super) struct ClosedStaysClosed {
     /// The last events of closed runs that were since removed, by removing cluster. Excludes runs that a cluster
     /// continued although it knew of that close.
     removed: BTreeMap<RunKey, BTreeMap<usize, VersionHistoryItem>>,
-    /// Workflows with a deletion: the deleting cluster may not know that others continue the run.
-    deleting: BTreeSet<WorkflowKey>,
+    /// The runs that a caller has deleted. The deleting cluster may not know that others continue them.
+    deleted: BTreeSet<RunId>,
+    may_conflict: bool,
     is_caught_up: bool,
-    /// How many clusters have written anything.
-    clusters: usize,
 }
 
 impl ClosedStaysClosed {
+    pub(super) fn new(may_conflict: bool) -> Self {
+        Self { may_conflict, ..Self::default() }
+    }
+
     /// Fails if one of the clusters that `by` selects has closed and removed the run.
     fn check(&self, run: &RunKey, by: impl Fn(usize) -> bool, what: &str) -> Result<(), Finding> {
         match self.removed.get(run).into_iter().flatten().find(|(cluster, _)| by(**cluster)) {
@@ -56,7 +59,7 @@ impl Checker for ClosedStaysClosed {
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::Deleting { workflow } => drop(self.deleting.insert((*workflow).clone())),
+            Observation::ConflictsPossible { .. } => self.may_conflict = true,
             Observation::CaughtUp => {
                 self.is_caught_up = true;
                 for (cluster, run) in self.open.keys() {
@@ -69,7 +72,7 @@ impl Checker for ClosedStaysClosed {
                 self.removed.values_mut().for_each(|by| by.retain(|of, _| of != cluster));
             }
             Observation::Committed { cluster, transaction, runs, .. } => {
-                self.clusters = self.clusters.max(*cluster + 1);
+                self.deleted.extend(runs.iter().filter(|state| state.local.is_deleted).map(|state| state.run.run));
                 for state in *runs {
                     let key = (*cluster, state.run.clone());
                     match state.execution.phase {
@@ -92,7 +95,7 @@ impl Checker for ClosedStaysClosed {
                     let key = (*cluster, run.clone());
                     self.open.remove(&key);
                     let Some(end) = self.ended.remove(&key) else { continue };
-                    if self.deleting.contains(&run.workflow) {
+                    if self.may_conflict && self.deleted.contains(&run.run) {
                         exemptions.hit(Exemption::DeletedRunMayReopen);
                     } else if self.is_continued_despite(run, end) {
                         exemptions.hit(Exemption::RemovedCloseOnLosingBranch);
@@ -103,14 +106,10 @@ impl Checker for ClosedStaysClosed {
             }
             Observation::AttemptStarted { cluster, attempt, .. } => {
                 let is_known = |by: usize| self.is_caught_up || by == *cluster;
-                // With three clusters, only the one that wrote the close remembers which peers lack it. Another may get
-                // the run back.
-                let is_elsewhere = self.open.keys().any(|(of, open)| of != cluster && *open == attempt.run);
-                let may_be_back = !self.is_caught_up && 3 <= self.clusters && is_elsewhere;
                 let result = self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)));
                 let is_removed = self.removed.get(&attempt.run).is_some_and(|by| !by.is_empty());
                 exemptions.hit_if(is_removed && result.is_ok(), Exemption::ClosedRunDispatchedElsewhere);
-                exemptions.excuse(result, may_be_back, Exemption::ClosedRunDispatchedWhereRemoved)?;
+                result?;
             }
             _ => {}
         }

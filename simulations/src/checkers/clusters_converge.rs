@@ -102,9 +102,12 @@ impl Checker for ClustersConverge {
                 let differs = |other: &&Replica| other.current_branch().batches != first.current_branch().batches;
                 let Some(other) = closed.find(differs) else { continue };
                 let text = format!("it had other events in {} than in {}", name(first.cluster), name(other.cluster));
-                // A cluster that misses a close for longer than the retention closes the run itself.
-                let has_missed_close = run.replicas.iter().any(|it| it.state.local.suppressed_by.is_some());
-                let applies = workflow.has_conflict() || has_missed_close;
+                let has_both = |it: &Replica| {
+                    [first, other]
+                        .iter()
+                        .all(|side| it.state.histories.containing(side.current_branch().versions.last()).is_some())
+                };
+                let applies = workflow.is_reported_as_expired(run) || run.replicas.iter().any(has_both);
                 exemptions.excuse(Err(Finding::of(run.key(), text)), applies, Exemption::RunExpiredBeforeAgreement)?;
             }
         }

@@ -9,7 +9,7 @@ use super::{
     Checker, Finding, Observation, is_ordinary,
     workflows::{History, Workflow, Workflows},
 };
-use crate::exemption::{Exemption, Exemptions, first_applicable};
+use crate::exemption::{Exemption, Exemptions};
 
 /// Stateless.
 pub(super) struct InputsReappliedInOrder;
@@ -47,10 +47,7 @@ fn check_cancels(workflow: &Workflow<'_>, exemptions: &mut Exemptions) -> Result
         if has_survived(EventType::WorkflowExecutionCancelRequested) {
             break;
         }
-        let exemption = first_applicable([
-            (workflow.is_reported_as_discarded(origin), Exemption::CancelRecordedAsInapplicable),
-            (has_survived(EventType::WorkflowExecutionTerminated), Exemption::CancelOfTerminatedWorkflow),
-        ]);
+        let exemption = workflow.is_reported_as_discarded(origin).then_some(Exemption::CancelRecordedAsInapplicable);
         let finding = || workflow.finding(format!("no surviving run has the cancellation request of {origin:?}"));
         exemptions.hit(exemption.or_else(|| workflow.excuse_for_loss(&[history])).ok_or_else(finding)?);
     }

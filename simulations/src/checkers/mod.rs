@@ -226,7 +226,17 @@ pub enum Observation<'a> {
     CaughtUp,
     /// Conflicts have become possible: a cluster took back a namespace that it had handed over, because the new side
     /// did not confirm, or a promoted cluster stopped waiting for a resync.
-    ConflictsPossible,
+    ConflictsPossible {
+        /// The namespace.
+        namespace: NamespaceId,
+    },
+    /// Whether a cluster is a member of every namespace, as far as any cluster knows, and has synchronized them all.
+    Membership {
+        /// The cluster.
+        cluster: usize,
+        /// Whether it is.
+        is_complete: bool,
+    },
     /// A shard acknowledges to a peer's shard that every task below a watermark is durable.
     WatermarkAcked {
         /// The cluster that acknowledges.
@@ -433,7 +443,7 @@ impl Checkers {
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
             Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
             Box::new(side_effects_match_history::SideEffectsMatchHistory::default()),
-            Box::new(closed_stays_closed::ClosedStaysClosed::default()),
+            Box::new(closed_stays_closed::ClosedStaysClosed::new(plan.may_conflict())),
             Box::new(cron_repeats::CronRepeats),
             Box::new(schedule_acts_once::ScheduleActsOnce),
             Box::new(batch_progress_monotonic::BatchProgressMonotonic::default()),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use replicator::{
     history::event::{self, Attributes, HistoryEvent, OperationEvent},
     time::Timestamp,
+    workflow::nexus::lost_handlers::LOST_REASON,
 };
 
 use super::{Checker, Finding, Observation, QuiescentWorld, state_of, workflows::Workflows};
@@ -22,11 +23,18 @@ pub(super) struct NexusOperationEndsOnce {
     is_used: bool,
     /// Whether callback updates may be replicated before the close of their run, in which case they are dropped.
     may_overtake: bool,
+    has_steady_clocks: bool,
+    has_retention: bool,
 }
 
 impl NexusOperationEndsOnce {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { is_used: false, may_overtake: plan.may_conflict() || 2 < plan.clusters() }
+        Self {
+            is_used: false,
+            may_overtake: plan.may_conflict() || 2 < plan.clusters(),
+            has_steady_clocks: plan.has_steady_clocks(),
+            has_retention: plan.retention.is_some(),
+        }
     }
 }
 
@@ -36,7 +44,7 @@ impl Checker for NexusOperationEndsOnce {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
-        self.may_overtake |= matches!(seen, Observation::ConflictsPossible);
+        self.may_overtake |= matches!(seen, Observation::ConflictsPossible { .. });
         let Observation::Committed { runs, .. } = seen else { return Ok(()) };
         self.is_used |= runs.iter().any(|run| !run.operations.table.is_empty());
         let mut standalone = runs.iter().filter(|run| run.is_operation());
@@ -52,7 +60,9 @@ impl Checker for NexusOperationEndsOnce {
                 let state = state_of(store, run)?;
                 if state.callbacks.due().next().is_some() {
                     let finding = Finding::of(run, format!("{} would deliver its callback again", name(cluster)));
-                    exemptions.excuse(Err(finding), self.may_overtake, Exemption::CallbackStillDue)?;
+                    let record = world.records[cluster].get(&run.workflow.namespace);
+                    let is_standby = record.is_some_and(|record| !record.is_active_in(&name(cluster).into()));
+                    exemptions.excuse(Err(finding), self.may_overtake && is_standby, Exemption::CallbackStillDue)?;
                 }
             }
         }
@@ -61,11 +71,17 @@ impl Checker for NexusOperationEndsOnce {
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let mut runs = workflows.values().filter(|_| self.is_used).flat_map(|workflow| workflow.runs.values());
-        runs.try_for_each(|run| check(run.current().events(), exemptions).map_err(|text| Finding::of(run.key(), text)))
+        runs.try_for_each(|run| {
+            check(self, run.current().events(), exemptions).map_err(|text| Finding::of(run.key(), text))
+        })
     }
 }
 
-fn check<'a>(events: impl Iterator<Item = &'a HistoryEvent>, exemptions: &mut Exemptions) -> Result<(), String> {
+fn check<'a>(
+    world: &NexusOperationEndsOnce,
+    events: impl Iterator<Item = &'a HistoryEvent>,
+    exemptions: &mut Exemptions,
+) -> Result<(), String> {
     let mut pending = BTreeMap::new();
     for event in events {
         let (Some(attributes), Some(time)) = (&event.attributes, event.event_time.map(Timestamp::from)) else {
@@ -81,10 +97,23 @@ fn check<'a>(events: impl Iterator<Item = &'a HistoryEvent>, exemptions: &mut Ex
             Attributes::NexusOperationCompletedEventAttributes(done) => done.result.as_ref().is_some_and(|result| {
                 (result.data == request) == (handler == SYNCHRONOUS) && handler != NEVER && !handler.ends_with("fail")
             }),
+            Attributes::NexusOperationFailedEventAttributes(failed)
+                if failed
+                    .failure
+                    .as_ref()
+                    .and_then(|it| it.cause.as_ref())
+                    .is_some_and(|it| it.message == LOST_REASON) =>
+            {
+                exemptions.hit(Exemption::OperationOfExpiredHandler);
+                world.has_retention
+            }
             Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
-            Attributes::NexusOperationCanceledEventAttributes(_) => handler == CANCELLED,
+            Attributes::NexusOperationCanceledEventAttributes(canceled) => {
+                let cause = canceled.failure.as_ref().and_then(|failure| failure.cause.as_ref());
+                handler == CANCELLED || cause.is_some_and(|cause| cause.message == LOST_REASON)
+            }
             // The winner writes a losing branch's timeout again, and its clock may be behind.
-            _ if handler == NEVER && version != event.version => {
+            _ if handler == NEVER && version != event.version && !world.has_steady_clocks => {
                 exemptions.hit_if(time < began + OPERATION_TIMEOUT, Exemption::EarlyOperationTimeout);
                 true
             }

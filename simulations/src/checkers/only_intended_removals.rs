@@ -1,13 +1,19 @@
 //! A cluster removes only the intended runs: a run that a client deleted, or one whose retention has expired.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use replicator::ids::{NamespaceId, RunId};
+use replicator::{
+    ids::{NamespaceId, RunId},
+    version::FailoverVersion,
+};
 
-use super::{Checker, Finding, Observation, QuiescentWorld};
+use super::{Checker, Finding, Observation, QuiescentWorld, state_of};
 use crate::{
     exemption::{Exemption, Exemptions, first_applicable},
-    plan::{Plan, StepKind},
+    plan::Plan,
 };
 
 /// Tracks what may be removed.
@@ -20,17 +26,17 @@ pub(super) struct OnlyIntendedRemovals {
     /// Those of them that were deleted.
     deleted: BTreeSet<RunId>,
     namespaces: BTreeSet<NamespaceId>,
-    /// Whether a cluster may continue a run that another cluster deletes.
-    may_conflict: bool,
+    /// The version of each run's last event when it was first deleted or removed.
+    versions: BTreeMap<RunId, FailoverVersion>,
 }
 
 impl OnlyIntendedRemovals {
     pub(super) fn new(plan: &Plan) -> Self {
         // A clock may jump back between a decision and its write.
-        let is_steady = !plan.steps.iter().any(|step| matches!(step.what, StepKind::Skew(..) | StepKind::Drift(..)));
+        let is_steady = plan.has_steady_clocks();
         let retention = plan.retention.map(Duration::from_millis);
         let (runs, deleted, namespaces) = Default::default();
-        Self { retention, is_steady, runs, deleted, namespaces, may_conflict: plan.may_conflict() }
+        Self { retention, is_steady, runs, deleted, namespaces, versions: BTreeMap::new() }
     }
 }
 
@@ -41,16 +47,17 @@ impl Checker for OnlyIntendedRemovals {
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::ConflictsPossible => self.may_conflict = true,
             Observation::NamespaceRemoved { namespace } => drop(self.namespaces.insert(*namespace)),
             Observation::Committed { runs, .. } => {
                 for state in runs.iter().filter(|state| state.local.is_deleted) {
                     self.runs.insert(state.run.run);
                     self.deleted.insert(state.run.run);
+                    self.versions.entry(state.run.run).or_insert(state.last_write_version());
                 }
             }
             Observation::RunRemoved { state, now } => {
                 let is_first = self.runs.insert(state.run.run);
+                self.versions.entry(state.run.run).or_insert(state.last_write_version());
                 let ended = state.execution.close().zip(self.retention);
                 let is_due = ended.is_some_and(|(close, retention)| retention <= now.since(close.time));
                 if is_due
@@ -73,8 +80,13 @@ impl Checker for OnlyIntendedRemovals {
     }
 
     fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        let left = world.stores.iter().flat_map(|store| store.runs()).find(|run| self.runs.contains(&run.run));
-        let result = left.map_or(Ok(()), |run| Err(Finding::of(run, "it was deleted, but is still stored".into())));
-        exemptions.excuse(result, self.may_conflict, Exemption::RemovedRunRemains)
+        for store in &world.stores {
+            for run in store.runs().filter(|run| self.runs.contains(&run.run)) {
+                let is_continued = self.versions[&run.run] < state_of(store, run)?.last_write_version();
+                let finding = Finding::of(run, "it was deleted, but is still stored".into());
+                exemptions.excuse(Err(finding), is_continued, Exemption::RemovedRunRemains)?;
+            }
+        }
+        Ok(())
     }
 }

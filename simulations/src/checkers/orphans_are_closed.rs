@@ -61,9 +61,11 @@ impl OrphansAreClosed {
         if adopters.iter().any(is_reset) || end_time(child.last_successor(first)) < due + GRACE {
             return Ok(());
         }
+        let is_removed =
+            parent.is_deleted_with(&written) || written.iter().any(|it| parent.is_reported_as_expired(it.run));
         let exemption = first_applicable([
             (parent.has_lost_data(), Exemption::OrphanOfErasedParent),
-            (parent.is_deleted() || parent.has_removed_run(), Exemption::OrphanOfRemovedParent),
+            (is_removed, Exemption::OrphanOfRemovedParent),
             (self.has_old_wire, Exemption::OrphanWithOldPeer),
         ]);
         let text = || format!("it kept running, and {initiated:?} of {} has lost", parent.key.workflow);

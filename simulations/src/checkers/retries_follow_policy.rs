@@ -1,6 +1,8 @@
 //! An activity is retried as its policy specifies: not sooner, not later and not more often. An attempt times out only
 //! when its timeout has expired, counted from its last heartbeat.
 
+use std::collections::BTreeSet;
+
 use std::time::Duration;
 
 use prost::Message;
@@ -9,7 +11,7 @@ use proto::temporal::api::{
     enums::v1::{RetryState, TimeoutType},
     failure::v1::{Failure, TimeoutFailureInfo, failure::FailureInfo},
 };
-use replicator::{time::Timestamp, workflow::activities::activity::Activity};
+use replicator::{ids::RunId, time::Timestamp, workflow::activities::activity::Activity};
 
 use super::{
     Checker, Finding, Observation,
@@ -22,7 +24,9 @@ use crate::exemption::{Exemption, Exemptions};
 /// Compares each activity before and after a decision.
 #[derive(Default)]
 pub(super) struct RetriesFollowPolicy {
-    is_restored: bool,
+    runs: BTreeSet<RunId>,
+    /// Those that existed when a store was restored.
+    before_restore: BTreeSet<RunId>,
 }
 
 impl Checker for RetriesFollowPolicy {
@@ -31,7 +35,11 @@ impl Checker for RetriesFollowPolicy {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        self.is_restored |= matches!(seen, Observation::Restored { .. });
+        match seen {
+            Observation::Restored { .. } => self.before_restore.clone_from(&self.runs),
+            Observation::Decided { after, .. } => drop(self.runs.insert(after.run.run)),
+            _ => {}
+        }
         let Observation::Decided { before: Some(before), after, .. } = seen else { return Ok(()) };
         let mut both =
             after.activities.table.iter().filter_map(|(id, new)| Some((before.activities.table.get(id)?, new)));
@@ -39,7 +47,7 @@ impl Checker for RetriesFollowPolicy {
             both.try_for_each(|(old, new)| check(old, new, exemptions)).map_err(|text| Finding::of(&after.run, text));
         // After a conflict or a restore, a peer may replicate this cluster's own later attempts back to it.
         let result = exemptions.excuse(result, 1 < after.histories.all().len(), Exemption::RetryAfterConflict);
-        exemptions.excuse(result, self.is_restored, Exemption::RetryAfterRestore)
+        exemptions.excuse(result, self.before_restore.contains(&after.run.run), Exemption::RetryAfterRestore)
     }
 }
 

@@ -7,8 +7,9 @@ use std::{
 };
 
 use replicator::{
-    ids::{EventId, RunId, RunKey, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     ndc::RunClock,
+    task::TaskKind,
     version::{VersionHistory, VersionHistoryItem},
     workflow::MutableState,
 };
@@ -30,6 +31,8 @@ pub(super) struct RunLog {
     pub(super) removed: Vec<Replica>,
     /// Workflows for which a deletion was requested.
     pub(super) deleted: BTreeSet<WorkflowKey>,
+    /// The namespaces that an operator has removed.
+    pub(super) removed_namespaces: BTreeSet<NamespaceId>,
     /// Workflows of which a restore erased data that no other cluster had.
     pub(super) lost: BTreeSet<WorkflowKey>,
 }
@@ -43,6 +46,10 @@ pub(super) struct RunEntry {
     pub(super) arrived: BTreeMap<usize, u64>,
     /// When a cluster first removed it.
     pub(super) removed: Option<u64>,
+    /// Whether a caller has deleted it.
+    pub(super) is_deleted: bool,
+    /// Whether a report says that one of its branches expired before it was replicated.
+    pub(super) has_expired_branch: bool,
     /// For each close event: the cluster that wrote it, and when.
     pub(super) closed: BTreeMap<VersionHistoryItem, (usize, u64)>,
 }
@@ -87,7 +94,8 @@ impl RunLog {
 
     pub(super) fn observe(&mut self, seen: &Observation<'_>) {
         match *seen {
-            Observation::ConflictsPossible => self.may_conflict = true,
+            Observation::ConflictsPossible { .. } => self.may_conflict = true,
+            Observation::NamespaceRemoved { namespace } => drop(self.removed_namespaces.insert(namespace)),
             Observation::Deleting { workflow } => drop(self.deleted.insert(workflow.clone())),
             Observation::Removing { cluster, state, store } => {
                 self.removed.push(Replica::read(cluster, state.clone(), store));
@@ -100,12 +108,16 @@ impl RunLog {
                 self.current.values_mut().for_each(|by_cluster| drop(by_cluster.remove(&cluster)));
                 self.note_current(cluster, runs, store);
             }
-            Observation::Committed { cluster, runs, store, .. } => {
+            Observation::Committed { cluster, runs, store, transaction } => {
+                for task in transaction.tasks.iter().filter(|task| matches!(task.kind, TaskKind::ExpiredBranch(_))) {
+                    self.runs.entry(task.run.clone()).and_modify(|entry| entry.has_expired_branch = true);
+                }
                 self.commits += 1;
                 self.note_starts(cluster, runs);
                 for state in runs {
                     let Some(entry) = self.runs.get_mut(&state.run) else { continue };
                     entry.arrived.entry(cluster).or_insert(self.commits);
+                    entry.is_deleted |= state.local.is_deleted;
                     if !state.is_open() {
                         entry.closed.entry(last_item(state)).or_insert((cluster, self.commits));
                     }

@@ -1,17 +1,17 @@
 //! With a synchronous replica, both clusters have every acknowledged write.
 
-use proto::temporal::api::history::v1::history_event::Attributes;
+use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes};
 use replicator::{
     history::event::delivered_update_id,
-    ids::{EventId, RunKey},
+    ids::{EventId, RunId},
 };
 
-use super::{Checker, Fact, Finding, Observation, QuiescentWorld, state_of};
-use crate::{
-    exemption::{Exemption, Exemptions},
-    store::Store,
-    trace::name,
+use super::{
+    Checker, Fact, Finding, Observation, QuiescentWorld,
+    acknowledged_exactly_once::{Once, once_of},
+    state_of,
 };
+use crate::{exemption::Exemptions, store::Store, trace::name};
 
 /// Stateless.
 pub(super) struct SyncReplicaHasWrites;
@@ -21,9 +21,9 @@ impl Checker for SyncReplicaHasWrites {
         "the synchronous replica has every write when it is acknowledged"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         let Observation::SyncAcknowledged { cluster, fact, store } = seen else { return Ok(()) };
-        if has(store, fact, exemptions)? {
+        if has(store, fact)? {
             return Ok(());
         }
         let text = format!("{} does not have {fact:?}", name(*cluster));
@@ -35,32 +35,34 @@ impl Checker for SyncReplicaHasWrites {
     }
 }
 
-fn has(store: &Store, fact: &Fact, exemptions: &mut Exemptions) -> Result<bool, Finding> {
-    match fact {
-        Fact::Started { workflow, run, .. } => {
-            Ok(store.run(&RunKey { workflow: workflow.clone(), run: *run }).is_some())
+fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
+    let workflow = fact.workflow();
+    let records = |event: &HistoryEvent, what: Once<'_>| once_of(workflow, event) == Some(what);
+    let is_match = |run: RunId, event: &HistoryEvent| match (fact, event.attributes.as_ref()) {
+        (Fact::Started { run: started, .. }, _) => run == *started,
+        // The reply to a duplicate names the current run, but the input may be in an earlier one.
+        (Fact::Signaled { request_id, .. }, Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal))) => {
+            signal.request_id == *request_id
         }
-        // The reply to a duplicate signal names the current run, but the signal may be in an earlier one.
-        Fact::Signaled { workflow, request_id, .. } | Fact::Updated { workflow, request_id, .. } => {
-            let mut runs = store.runs().filter(|run| run.workflow == *workflow);
-            runs.try_fold(false, |found, run| Ok(found || has_input(store, run, request_id)?))
+        (Fact::Updated { request_id, .. }, Some(attributes)) => delivered_update_id(attributes) == Some(request_id),
+        (Fact::Attached { request_id, .. }, _) => records(event, Once::Attachment(request_id)),
+        (Fact::WorkflowTaskCompleted { run: of, scheduled }, _) => {
+            run == of.run && records(event, Once::WorkflowTask(scheduled.0))
         }
-        _ => {
-            exemptions.hit(Exemption::WriteUncheckedOnSyncReplica);
-            Ok(true)
+        (Fact::ActivityCompleted { run: of, scheduled }, _) => {
+            run == of.run && records(event, Once::Activity(scheduled.0))
+        }
+        (Fact::Terminated { .. }, Some(Attributes::WorkflowExecutionTerminatedEventAttributes(_))) => true,
+        (Fact::Signaled { .. } | Fact::Updated { .. } | Fact::Terminated { .. }, _) => false,
+    };
+    for run in store.runs().filter(|run| run.workflow == *workflow) {
+        for history in state_of(store, run)?.histories.all() {
+            let end = history.versions.last().event_id.next();
+            let mut events = store.events(&history.branch, EventId::FIRST, end).flat_map(|batch| batch.iter());
+            if events.any(|event| is_match(run.run, event)) {
+                return Ok(true);
+            }
         }
     }
-}
-
-fn has_input(store: &Store, run: &RunKey, request: &str) -> Result<bool, Finding> {
-    let is_match = |attributes: &Attributes| match attributes {
-        Attributes::WorkflowExecutionSignaledEventAttributes(signal) => signal.request_id == *request,
-        attributes => delivered_update_id(attributes).is_some_and(|update| update == request),
-    };
-    let state = state_of(store, run)?;
-    Ok(state.histories.all().iter().any(|history| {
-        let end = history.versions.last().event_id.next();
-        let mut events = store.events(&history.branch, EventId::FIRST, end).flat_map(|batch| batch.iter());
-        events.any(|event| event.attributes.as_ref().is_some_and(is_match))
-    }))
+    Ok(false)
 }

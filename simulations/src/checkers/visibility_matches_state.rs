@@ -79,9 +79,11 @@ impl VisibilityMatchesState {
         let VisibilityWrite::Put(now) = state.visibility();
         if now.search_attributes != record.search_attributes {
             let now = SearchAttributes::decode(now.search_attributes).unwrap_or_default().indexed_fields;
-            // `BuildIds` is updated by a later write.
-            exemptions.hit_if(attributes.get("BuildIds") != now.get("BuildIds"), Exemption::StaleBuildIds);
-            let differs = |name: &&String| *name != "BuildIds" && attributes.get(*name) != now.get(*name);
+            let is_unversioned = now.get("BuildIds").is_some_and(|ids| ids.data.as_ref() == br#"["unversioned"]"#);
+            let is_skipped = is_unversioned && close.is_none() && !attributes.contains_key("BuildIds");
+            exemptions.hit_if(is_skipped, Exemption::StaleBuildIds);
+            let differs =
+                |name: &&String| !(is_skipped && *name == "BuildIds") && attributes.get(*name) != now.get(*name);
             same("a search attribute that is out of date", now.keys().chain(attributes.keys()).find(differs), None)?;
         }
         let is_paused = state.pause().is_some()

@@ -12,12 +12,13 @@ use replicator::{
 use super::{Checker, Finding, Observation};
 use crate::{
     exemption::{Exemption, Exemptions, first_applicable},
-    plan::{Plan, StepKind},
+    plan::Plan,
     trace::name,
     world::cluster_id,
 };
 
 /// Tracks the tasks that each cluster has sent and received.
+#[derive(Default)]
 pub(super) struct WatermarkIsDurable {
     shards: Vec<u32>,
     /// Whether tasks that a peer lacks may be deleted. The peer is then resynced, and eventually has everything.
@@ -29,16 +30,19 @@ pub(super) struct WatermarkIsDurable {
     had: BTreeMap<(usize, RunKey), Vec<VersionHistories>>,
     /// Quarantined tasks: the cluster that holds them, the source cluster, the source shard, and the task id there.
     quarantined: BTreeSet<(usize, usize, ShardId, TaskId)>,
-    /// Clusters that joined late. They receive earlier runs in their current state.
-    late: BTreeSet<usize>,
+    /// Clusters that were restored. They delete their queues, and then announce a gap.
+    restored: BTreeSet<usize>,
+    /// The number of transactions so far.
+    commits: u64,
+    /// By source and peer: a resync covers the tasks of the transactions up to this one.
+    resynced: BTreeMap<(usize, usize), u64>,
+    /// The clusters that are members of every namespace, and have synchronized them.
+    members: BTreeSet<usize>,
     /// Runs that a cluster tombstoned. It drops late tasks for them.
     tombstoned: BTreeMap<(usize, RunKey), Removal>,
     /// Runs that a cluster removed. If no other cluster can have such a run open, the removal is not replicated.
     removed: BTreeSet<(usize, RunKey)>,
-    /// Namespaces whose tasks a cluster dropped because it did not know them. It is resynced once it does.
-    unknown_namespaces: BTreeSet<(usize, NamespaceId)>,
-    /// Pairs of a cluster that announced deleted tasks and the peer that it notified. That peer requests a resync.
-    gaps: BTreeSet<(usize, usize)>,
+    removed_namespaces: BTreeSet<NamespaceId>,
     /// The acknowledged watermarks, so that each task is checked once.
     watermarks: BTreeMap<(usize, ShardId, usize, ShardId), TaskId>,
 }
@@ -49,6 +53,8 @@ struct Outgoing {
     runs: Vec<(RunKey, VersionHistoryItem)>,
     /// The only peer that the task is for; `None` means all peers.
     to: Option<ClusterId>,
+    /// The number of its transaction.
+    commit: u64,
 }
 
 impl Outgoing {
@@ -59,26 +65,14 @@ impl Outgoing {
 
 impl WatermarkIsDurable {
     pub(super) fn new(plan: &Plan) -> Self {
-        let (outgoing, have, quarantined, tombstoned, removed, unknown_namespaces, gaps, watermarks) =
-            Default::default();
-        let leaving = plan.steps.iter().filter_map(|step| match step.what {
-            StepKind::Leave(cluster) => Some(cluster),
-            _ => None,
-        });
-        Self {
-            shards: plan.shards.clone(),
-            is_bounded: plan.backlog.is_some(),
-            outgoing,
-            have,
-            had: BTreeMap::new(),
-            quarantined,
-            late: plan.late.iter().copied().chain(leaving).collect(),
-            tombstoned,
-            removed,
-            unknown_namespaces,
-            gaps,
-            watermarks,
-        }
+        Self { shards: plan.shards.clone(), is_bounded: plan.backlog.is_some(), ..Self::default() }
+    }
+
+    /// Records that a resync covers everything that these sources have written for these peers so far.
+    fn resync(&mut self, is_selected: impl Fn(usize, usize) -> bool) {
+        let pairs = (0..self.shards.len()).flat_map(|source| (0..self.shards.len()).map(move |peer| (source, peer)));
+        let selected = pairs.filter(|(source, peer)| is_selected(*source, *peer));
+        self.resynced.extend(selected.map(|pair| (pair, self.commits)).collect::<Vec<_>>());
     }
 
     fn has(&self, cluster: usize, run: &RunKey, item: VersionHistoryItem) -> bool {
@@ -98,8 +92,10 @@ impl WatermarkIsDurable {
         outgoing: &Outgoing,
         exemptions: &mut Exemptions,
     ) -> Result<(), Finding> {
-        let lacking =
-            outgoing.runs.iter().find(|(run, item)| self.lacks(cluster, source, task, run, *item, exemptions));
+        let lacking = outgoing
+            .runs
+            .iter()
+            .find(|(run, item)| self.lacks(cluster, source, (task, outgoing.commit), run, *item, exemptions));
         lacking.map_or(Ok(()), |(run, item)| {
             Err(Finding::of(
                 run,
@@ -112,7 +108,7 @@ impl WatermarkIsDurable {
         &self,
         cluster: usize,
         source: (usize, ShardId),
-        task: TaskId,
+        (task, commit): (TaskId, u64),
         run: &RunKey,
         item: VersionHistoryItem,
         exemptions: &mut Exemptions,
@@ -120,17 +116,17 @@ impl WatermarkIsDurable {
         if self.has(cluster, run, item) || self.quarantined.contains(&(cluster, source.0, source.1, task)) {
             return false;
         }
-        let is_resynced = self.gaps.contains(&(source.0, cluster));
-        let is_unknown_namespace = self.unknown_namespaces.contains(&(cluster, run.workflow.namespace));
+        let is_resynced = !self.members.contains(&cluster)
+            || self.resynced.get(&(source.0, cluster)).is_some_and(|covered| commit <= *covered);
+        let is_removed = self.removed.contains(&(source.0, run.clone()))
+            || self.removed_namespaces.contains(&run.workflow.namespace);
         // The cluster that removed the run replicates the removal instead.
         let is_tombstoned = [source.0, cluster]
             .iter()
             .any(|by| self.tombstoned.get(&(*by, run.clone())).is_some_and(|removal| removal.covers(item)));
         let exemption = first_applicable([
-            (is_tombstoned || self.removed.contains(&(source.0, run.clone())), Exemption::TaskOfRemovedRun),
-            (is_resynced, Exemption::TaskAfterGap),
-            (is_unknown_namespace, Exemption::TaskOfUnknownNamespace),
-            (self.late.contains(&cluster), Exemption::TaskForLateOrRestoredCluster),
+            (is_tombstoned || is_removed, Exemption::TaskOfRemovedRun),
+            (is_resynced, Exemption::TaskCoveredByResync),
         ]);
         let Some(exemption) = exemption else { return true };
         exemptions.hit(exemption);
@@ -145,37 +141,44 @@ impl Checker for WatermarkIsDurable {
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::Reported { cluster, report: Report::UnknownNamespace { namespace, .. } } => {
-                self.unknown_namespaces.insert((*cluster, *namespace));
+            Observation::Reported { cluster, report: Report::UnknownNamespace { .. } }
+            | Observation::Membership { cluster, is_complete: false } => {
+                self.members.remove(cluster);
+                Ok(())
+            }
+            Observation::Membership { cluster, is_complete: true } => {
+                if self.members.insert(*cluster) {
+                    self.resync(|_, peer| peer == *cluster);
+                }
                 Ok(())
             }
             // Clusters drop the tasks of a removed namespace.
             Observation::NamespaceRemoved { namespace } => {
-                self.unknown_namespaces.extend((0..self.shards.len()).map(|cluster| (cluster, *namespace)));
+                self.removed_namespaces.insert(*namespace);
                 Ok(())
             }
             Observation::Reported { cluster, report: Report::Recovered { .. } } => {
-                self.gaps.extend((0..self.shards.len()).map(|to| (*cluster, to)));
+                self.restored.insert(*cluster);
                 Ok(())
             }
             Observation::Reported { cluster, report: Report::GapAnnounced { to, .. } } => {
-                let to = usize::try_from(to.0 - 1).expect("a known cluster");
-                self.gaps.insert((*cluster, to));
+                self.resync(|source, peer| source == *cluster && cluster_id(peer) == *to);
                 Ok(())
             }
             // The cluster is resynced, and continues replicating from the position in its backup.
             Observation::Restored { cluster, runs, store, .. } => {
-                self.late.insert(*cluster);
+                self.members.remove(cluster);
                 self.have.retain(|(of, _), _| of != cluster);
                 self.outgoing.retain(|(of, _), _| of != cluster);
                 self.watermarks.retain(|(by, _, source, _), _| by != cluster && source != cluster);
                 self.have.extend(runs.iter().map(|state| ((*cluster, state.run.clone()), state.histories.clone())));
                 for (shard, task) in store.tasks() {
-                    self.outgoing.entry((*cluster, shard)).or_default().extend(outgoing_of(task));
+                    self.outgoing.entry((*cluster, shard)).or_default().extend(outgoing_of(task, self.commits));
                 }
                 Ok(())
             }
             Observation::Committed { cluster, transaction, runs, .. } => {
+                self.commits += 1;
                 for state in *runs {
                     self.have.insert((*cluster, state.run.clone()), state.histories.clone());
                 }
@@ -196,14 +199,15 @@ impl Checker for WatermarkIsDurable {
                     }
                 }
                 let outgoing = self.outgoing.entry((*cluster, transaction.shard)).or_default();
-                outgoing.extend(transaction.tasks.iter().filter_map(outgoing_of));
+                outgoing.extend(transaction.tasks.iter().filter_map(|task| outgoing_of(task, self.commits)));
                 let Some(replicated) = transaction.replicated else { return Ok(()) };
                 let kept = outgoing.split_off(&replicated.next());
                 let released = std::mem::replace(outgoing, kept);
                 for (task, outgoing) in released {
                     for peer in (0..self.shards.len()).filter(|peer| peer != cluster && outgoing.is_for(*peer)) {
                         let result = self.check(peer, (*cluster, transaction.shard), task, &outgoing, exemptions);
-                        exemptions.excuse(result, self.is_bounded, Exemption::TaskDroppedFromBoundedBacklog)?;
+                        let may_drop = self.is_bounded || self.restored.contains(cluster);
+                        exemptions.excuse(result, may_drop, Exemption::TaskDroppedFromBoundedBacklog)?;
                     }
                 }
                 Ok(())
@@ -230,7 +234,7 @@ impl Checker for WatermarkIsDurable {
 }
 
 /// What a task replicates, if it replicates events.
-fn outgoing_of(task: &HistoryTask) -> Option<(TaskId, Outgoing)> {
+fn outgoing_of(task: &HistoryTask, commit: u64) -> Option<(TaskId, Outgoing)> {
     let TaskKind::Replication(ReplicationTask::History(events)) = &task.kind else { return None };
     let end = |batch: &WrittenBatch| {
         let last = batch.next.previous();
@@ -239,5 +243,5 @@ fn outgoing_of(task: &HistoryTask) -> Option<(TaskId, Outgoing)> {
     };
     let next = events.new_run.as_ref().map(|(run, batch)| (RunKey { run: *run, ..task.run.clone() }, end(batch)));
     let runs = [(task.run.clone(), end(&events.batch))].into_iter().chain(next).collect();
-    Some((task.key.id, Outgoing { runs, to: events.to }))
+    Some((task.key.id, Outgoing { runs, to: events.to, commit }))
 }

@@ -155,10 +155,38 @@ impl Workflow<'_> {
     pub(super) fn excuse_for_loss(&self, written: &[History<'_>]) -> Option<Exemption> {
         first_applicable([
             (written.iter().any(|history| self.has_ended_unopposed(*history)), Exemption::InputInConcurrentChain),
-            (self.is_deleted(), Exemption::WritesOfDeletedWorkflow),
+            (self.is_deleted_with(written), Exemption::WritesOfDeletedRun),
             (self.has_lost_data(), Exemption::WritesLostWithStore),
-            (!written.is_empty() && self.has_removed_run(), Exemption::ConflictWithExpiredRun),
+            (written.iter().any(|it| self.is_reported_as_expired(it.run)), Exemption::ConflictWithExpiredRun),
         ])
+    }
+
+    /// Whether a deletion has removed one of these histories, or a run that followed it. If there is none, the write
+    /// was only buffered.
+    pub(super) fn is_deleted_with(&self, written: &[History<'_>]) -> bool {
+        let has_written = |run: &Run<'_>| written.iter().any(|history| history.run.id() == run.id());
+        let mut deleted = self.runs.values().filter(|run| run.entry.is_deleted);
+        self.log.removed_namespaces.contains(&self.key.namespace)
+            || deleted.any(|run| written.is_empty() || self.back_from(run).any(has_written))
+    }
+
+    /// A run, the run that was current where it started, and so on.
+    fn back_from<'a>(&'a self, run: &'a Run<'a>) -> impl Iterator<Item = &'a Run<'a>> {
+        successors(Some(run), |later| self.runs.get(&later.entry.follows?.0))
+    }
+
+    /// Whether a report says that retention removed a side of a conflict, and this run may belong to that side.
+    pub(super) fn is_reported_as_expired(&self, run: &Run<'_>) -> bool {
+        let has_lost = |run: &Run<'_>| run.replicas.iter().any(|it| it.state.local.suppressed_by.is_some());
+        let is_closed_remotely = |run: &Run<'_>| {
+            run.replicas.iter().any(|it| it.state.local.suppressed_by.is_some_and(|winner| winner.run == run.id()))
+        };
+        let leads_to = |later: &Run<'_>| self.back_from(later).skip(1).any(|earlier| earlier.id() == run.id());
+        // The report lists the inputs of a run as pending if the active cluster has removed the winner.
+        let mut winners = run.replicas.iter().filter_map(|it| self.runs.get(&it.state.local.suppressed_by?.run));
+        self.back_from(&self.runs[&run.id()]).any(|it| it.entry.has_expired_branch || is_closed_remotely(it))
+            || winners.any(|winner| winner.entry.removed < run.entry.removed && winner.entry.removed.is_some())
+            || run.entry.removed.is_some() && self.runs.values().any(|later| has_lost(later) && leads_to(later))
     }
 
     /// Whether anything was written outside the surviving history.
@@ -179,11 +207,6 @@ impl Workflow<'_> {
     /// Whether a restore erased data that no other cluster had.
     pub(super) fn has_lost_data(&self) -> bool {
         self.log.lost.contains(&self.key)
-    }
-
-    /// Whether some cluster has removed a run.
-    pub(super) fn has_removed_run(&self) -> bool {
-        self.runs.values().any(|run| run.entry.removed.is_some())
     }
 
     /// Whether a chain started after some cluster had removed a run.

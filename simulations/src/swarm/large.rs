@@ -8,7 +8,7 @@ use super::{
     staged, users,
 };
 use crate::{
-    plan::{ClientCall, FailoverKind, Plan, Step, StepKind},
+    plan::{FailoverKind, Plan, Step, StepKind},
     random::{Random, Range},
 };
 
@@ -58,19 +58,16 @@ pub(super) fn plan(seed: u64) -> Plan {
             users::add_cross_namespace_calls(&mut plan, &mut Random::of(seed, "neighbours", 0));
         }
     }
-    // A restored store would bring back what was removed after the backup.
-    let is_restored = plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..)));
-    if !is_restored && !plan.old_wire.contains(&true) {
+    if !plan.old_wire.contains(&true) {
         operators::add_leaving(&mut plan, &mut Random::of(seed, "leaving", 0));
         operators::add_retention(&mut plan, &mut Random::of(seed, "retention", 0));
         if clusters == 2 && plan.may_conflict() {
             staged::add_returning_cluster(&mut plan, &mut Random::of(seed, "return", 0));
         }
+        if 2 < clusters && !is_calm {
+            staged::add_third_cluster_without_close(&mut plan, &mut Random::of(seed, "third", 0));
+        }
         operators::add_removal(&mut plan, &mut Random::of(seed, "removal", 0));
-    }
-    if is_restored {
-        plan.steps
-            .retain(|step| !matches!(&step.what, StepKind::Client(request) if request.call == ClientCall::Delete));
     }
     users::add_operations(&mut plan, &mut Random::of(seed, "operations", 0));
     users::add_versions(&mut plan, &mut Random::of(seed, "versions", 0));

@@ -89,6 +89,8 @@ fn pick<T: Copy, const N: usize>(random: &mut Random, list: [T; N]) -> T {
 const RING: u32 = 80;
 /// The workflow that closes while a cluster is away.
 const RETURN: u32 = 98;
+/// The workflow whose close one of three clusters lacks.
+const THIRD: u32 = 89;
 /// The cron workflow.
 const CRON: u32 = 97;
 /// The first schedule that starts workflows.

@@ -100,10 +100,7 @@ pub(super) fn add_removal(plan: &mut Plan, random: &mut Random) {
 /// Runs are removed soon after they close, while clusters that have them open are away.
 pub(super) fn add_retention(plan: &mut Plan, random: &mut Random) {
     if random.chance(200_000) {
-        // Of three clusters, one may be partitioned from just one other, and continue a run that closed there. A close
-        // is only certain to be known if the partition is shorter than the retention.
-        let min_retention = if plan.clusters() == 2 { 500 } else { 15_000 };
-        plan.retention = Some(pick(random, [500, 2_000, 6_000, 15_000]).max(min_retention));
+        plan.retention = Some(pick(random, [500, 2_000, 6_000, 15_000]));
     }
 }
 

@@ -39,10 +39,6 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
     add_workflow(&mut plan, 0, random);
     add_theme(&mut plan, random);
-    if is_restored(&plan) {
-        plan.steps
-            .retain(|step| !matches!(&step.what, StepKind::Client(request) if request.call == ClientCall::Delete));
-    }
     users::add_versions(&mut plan, random);
     conflicts::add_pins(&mut plan, random);
     plan.steps.sort_by_key(|step| step.at);
@@ -57,10 +53,6 @@ fn failovers(plan: &Plan) -> Vec<(Duration, usize)> {
         _ => None,
     };
     plan.steps.iter().filter_map(failover).collect()
-}
-
-fn is_restored(plan: &Plan) -> bool {
-    plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..)))
 }
 
 fn add_disruptions(plan: &mut Plan, random: &mut Random) {
@@ -88,15 +80,13 @@ fn add_membership(plan: &mut Plan, random: &mut Random) {
         operators::add_restore(plan, random);
     }
     operators::add_late_cluster(plan, random);
-    if !is_restored(plan) {
-        operators::add_leaving(plan, random);
-        operators::add_retention(plan, random);
-    }
+    operators::add_leaving(plan, random);
+    operators::add_retention(plan, random);
 }
 
 fn add_theme(plan: &mut Plan, random: &mut Random) {
     let is_new = !plan.old_wire.contains(&true);
-    let (is_whole, is_forced) = (is_new && !is_restored(plan), plan.may_conflict());
+    let is_forced = plan.may_conflict();
     let add: fn(&mut Plan, &mut Random) = match random.below(28) {
         0 => users::add_ring,
         1 => users::add_cron,
@@ -106,12 +96,15 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
         5 => users::add_parents,
         6..9 => users::add_operations,
         9 if is_new && plan.late.is_empty() => users::add_cross_namespace_calls,
-        10 if is_whole => operators::add_removal,
+        10 if is_new => operators::add_removal,
         11 if is_forced => staged::add_partitioned_updates,
         12..15 if is_forced && 2 < plan.clusters() => staged::add_split_brain,
-        12..15 if is_forced && is_whole => staged::add_returning_cluster,
+        12..15 if is_forced && is_new => staged::add_returning_cluster,
         15..19 => |plan, random| add_workflow(plan, 1, random),
         19..25 if is_forced => conflicts::add_contested_workflow,
+        25.. if is_new && 2 < plan.clusters() && plan.kind != FailoverKind::Heard => {
+            staged::add_third_cluster_without_close
+        }
         _ => return,
     };
     // Each generator adds steps only occasionally.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{CALLERS, PARTITIONED_UPDATE, RETURN, SPLIT, pick, scaled};
+use super::{CALLERS, PARTITIONED_UPDATE, RETURN, SPLIT, THIRD, pick, scaled};
 use crate::{
     plan::{ClientCall, ClientRequest, Plan, Step, StepKind},
     program::{Instruction, Program, RemoteTarget},
@@ -55,6 +55,38 @@ pub(super) fn add_returning_cluster(plan: &mut Plan, random: &mut Random) {
     at(3_350, request(active, ClientCall::Signal));
     at(3_450, request(active, ClientCall::Signal));
     at(back + pick(random, [100, 2_000]), StepKind::FailOver { namespace, to: away, by: away });
+}
+
+/// A run closes while its cluster is cut off from just one other, and the third cluster removes it.
+pub(super) fn add_third_cluster_without_close(plan: &mut Plan, random: &mut Random) {
+    if !random.chance(250_000) {
+        return;
+    }
+    plan.retention = Some(500);
+    let (begin, namespace) = (1_000 + random.below(scaled(plan, 10_000)), random.index(plan.namespaces.len()));
+    let first = random.index(plan.clusters());
+    let [closer, remover, unaware] = [0, 1, 2].map(|place| (first + place) % plan.clusters());
+    let is_forced = plan.may_conflict();
+    let mut at = |milliseconds: u64, what| {
+        plan.steps.push(Step { at: Duration::from_millis(begin + milliseconds), what });
+    };
+    let move_to = |to| match is_forced {
+        true => StepKind::FailOver { namespace, to, by: to },
+        false => StepKind::HandOver { namespace, to },
+    };
+    let request = |from, call| StepKind::Client(ClientRequest { from, namespace, workflow: THIRD, call });
+    let start = || ClientCall::Start(Program(vec![Instruction::Signals(1), Instruction::Signals(2)]));
+    at(0, move_to(unaware));
+    at(600, request(unaware, start()));
+    at(1_200, move_to(closer));
+    at(2_000, StepKind::Cut(closer, unaware, Duration::from_secs(5)));
+    at(2_100, request(closer, ClientCall::Terminate));
+    // The cluster that lacks the close continues the run, or learns of the next one.
+    let (next, call) = if is_forced { (unaware, ClientCall::Signal) } else { (remover, start()) };
+    let time = 2_300 + random.below(1_500);
+    at(time, move_to(next));
+    at(time + 1_000, request(next, call));
+    at(time + 1_000 + random.below(100), move_to(remover));
 }
 
 /// Two regions start the same workflow id, and the losing run is written to again.

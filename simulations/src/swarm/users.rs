@@ -265,9 +265,9 @@ pub(super) fn add_parents(plan: &mut Plan, random: &mut Random) {
 
 /// Workflows and clients that call Nexus handlers, in their own namespace and in others.
 pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
-    // A caller would wait forever for a handler that is permanently lost.
-    let may_lose = plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..) | StepKind::Remove(_)));
-    if may_lose || plan.old_wire.contains(&true) || !random.chance(250_000) {
+    // An operation whose handler's namespace is removed waits for its timeout, as in a single cluster.
+    let has_removal = plan.steps.iter().any(|step| matches!(step.what, StepKind::Remove(_)));
+    if has_removal || plan.old_wire.contains(&true) || !random.chance(250_000) {
         return;
     }
     let namespaces = plan.namespaces.len();

@@ -101,7 +101,7 @@ impl World {
     }
 
     /// With a synchronous replica, has the checkers verify that both clusters have an acknowledged write.
-    fn show_confirmed(&mut self, fact: &Fact) {
+    pub(super) fn show_confirmed(&mut self, fact: &Fact) {
         if !self.plan.is_paired {
             return;
         }

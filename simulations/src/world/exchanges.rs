@@ -15,7 +15,7 @@ use super::{
     shards::{NodeId, limits},
 };
 use crate::{
-    checkers::{ClusterContext, Exchange, Observation},
+    checkers::{ClusterContext, Exchange, Finding, Observation, is_refused_for},
     exemption::{Exemption, first_applicable},
 };
 
@@ -29,8 +29,10 @@ pub(super) struct PendingRequest {
     /// Whether the request started a write immediately. If so, nothing else was decided with it.
     pub(super) has_own_write: bool,
     before: Option<Arc<MutableState>>,
-    /// The number of runs that the cluster had removed when the request arrived.
-    removed: u64,
+    /// The number of the workflow's runs that the cluster had removed when the request arrived.
+    removed: Option<u64>,
+    /// Whether the shard had heard from every other cluster by then.
+    knows_peers: bool,
 }
 
 impl PendingRequest {
@@ -58,7 +60,8 @@ impl World {
             time,
             has_own_write: false,
             before,
-            removed: here.removed,
+            removed: here.removed.get(&request.workflow).copied(),
+            knows_peers: self.nodes[&node].heard_from.len() + 1 == self.clusters.len(),
         };
         self.calls.entry(call).and_modify(|call| call.arrived = Some(Box::new(arrived)));
     }
@@ -72,17 +75,6 @@ impl World {
         );
         let is_removed =
             self.namespace_number(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);
-        let exemption = first_applicable([
-            (is_retryable, Exemption::CallWithRetryableError),
-            (is_removed, Exemption::CallInRemovedNamespace),
-            (!self.is_owner(arrived.node), Exemption::FormerShardOwner),
-            // A reply that waits for a synchronous replica may describe an earlier state.
-            (self.plan.is_paired, Exemption::CallWithSyncReplica),
-            (arrived.removed != here.removed, Exemption::CallDuringRemoval),
-        ]);
-        if let Some(exemption) = exemption {
-            return self.coverage.exemptions.hit(exemption);
-        }
         let named = here.state(&request.workflow, request.run).map(AsRef::as_ref);
         let after = before.and_then(|before| here.states.get(&before.run)).map(AsRef::as_ref).or(named);
         let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record_version));
@@ -90,6 +82,23 @@ impl World {
         // second.
         let is_one_write =
             before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
+        let is_same_run = before.is_some_and(|old| here.store.current(&request.workflow) == Some(old.run.run));
+        let is_unchanged = record(before) == record(named) || arrived.has_own_write && is_one_write && is_same_run;
+        let exemption = first_applicable([
+            (is_retryable, Exemption::CallWithRetryableError),
+            (is_removed, Exemption::CallInRemovedNamespace),
+            (!self.is_owner(arrived.node), Exemption::FormerShardOwner),
+            // A reply that waits for a synchronous replica may describe an earlier state.
+            (self.plan.is_paired && !is_unchanged, Exemption::CallWithSyncReplica),
+            (arrived.removed != here.removed.get(&request.workflow).copied(), Exemption::CallDuringRemoval),
+        ]);
+        if let Some(exemption) = exemption {
+            return self.coverage.exemptions.hit(exemption);
+        }
+        if arrived.knows_peers && ["upgrade it", "has not announced"].iter().any(|text| is_refused_for(reply, text)) {
+            let finding = Finding::global(format!("a call is refused with {reply:?}"));
+            return self.report_violation("a shard that has heard from its peers knows their features", finding);
+        }
         let may_be_unreplicated =
             here.records.get(&request.workflow.namespace).is_none_or(|it| it.members().count() < 2);
         let exchange = Exchange {
@@ -104,7 +113,7 @@ impl World {
             context: ClusterContext {
                 limits: &limits(),
                 is_surely_active: false,
-                may_route: true,
+                may_route: self.plan.has_versions || self.plan.has_build_ids || self.plan.has_rule,
                 may_be_unreplicated,
                 has_programs: true,
             },

@@ -11,7 +11,7 @@ use proto::{
 };
 use replicator::{
     ids::{NamespaceId, RunId, WorkflowKey},
-    io::{Call, Delivery, Failure, Outbound, OutboundId, Reply, Request},
+    io::{Call, Delivery, Failure, Outbound, OutboundId, Reply, Request, Response},
     nexus::SYSTEM_URL,
     time::proto_duration,
 };
@@ -77,7 +77,11 @@ impl World {
     }
 
     /// Delivers the result to the run.
-    pub(super) fn on_outbound_reply(&mut self, OutboundCall { node, id, success }: OutboundCall, reply: Option<Reply>) {
+    pub(super) fn on_outbound_reply(&mut self, call: OutboundCall, reply: Option<Reply>) {
+        let OutboundCall { node, id, mut success } = call;
+        if let (Delivery::Started(_, links), Some(Ok(Response::Started(started)))) = (&mut success, &reply) {
+            links.extend(started.link.clone());
+        }
         let is_lost = !self.is_healed && self.random.clients.chance(50_000);
         let delivery = match reply.filter(|_| !is_lost) {
             Some(Ok(_) | Err(Failure::AlreadyStarted { .. })) => success,

@@ -222,7 +222,7 @@ impl World {
         match step {
             Step::PauseWrites { until } => self.after(until.since(now), Event::EndPause(cluster, number)),
             Step::Switch { .. } => self.cut_off(number, cluster),
-            Step::TakeBack { .. } => self.observe(&Observation::ConflictsPossible),
+            Step::TakeBack { .. } => self.observe(&Observation::ConflictsPossible { namespace: id }),
             _ => {}
         }
         self.announce(cluster, id);

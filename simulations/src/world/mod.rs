@@ -152,8 +152,10 @@ struct Cluster {
     unfetched_peers: BTreeSet<usize>,
     /// A summary of each stored run.
     runs: BTreeMap<RunKey, RunSummary>,
-    /// How many runs it has removed.
-    removed: u64,
+    /// How many runs of each workflow it has removed.
+    removed: BTreeMap<WorkflowKey, u64>,
+    /// When it was last seen to lack a namespace.
+    incomplete_at: Timestamp,
     /// The stored runs, decoded.
     states: BTreeMap<RunKey, Arc<MutableState>>,
     random: Random,
@@ -568,7 +570,8 @@ impl Cluster {
             backup: None,
             unfetched_peers: BTreeSet::new(),
             runs: BTreeMap::new(),
-            removed: 0,
+            removed: BTreeMap::new(),
+            incomplete_at: BEGIN,
             states: BTreeMap::new(),
             random: Random::of(plan.seed, "cluster", number as u64),
         }

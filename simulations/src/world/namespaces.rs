@@ -20,7 +20,7 @@ use replicator::{
     version::ClusterName,
 };
 
-use super::{Event, TrackedNamespace, World, first_version};
+use super::{Cluster, Event, TrackedNamespace, World, first_version};
 use crate::{
     checkers::{Finding, Observation},
     network::SendOutcome,
@@ -177,6 +177,8 @@ impl World {
             return;
         }
         self.coverage.hit("path: cluster left");
+        self.clusters[cluster].incomplete_at = self.now;
+        self.observe(&Observation::Membership { cluster, is_complete: false });
         for number in elsewhere {
             let TrackedNamespace { id, active, .. } = self.namespaces[number];
             let record = &self.clusters[active].records[&id];
@@ -190,6 +192,24 @@ impl World {
             self.publish(active, number);
         }
         self.late.insert(cluster);
+    }
+
+    /// Shows the checkers which clusters have been full members of every namespace for a while. Shards learn of a
+    /// namespace's members later than their cluster.
+    pub(super) fn show_memberships(&mut self) {
+        for cluster in 0..self.clusters.len() {
+            let is_member = |id: NamespaceId| {
+                let is_listed = |any: &Cluster| any.records.get(&id).is_some_and(|it| it.is_on(&name(cluster).into()));
+                let mut shards = self.nodes.values().filter(|node| node.cluster == cluster);
+                self.clusters.iter().all(is_listed)
+                    && shards.all(|node| !node.core.is_ready() || node.core.is_synced(id))
+            };
+            if !self.namespaces.iter().all(|tracked| tracked.is_removed || is_member(tracked.id)) {
+                self.clusters[cluster].incomplete_at = self.now;
+            }
+            let is_complete = Duration::from_secs(1) < self.now.since(self.clusters[cluster].incomplete_at);
+            self.observe(&Observation::Membership { cluster, is_complete });
+        }
     }
 
     /// Operators add a cluster to a namespace that lacks it. They check again later, because a concurrent edit

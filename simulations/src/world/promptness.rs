@@ -26,6 +26,7 @@ impl World {
             self.report_violation(INVARIANT, finding);
         }
         self.check_statuses();
+        self.show_memberships();
         self.after(INSPECT_INTERVAL, Event::Inspect);
     }
 

@@ -134,7 +134,7 @@ impl World {
         let version = change.namespace.failover_version;
         here.records.insert(id, change.namespace);
         if change.publish.is_none() {
-            return;
+            return self.announce(cluster, id);
         }
         self.note(
             Place::Cluster(cluster),

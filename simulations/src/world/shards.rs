@@ -6,7 +6,7 @@ use std::{
 };
 
 use replicator::{
-    ids::{NamespaceId, RangeId, ShardId, WorkflowId},
+    ids::{ClusterId, NamespaceId, RangeId, ShardId, WorkflowId},
     io::{Dispatch, HandoverProgress, Output, Report, RequestId, StreamKey},
     namespace::Namespace,
     shard::Shard,
@@ -49,6 +49,8 @@ pub(super) struct Node {
     pub(super) streams: BTreeMap<StreamKey, ConnectionId>,
     /// The failover version of each namespace that it has received.
     pub(super) namespace_versions: BTreeMap<NamespaceId, FailoverVersion>,
+    /// The clusters that have announced their features to it.
+    pub(super) heard_from: BTreeSet<ClusterId>,
     /// The namespaces that it knows to be removed.
     pub(super) removed: BTreeSet<NamespaceId>,
     /// The namespaces for which it has reported the end of its writes.
@@ -94,6 +96,7 @@ impl World {
             callers,
             streams,
             namespace_versions,
+            heard_from: BTreeSet::new(),
             removed,
             write_bans,
         };
@@ -281,7 +284,7 @@ impl World {
                 .get(&id)
                 .is_some_and(|node| node.core.pending_resyncs().any(|(resyncing, _)| resyncing == *namespace))
         {
-            self.observe(&Observation::ConflictsPossible);
+            self.observe(&Observation::ConflictsPossible { namespace: *namespace });
         }
         if let Report::OwnershipLost { .. } = report {
             self.check_status_after_ownership_loss(id);

@@ -111,7 +111,7 @@ impl World {
         for write in &transaction.runs {
             if matches!(write.change, RunChange::Delete { .. }) {
                 here.runs.remove(&write.run);
-                here.removed += 1;
+                *here.removed.entry(write.run.workflow.clone()).or_default() += 1;
                 continue;
             }
             let stored = here.store.run(&write.run).expect("it was just written");

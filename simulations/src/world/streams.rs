@@ -226,7 +226,14 @@ impl World {
                 };
                 let place = Place::Shard(node.cluster, node.shard.0);
                 self.note(place, "hears", None, format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)));
+                let has_features = match &*frame {
+                    Frame::Ack(_) => true,
+                    Frame::Tasks(messages) => messages.meridian.as_ref().is_some_and(|ours| !ours.features.is_empty()),
+                };
                 self.drive(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Frame(frame)));
+                self.nodes
+                    .entry(node_id)
+                    .and_modify(|node| node.heard_from.extend(has_features.then_some(key.cluster)));
             }
         }
     }

@@ -186,7 +186,7 @@ impl World {
 
     /// Shows the checkers a write that was acknowledged to a worker.
     fn show_worker_write(&mut self, fact: &Fact) {
-        self.coverage.exemptions.hit_if(self.plan.is_paired, Exemption::WriteUncheckedOnSyncReplica);
+        self.show_confirmed(fact);
         self.observe(&Observation::Acknowledged { fact });
     }
 

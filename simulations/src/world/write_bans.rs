@@ -4,12 +4,10 @@
 use std::collections::BTreeMap;
 
 use replicator::{
-    history::{
-        HistoryBatch,
-        event::{Attributes, EventType, HistoryEvent},
-    },
+    history::{HistoryBatch, event::Attributes},
     ids::NamespaceId,
     io::{Frame, Transaction},
+    ndc::placement::CLOSED_REMOTELY_REASON,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
@@ -85,15 +83,9 @@ impl World {
     }
 }
 
-/// Whether the events only close a run. A losing run's buffered inputs are written with its close, to be reapplied to
-/// the winner.
+/// Whether the events terminate a run that has lost. Its buffered inputs are written with its close.
 fn ends_a_run(batch: &HistoryBatch) -> bool {
-    let lost = |event: &HistoryEvent| match event.attributes.as_ref() {
-        Some(Attributes::WorkflowExecutionTerminatedEventAttributes(end)) => end.reason == reapplied::LOST_REASON,
-        _ => false,
-    };
-    batch.events().last().is_some_and(lost) || batch.events().iter().all(|event| ENDS.contains(&event.event_type()))
+    matches!(batch.events().last().and_then(|event| event.attributes.as_ref()),
+        Some(Attributes::WorkflowExecutionTerminatedEventAttributes(end))
+            if end.reason == reapplied::LOST_REASON || end.reason == CLOSED_REMOTELY_REASON)
 }
-
-/// The events that close a run. An in-flight workflow task fails with it.
-const ENDS: [EventType; 2] = [EventType::WorkflowTaskFailed, EventType::WorkflowExecutionTerminated];

@@ -97,7 +97,7 @@ impl<'a> Exchange<'a> {
         // A cluster rejects features that its peers have not announced.
         let is_unannounced = self.is_refused_for("upgrade it") || self.is_refused_for("has not announced whether");
         if is_unannounced && !self.context.is_surely_active {
-            exemptions.hit(Exemption::CallRefusedUntilUpgrade);
+            exemptions.hit(Exemption::CallRefusedUntilAnnounced);
             return Ok(());
         }
         self.count_skipped_rules(exemptions);
