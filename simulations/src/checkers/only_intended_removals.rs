@@ -1,4 +1,5 @@
-//! A cluster removes only the intended runs: a run that a client deleted, or one whose retention has expired.
+//! A cluster removes only the intended runs: a run that a client deleted, or one whose retention has expired and whose
+//! losing branches had the time to be settled.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -60,10 +61,13 @@ impl Checker for OnlyIntendedRemovals {
                 self.versions.entry(state.run.run).or_insert(state.last_write_version());
                 let ended = state.execution.close().zip(self.retention);
                 let is_due = ended.is_some_and(|(close, retention)| retention <= now.since(close.time));
-                if is_due
-                    || self.deleted.contains(&state.run.run)
-                    || self.namespaces.contains(&state.run.workflow.namespace)
-                {
+                let is_recent = ended.is_some_and(|(close, _)| now.since(close.time) < Duration::from_secs(60));
+                let is_removed = self.namespaces.contains(&state.run.workflow.namespace);
+                let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories);
+                if is_first && is_recent && is_unsettled && self.is_steady && !is_removed {
+                    return Err(Finding::of(&state.run, "it expires before its losing events are settled".into()));
+                }
+                if is_due || self.deleted.contains(&state.run.run) || is_removed {
                     return Ok(());
                 }
                 // Only the first removal is checked: other clusters may follow it.

@@ -184,6 +184,23 @@ pub(super) fn add_partitioned_operations(plan: &mut Plan, random: &mut Random) {
     );
 }
 
+/// The cluster of a handler's namespace loses its store before it has replicated the handler. The caller is elsewhere.
+pub(super) fn add_lost_handler(plan: &mut Plan, random: &mut Random) {
+    let (begin, a, b) = (1_000 + random.below(scaled(plan, 20_000)), 0, 1);
+    let call = ClientCall::Start(Program(vec![Instruction::Operation(RemoteTarget { namespace: 1, number: 2 })]));
+    let apart = (0..plan.clusters()).filter(|other| *other != b);
+    let apart = apart.map(|other| (1_400, StepKind::Disconnect(other, b, Duration::from_secs(2))));
+    let steps = [
+        (0, StepKind::FailOver { namespace: 0, to: a, by: a }),
+        (0, StepKind::FailOver { namespace: 1, to: b, by: b }),
+        (1_400, StepKind::BackUp(b)),
+        (1_500, StepKind::Client(ClientRequest { from: a, namespace: 0, workflow: CALLERS - 3, call })),
+        (2_500, StepKind::Restore(b, random.duration(Range::millis(10, 3_000)))),
+    ];
+    let steps = steps.into_iter().chain(apart);
+    plan.steps.extend(steps.map(|(at, what)| Step { at: Duration::from_millis(begin + at), what }));
+}
+
 /// The link is cut at the very moment when a handover switches.
 pub(super) fn add_cuts_at_switch(plan: &mut Plan, random: &mut Random) {
     let handovers = plan.steps.iter().filter_map(|step| match step.what {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     ACTIVITIES, BATCHES, CALLERS, CRON, CROSS_NAMESPACE, FAMILY, RING, SCHEDULES, pick, scaled,
-    staged::add_partitioned_operations,
+    staged::{add_lost_handler, add_partitioned_operations},
 };
 use crate::{
     plan::{ClientCall, ClientRequest, Plan, Step, StepKind},
@@ -272,7 +272,11 @@ pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
     }
     let namespaces = plan.namespaces.len();
     if plan.may_conflict() && 1 < namespaces && plan.late.is_empty() && random.chance(300_000) {
-        add_partitioned_operations(plan, random);
+        let is_restored = plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..)));
+        match is_restored || random.chance(500_000) {
+            true => add_partitioned_operations(plan, random),
+            false => add_lost_handler(plan, random),
+        }
     }
     let failover = |step: &Step| match step.what {
         StepKind::FailOver { namespace, .. } | StepKind::HandOver { namespace, .. } => Some((step.at, namespace)),

@@ -19,7 +19,7 @@ use crate::{
     stream::Target,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
-    workflow::transaction::draft::Quiescence,
+    workflow::transaction::draft::{Quiescence, was_restored},
 };
 
 impl Shard {
@@ -144,7 +144,8 @@ impl Shard {
     /// The failovers of a whole region share one pass.
     pub(in crate::shard) fn recheck_other_namespaces(&mut self, now: Timestamp) {
         let may_lack_writes = |id: &NamespaceId| {
-            !self.unquiesced_peers(*id).is_empty() || self.namespaces.get(id).is_some_and(|it| it.resumed_in.is_some())
+            !self.unquiesced_peers(*id).is_empty()
+                || self.namespaces.get(id).is_some_and(|it| was_restored(it, &self.topology))
         };
         let lacking: Vec<_> = self.failover.failed_over.iter().copied().filter(may_lack_writes).collect();
         self.failover.failed_over.clear();

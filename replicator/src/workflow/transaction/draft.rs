@@ -288,6 +288,13 @@ impl Transition<'_> {
     }
 }
 
+/// Whether a cluster of the namespace may have been restored from a backup. Its peers see only that versions were skipped.
+#[must_use]
+pub fn was_restored(namespace: &Namespace, topology: &Topology) -> bool {
+    let lowest = topology.version_after_restore(topology.current(), FailoverVersion::EMPTY);
+    namespace.resumed_in.is_some() || lowest.is_some_and(|lowest| lowest.0 / 2 < namespace.failover_version.0)
+}
+
 fn cluster_lacking(
     namespace: &Namespace,
     topology: &Topology,
@@ -372,8 +379,9 @@ impl Draft<'_> {
     /// event of version `since`.
     #[must_use]
     pub fn may_have_lost(&self, target: &Namespace, since: FailoverVersion) -> bool {
+        let has_failed_over = target.id != self.namespace.id && !target.failover_history.is_empty();
         since < self.namespace.failover_version && self.may_lack_writes()
-            || target.id != self.namespace.id && !target.failover_history.is_empty() && self.may_lack_writes_in(target)
+            || has_failed_over && (self.may_lack_writes_in(target) || was_restored(target, self.topology))
     }
 
     fn not_active(&self, active: String) -> Failure {
