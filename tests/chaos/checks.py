@@ -10,7 +10,7 @@ LOST = "an acknowledged input is lost"
 DOUBLED = "an input was applied twice"
 
 # The causes for which the server fails a workflow task of a correct worker.
-SERVER_CAUSES = ("UNHANDLED_COMMAND", "FAILOVER_CLOSE_COMMAND", "FORCE_CLOSE_COMMAND", "RESET_STICKY_TASK_QUEUE")
+SERVER_CAUSES = ("UNHANDLED_COMMAND", "FAILOVER_CLOSE_COMMAND", "FORCE_CLOSE_COMMAND")
 # The causes with which an SDK reports that a history does not fit its cache.
 WORKER_CAUSES = ("NON_DETERMINISTIC_ERROR", "WORKFLOW_WORKER_UNHANDLED_FAILURE")
 

@@ -38,7 +38,7 @@ pub(super) fn is_suspect(draft: &Draft<'_>, run: RunId, worker: &Sticky) -> bool
 /// other worker would have to be refused, too.
 pub(super) fn evict(transition: &mut Transition<'_>, worker: Sticky) {
     let failure = Some(failure::server(REASON.into()));
-    task_failure::end_started(transition, WorkflowTaskFailedCause::ResetStickyTaskQueue, failure, SERVER);
+    task_failure::end_started(transition, WorkflowTaskFailedCause::FailoverCloseCommand, failure, SERVER);
     task_failure::forget_transient(transition);
     let local = &mut transition.run.state.local;
     local.evictions.add(transition.version, &worker.task_queue);

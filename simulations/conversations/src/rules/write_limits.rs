@@ -156,7 +156,8 @@ fn check_counted(context: Context<'_>, transaction: &Transaction, old: &MutableS
 
 /// Only a failover, a handover or a conflict takes a workflow task away from its worker.
 fn check_failed(context: Context<'_>, old: &MutableState, run: &MutableState) -> Verdict {
-    let is_taken = context.events(run, old.next_event_id()).any(|event| {
+    // The refusal of a worker's cache has the same cause, and a rule of its own.
+    let is_taken = old.local.evictions == run.local.evictions && context.events(run, old.next_event_id()).any(|event| {
         matches!(&event.attributes, Some(E::WorkflowTaskFailedEventAttributes(it)) if it.cause() == Cause::FailoverCloseCommand && it.identity.starts_with("history"))
     });
     let Some(record) = context.here().records.get(&run.run.workflow.namespace) else { return Ok(()) };
