@@ -131,7 +131,8 @@ exemptions! {
         "An input counts as applied in a chain that ran to its end on current branches, beside the surviving one.";
     UpdateRepeatedInLaterRun = "update-repeated-in-later-run",
         Inherent("an update id belongs to one run"),
-        "An update that its caller sends again may take effect again in a later run of its chain.";
+        "An update that its caller sends again may take effect again in a later run of its chain, unless it was \
+         reapplied to a run that is still retained.";
     InputRepeatedWithOldPeer = "input-repeated-with-old-peer",
         KnownLimit(OlderPeers),
         "A signal or update may take effect again in a later run of its chain if a cluster runs an earlier release.";

@@ -41,7 +41,7 @@ impl AcknowledgedExactlyOnce {
     /// No input of a chain occurs twice. Worlds are too small to exceed the bounds of a chain's record.
     fn check_chain(&self, chain: &[History<'_>], exemptions: &mut Exemptions) -> Result<(), Finding> {
         let mut origins = BTreeSet::new();
-        let mut inputs: BTreeMap<Input<'_>, (RunId, i64)> = BTreeMap::new();
+        let mut inputs: BTreeMap<Input<'_>, (RunId, i64, bool)> = BTreeMap::new();
         for history in chain {
             let mut admitted = BTreeSet::new();
             for (event, input) in history.events().filter_map(|event| Some((event, input_of(event)?))) {
@@ -55,12 +55,16 @@ impl AcknowledgedExactlyOnce {
                 if !origins.insert(origin) {
                     return Err(twice("by its origin, the surviving chain"));
                 }
-                let Some((run, version)) = inputs.insert(input, (history.run.id(), event.version)) else { continue };
+                let is_copy = Origin::from_links(event).is_some();
+                let is_executed_copy = is_copy && is_executed(*history, input) && history.run.entry.removed.is_none();
+                let earlier = inputs.insert(input, (history.run.id(), event.version, is_executed_copy));
+                let Some((run, version, follows_copy)) = earlier else { continue };
                 if run == history.run.id() {
                     return Err(twice("the run"));
                 }
-                // A caller's update id is one of its run. The copy of a conflict must not add to the winner's own.
-                let is_concurrent = Origin::from_links(event).is_some() && origin.version.0 < version;
+                // A caller's update id is one of its run. The copy of a conflict must not add to the winner's own, nor
+                // a retry to a copy.
+                let is_concurrent = if is_copy { origin.version.0 < version } else { follows_copy };
                 let exemption = first_applicable([
                     (matches!(input, Input::Update(_)) && !is_concurrent, Exemption::UpdateRepeatedInLaterRun),
                     (self.has_old_wire, Exemption::InputRepeatedWithOldPeer),
@@ -130,6 +134,14 @@ fn input_of(event: &HistoryEvent) -> Option<Input<'_>> {
         Attributes::WorkflowExecutionSignaledEventAttributes(it) => Some(Input::Signal(&it.request_id)),
         other => delivered_update_id(other).map(Input::Update),
     }
+}
+
+/// Whether the input is an update that the workflow has accepted.
+fn is_executed(history: History<'_>, input: Input<'_>) -> bool {
+    history.events().any(|event| {
+        matches!(&event.attributes, Some(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(it))
+            if input == Input::Update(&it.protocol_instance_id))
+    })
 }
 
 /// An acknowledged input is in the surviving history, or in the report.

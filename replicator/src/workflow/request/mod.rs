@@ -25,6 +25,7 @@ mod operate_activity;
 mod pause;
 mod queries;
 mod query;
+mod reapplied_updates;
 mod reset;
 mod reset_chain;
 mod reset_sticky;

@@ -10,7 +10,7 @@ use proto::temporal::api::{
 };
 
 use super::{
-    Handled,
+    Handled, reapplied_updates,
     start::{self, Plan},
     update, updates,
 };
@@ -55,6 +55,16 @@ pub(super) fn handle(
         });
         update::repeat(draft, run, asked).map_err(update_error)?;
         return update::wait(draft, id, run, params, Some(response)).map_err(update_error);
+    }
+    let running = draft.resolve(None).filter(|run| draft.runs[run].state.execution.is_running());
+    match running.map_or(Ok(None), |run| reapplied_updates::find(draft, run, asked)) {
+        Err(first) => return Ok(*first),
+        Ok(Some(earlier)) => {
+            let StartWorkflowExecutionResponse { run_id, status, .. } = start::start_response(draft, earlier, false);
+            let response = Box::new(StartWorkflowExecutionResponse { run_id, status, ..Default::default() });
+            return update::wait(draft, id, earlier, params, Some(response)).map_err(update_error);
+        }
+        Ok(None) => {}
     }
     start::check(start).map_err(start_error)?;
     let start = &*start::with_types(draft.namespace, start).map_err(start_error)?;
