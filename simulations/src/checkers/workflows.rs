@@ -183,9 +183,9 @@ impl Workflow<'_> {
         };
         let leads_to = |later: &Run<'_>| self.back_from(later).skip(1).any(|earlier| earlier.id() == run.id());
         // The report lists the inputs of a run as pending if the active cluster has removed the winner.
-        let mut winners = run.replicas.iter().filter_map(|it| self.runs.get(&it.state.local.suppressed_by?.run));
+        let winners = run.replicas.iter().filter_map(|it| self.runs.get(&it.state.local.suppressed_by?.run));
         self.back_from(&self.runs[&run.id()]).any(|it| it.entry.has_expired_branch || is_closed_remotely(it))
-            || winners.any(|winner| winner.entry.removed < run.entry.removed && winner.entry.removed.is_some())
+            || winners.filter_map(|winner| winner.entry.removed).any(|at| run.entry.removed.is_none_or(|own| at < own))
             || run.entry.removed.is_some() && self.runs.values().any(|later| has_lost(later) && leads_to(later))
     }
 
