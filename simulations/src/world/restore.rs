@@ -46,7 +46,7 @@ impl World {
         let Some(backup) = &here.backup else { return };
         here.store = backup.store.restored(&here.store);
         here.records = backup.records.clone();
-        let others = (0..self.plan.clusters()).filter(|other| *other != cluster && !self.late.contains(other));
+        let others = (0..self.plan.clusters()).filter(|other| *other != cluster);
         here.unfetched_peers = others.collect();
         let runs: Vec<_> = here.store.runs().map(|run| Arc::new(stored(&here.store, run))).collect();
         here.runs = runs.iter().map(|state| (state.run.clone(), RunSummary::of(state))).collect();

@@ -34,8 +34,7 @@ impl Shard {
         let me = self.topology.current().clone();
         let was_active = previous.is_some_and(|previous| previous.is_active_in(&me));
         if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
-            self.failover.failed_over.insert(id);
-            self.timers.set_if_unset(Timer::LostTargets, now + RECHECK_DELAY);
+            self.schedule_recheck(now, id);
         }
         match (previous, was_active, namespace.is_active_in(&me)) {
             (None, _, is_active) => {
@@ -140,11 +139,18 @@ impl Shard {
         self.unquiesced_peers(id).iter().any(|name| self.topology.id_of(name) != Some(peer))
     }
 
+    /// Notes that a namespace has failed over, or that one of its clusters was restored.
+    pub(in crate::shard) fn schedule_recheck(&mut self, now: Timestamp, id: NamespaceId) {
+        self.failover.failed_over.insert(id);
+        self.timers.set_if_unset(Timer::LostTargets, now + RECHECK_DELAY);
+    }
+
     /// Makes the runs of other namespaces look for their children and Nexus handlers, if a failover may have lost some.
     /// The failovers of a whole region share one pass.
     pub(in crate::shard) fn recheck_other_namespaces(&mut self, now: Timestamp) {
         let may_lack_writes = |id: &NamespaceId| {
-            !self.unquiesced_peers(*id).is_empty()
+            self.receiver.has_restored_peer()
+                || !self.unquiesced_peers(*id).is_empty()
                 || self.namespaces.get(id).is_some_and(|it| was_restored(it, &self.topology))
         };
         let lacking: Vec<_> = self.failover.failed_over.iter().copied().filter(may_lack_writes).collect();

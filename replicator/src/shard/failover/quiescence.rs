@@ -46,6 +46,10 @@ impl Quiescence for WorkflowStreams<'_> {
             && resyncing.all(|stream| stream.cluster != peer)
     }
 
+    fn has_restored_peer(&self) -> bool {
+        self.streams.receiver.has_restored_peer()
+    }
+
     fn are_former_members_quiesced(&self, namespace: &Namespace) -> bool {
         let is_member = |cluster: &ClusterId| namespace.peers(self.streams.topology).any(|peer| peer == *cluster);
         self.sender

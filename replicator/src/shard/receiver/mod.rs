@@ -34,6 +34,8 @@ pub(crate) struct Receiver {
     /// Watermarks of peers that have deleted tasks which this shard lacks. They take effect once the resync request is
     /// persisted.
     gaps: Vec<(StreamKey, TaskId)>,
+    /// Whether a peer that was restored from a backup has announced a gap.
+    has_restored_peer: bool,
     /// Peers' tasks of namespaces that are not known here yet.
     unknown: UnknownNamespaces,
 }
@@ -52,6 +54,11 @@ impl Receiver {
     /// How far third clusters have applied the writes of peers.
     pub(crate) fn frontiers(&self) -> &Frontiers {
         &self.frontiers
+    }
+
+    /// Whether a peer has returned from a restore since this host began to own the shard.
+    pub(crate) fn has_restored_peer(&self) -> bool {
+        self.has_restored_peer
     }
 
     /// The resyncs that this shard needs or has completed.

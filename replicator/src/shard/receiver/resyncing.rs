@@ -10,6 +10,7 @@ use crate::{
     shard::{Shard, timers::Timer},
     stream::{resync::ResyncProgress, target::Target},
     time::Timestamp,
+    workflow::transaction::draft::TaskIds,
 };
 
 impl Shard {
@@ -71,8 +72,13 @@ impl Shard {
             .namespaces
             .values()
             .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
+        let is_restored = TaskIds::restore_distance() <= high.0;
+        self.receiver.has_restored_peer |= is_restored;
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
             self.receiver.resyncs.start_for_gap(key, namespace);
+            if is_restored {
+                self.schedule_recheck(now, namespace);
+            }
         }
         self.receiver.gaps.push((key, high));
         self.timers.set(Timer::Record, now);

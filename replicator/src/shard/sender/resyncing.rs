@@ -7,7 +7,7 @@ use proto::meridian::replication::v1::Wanted as WantedWire;
 use super::resyncs::{RemovalProgress, ResyncScan};
 use crate::{
     defects::{Defect, planted},
-    ids::{NamespaceId, RangeId, RunId, RunKey, ShardId, StoreIncarnation, WorkflowId, shard_of},
+    ids::{NamespaceId, RunId, RunKey, ShardId, StoreIncarnation, WorkflowId, shard_of},
     io::{BacklogTask, Load, LoadId, Loaded, Report, StreamKey, Transaction},
     shard::{
         Shard,
@@ -163,7 +163,7 @@ impl Shard {
         let (from, task) = (last.cluster, last.source);
         // Only frames with tasks carry the store incarnation. But a restored store's task ids are far above all earlier
         // ones.
-        let restore_distance = TaskIds::for_range(RangeId(0).next(true)).peek().0 / 2;
+        let restore_distance = TaskIds::restore_distance();
         let has_skipped =
             self.sender.resyncs.0.iter().any(|(key, session)| key.cluster == from && session.has_skipped_quarantined);
         let is_restored = self.receiver.targets().filter(|target| target.key.cluster == from).any(|target| {

@@ -98,6 +98,11 @@ pub trait Quiescence: core::fmt::Debug {
     fn are_former_members_quiesced(&self, _namespace: &Namespace) -> bool {
         true
     }
+
+    /// Whether a peer is known to have been restored from a backup. It has quiesced without the writes that it lost.
+    fn has_restored_peer(&self) -> bool {
+        false
+    }
 }
 
 /// Data that must be read before a decision can be made.
@@ -217,6 +222,12 @@ impl TaskIds {
     #[must_use]
     pub fn for_range(range: crate::ids::RangeId) -> Self {
         Self { next: range.0 << RANGE_BITS, end: (range.0 + 1) << RANGE_BITS }
+    }
+
+    /// The ids of a restored store are at least this far above those that it had before.
+    #[must_use]
+    pub fn restore_distance() -> i64 {
+        Self::for_range(crate::ids::RangeId(0).next(true)).peek().0 / 2
     }
 
     /// The next id.
@@ -371,6 +382,7 @@ impl Draft<'_> {
         let active = self.topology.id_of(&namespace.active);
         let mut standbys = namespace.peers(self.topology).filter(|peer| Some(*peer) != active);
         namespace.resumed_in.is_some()
+            || self.peers.has_restored_peer()
             || standbys.any(|peer| !self.peers.is_quiesced(peer, namespace))
             || !self.peers.are_former_members_quiesced(namespace)
     }
@@ -379,9 +391,10 @@ impl Draft<'_> {
     /// event of version `since`.
     #[must_use]
     pub fn may_have_lost(&self, target: &Namespace, since: FailoverVersion) -> bool {
+        let may_lack = |namespace| self.may_lack_writes_in(namespace);
         let has_failed_over = target.id != self.namespace.id && !target.failover_history.is_empty();
-        since < self.namespace.failover_version && self.may_lack_writes()
-            || has_failed_over && (self.may_lack_writes_in(target) || was_restored(target, self.topology))
+        since < self.namespace.failover_version && may_lack(self.namespace)
+            || has_failed_over && (may_lack(target) || was_restored(target, self.topology))
     }
 
     fn not_active(&self, active: String) -> Failure {
