@@ -237,7 +237,7 @@ impl Turn {
     /// Records a conflict for the report if it cannot be resolved, because this cluster or the peer has removed the run.
     fn note_expired_branch(&mut self, draft: &Draft<'_>, incoming: &Incoming, tombstones: &Tombstones) {
         let run = &incoming.run;
-        let stored = draft.runs.get(&run.run).map(|run| &run.state.histories);
+        let stored = draft.runs.get(&run.run).map(|run| &run.state);
         let remote = match &incoming.kind {
             IncomingKind::Deletion { removal: Some(removal), .. } if removal.is_expired => &removal.versions,
             IncomingKind::History(history) if stored.is_none() => &history.versions,
@@ -246,7 +246,14 @@ impl Turn {
         };
         let last = remote.last();
         let local = match stored {
-            Some(histories) => Some(&histories.current().versions).filter(|_| histories.containing(last).is_none()),
+            Some(state) if state.histories.containing(last).is_some() => None,
+            Some(state) => {
+                // A losing branch whose inputs are still pending is removed with the run.
+                let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories);
+                let losing = state.histories.all().iter().filter(|_| is_unsettled);
+                let mut branches = [state.histories.current()].into_iter().chain(losing).map(|it| &it.versions);
+                branches.find(|branch| !remote.contains(branch.last()))
+            }
             // A task that goes further than a deletion brings the run back.
             None => {
                 tombstones.removal(run).filter(|it| incoming.is_deletion() || it.covers(last)).map(|it| &it.versions)

@@ -266,12 +266,13 @@ impl Shard {
         turn.replies.append(&mut closed.replies);
         turn.reports.append(&mut closed.reports);
         closed.completed.extend(turn.fired_timers.drain(..).map(|key| (Category::Timer, key)));
-        for (run, branch) in core::mem::take(&mut turn.expired_branches) {
-            closed.tasks.push(self.expired_branch_task(now, RunKey { workflow: key.clone(), run }, branch));
-        }
         for deletion in core::mem::take(&mut turn.deletions) {
             turn.dispatches.retain(|dispatched| dispatched.run.run != deletion.run);
             self.remove_run(now, key, deletion, &mut closed);
+        }
+        // After the removals, which discard the other tasks of their runs.
+        for (run, branch) in core::mem::take(&mut turn.expired_branches) {
+            closed.tasks.push(self.expired_branch_task(now, RunKey { workflow: key.clone(), run }, branch));
         }
         closed.completed.extend(turn.released.drain(..).map(|key| (Category::Quarantine, key)));
         let is_unchanged = closed.runs.is_empty() && closed.current.is_none();
