@@ -392,11 +392,18 @@ fn receive_new_run(
     if is_restored_zombie(draft, id, history) {
         return Ok(ReceiveOutcome::AfterWrite);
     }
+    let is_reset = base.is_some();
     Ok(ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() })
 }
 
 /// Apply events to the branch that the resolution selected.
 fn apply_resolution(
+    // This cluster closed and removed the run, and another continued it. Its own branch is gone, but workers may have it.
+    let is_own = |item: &VersionHistoryItem| draft.topology.is_mine(item.version);
+    let has_returned = !is_own(&history.versions.last()) && history.versions.items().iter().any(is_own);
+    if let Some(run) = draft.runs.get_mut(&id).filter(|_| has_returned && !is_reset && !draft.is_recovering) {
+        run.state.local.conflict_resolved_at = Some(draft.now);
+    }
     draft: &mut Draft<'_>,
     id: RunId,
     history: &IncomingHistory,

@@ -31,7 +31,7 @@ pub(super) fn is_suspect(draft: &Draft<'_>, run: RunId, worker: &Sticky) -> bool
     if completed_last || state.local.evictions.contains(version, &worker.task_queue) {
         return false;
     }
-    state.histories.all().len() > 1 || draft.may_lack_writes()
+    state.histories.all().len() > 1 || state.local.conflict_resolved_at.is_some() || draft.may_lack_writes()
 }
 
 /// Fail the started workflow task, and schedule the next one for the same worker, which then replays the history. Any
