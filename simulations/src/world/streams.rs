@@ -5,6 +5,7 @@ use replicator::{
     ids::{ShardId, TaskId},
     io::{Frame, StreamEvent, StreamKey, StreamRole},
     time::Timestamp,
+    version::Feature,
 };
 
 use super::{Event, World, cluster_id, number_of, shards::NodeId};
@@ -293,6 +294,11 @@ impl World {
 
 /// Strips our newest fields from a frame, because one end does not know them.
 fn strip_newest_fields(frame: &mut Frame) {
+    if let Frame::Ack(state) = frame
+        && let Some(ours) = &mut state.meridian
+    {
+        ours.features.retain(|feature| *feature != Feature::ChainConflicts as i32);
+    }
     if let Frame::Tasks(messages) = frame {
         messages.meridian = None;
         messages.replication_tasks.iter_mut().for_each(|task| task.meridian = None);

@@ -43,8 +43,7 @@ impl Shard {
 
     /// Learns the features of a peer shard from an acknowledgement.
     pub(super) fn learn_features_from_ack(&mut self, now: Timestamp, key: StreamKey, extension: Option<&AckExtension>) {
-        // A Temporal cluster announces no features, and supports all of them.
-        let features = extension.map_or(Feature::ALL.into(), |ours| Feature::from_numbers(&ours.features));
+        let features = extension.map_or_else(Feature::of_temporal, |ours| Feature::from_numbers(&ours.features));
         let is_new = self.sender.features_of(key.cluster, key.shard) != Some(&features);
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         if is_new || source.features.as_ref() != Some(&features) {

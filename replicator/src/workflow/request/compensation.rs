@@ -18,7 +18,7 @@ use crate::{
     ids::{EventId, RunId},
     io::{Failure, Report, Request, Response},
     time::Timestamp,
-    version::{FailoverVersion, VersionHistoryItem},
+    version::{FailoverVersion, Feature, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         chains::reset,
@@ -107,7 +107,7 @@ pub(super) fn retract_close(
     let run = &draft.runs[&id];
     let state = &run.state;
     let is_unwritten = state.newest_version() < draft.namespace.failover_version && state.local.buffered.is_empty();
-    if !state.execution.is_running() || !is_unwritten {
+    if !state.execution.is_running() || !is_unwritten || draft.require_feature(Feature::ChainConflicts).is_err() {
         return done;
     }
     if !state.histories.current().versions.contains(initiated)

@@ -9,7 +9,7 @@ use core::fmt;
 
 use crate::ids::ClusterId;
 
-/// Kinds of events that not every release supports. The numbers are sent and stored.
+/// Kinds of events and mechanisms that not every release supports. The numbers are sent and stored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Feature {
     /// Child workflows, and signals and cancel requests to other workflows.
@@ -34,11 +34,13 @@ pub enum Feature {
     UpdateCallbacks = 10,
     /// Operations of the Nexus endpoint that the server itself handles.
     SystemEndpoint = 11,
+    /// Conflict resolution across the runs of a chain and across workflows.
+    ChainConflicts = 12,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -50,7 +52,14 @@ impl Feature {
         Self::WorkerVersions,
         Self::UpdateCallbacks,
         Self::SystemEndpoint,
+        Self::ChainConflicts,
     ];
+
+    /// The features of Temporal, which announces none.
+    #[must_use]
+    pub fn of_temporal() -> BTreeSet<Self> {
+        Self::ALL.into_iter().filter(|feature| *feature != Self::ChainConflicts).collect()
+    }
 
     /// Whether release 0.2 supports the feature. That release announces its features only in acknowledgements.
     #[must_use]
@@ -85,6 +94,7 @@ impl fmt::Display for Feature {
             Self::WorkerVersions => "versions of workers",
             Self::UpdateCallbacks => "callbacks of updates",
             Self::SystemEndpoint => "operations of the system's Nexus endpoint",
+            Self::ChainConflicts => "conflict resolution across runs",
         })
     }
 }
