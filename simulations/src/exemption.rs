@@ -240,6 +240,13 @@ exemptions! {
     DeletedRunMayReopen = "deleted-run-may-reopen",
         KnownLimit(RemovedRuns),
         "A deleted run is not checked for staying closed in a world where conflicts are possible; each skip counts.";
+    RunReopenedByRestore = "run-reopened-by-restore",
+        KnownLimit(Restores),
+        "A run that is open in a backup may be continued if a peer lacked its close or has restarted, operators keep peers apart, or the \
+         recovery takes so long that it may have stopped waiting for a peer.";
+    RemovalLostWithStore = "removal-lost-with-store",
+        KnownLimit(Restores),
+        "The simulator removes a namespace again if a restore erased its removal before any peer had it.";
     RemovedRunRemains = "removed-run-remains",
         KnownLimit(RemovedRuns),
         "A removed run may still be stored at the end if another cluster has continued it under a higher version.";

@@ -182,10 +182,10 @@ pub fn terminate_own_zombie(draft: &mut Draft<'_>, id: RunId) {
 #[must_use]
 pub fn must_terminate_zombie(draft: &Draft<'_>, id: RunId) -> bool {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
-    draft.runs.get(&id).zip(current).is_some_and(|(run, current)| {
-        run.state.execution.is_zombie()
-            && must_terminate_locally(draft, &run.state, RunClock::from_state(&current.state).version)
-    })
+    // The winner may have been removed while a recovery postponed the termination.
+    let winner = current.map_or(FailoverVersion(i64::MAX), |current| RunClock::from_state(&current.state).version);
+    let run = draft.runs.get(&id).filter(|run| run.state.execution.is_zombie());
+    run.is_some_and(|run| must_terminate_locally(draft, &run.state, winner))
 }
 
 /// Terminate an open run that another cluster has closed and removed. Its events after `shared` never reached another
@@ -278,6 +278,20 @@ fn terminate_with_reason(transition: &mut Transition<'_>, reason: &str) {
         links: alloc::vec::Vec::new(),
     };
     terminate::terminate(transition, order);
+}
+
+/// Whether a zombie is a stale copy from a backup, whose close no cluster has any more. This cluster wrote to the current
+/// run later under the same version, so it had closed the zombie. A termination would make the zombie the newer run.
+#[must_use]
+pub fn is_close_lost(draft: &Draft<'_>, id: RunId) -> bool {
+    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    draft.runs.get(&id).zip(current).is_some_and(|(run, current)| {
+        let last = run.state.last_write_version();
+        run.state.execution.is_zombie()
+            && draft.topology.is_mine(last)
+            && last == current.state.last_write_version()
+            && !draft.is_recovering
+    })
 }
 
 /// Whether this cluster is the one that terminates a suppressed run. It is not if both runs have the same version: the

@@ -10,6 +10,7 @@ use proto::meridian::persistence::v1::ShardRecord;
 use super::{
     Shard,
     in_flight::InFlightWrite,
+    restore::Restore,
     storage::ReadPurpose,
     timers::{RETRY_DELAY, Timer},
 };
@@ -69,7 +70,9 @@ impl Shard {
         }
         self.store_incarnation = Some(store_incarnation);
         self.failover.restore(&record);
-        if is_restored {
+        self.restore = Restore::from_record(&record);
+        if let Some(written_in) = written_in.filter(|_| is_restored) {
+            self.restore = Some(Restore::of_backup(now, &record, written_in, self.storage.next_task_id()));
             // The in-memory state belongs to the previous store incarnation.
             self.receiver.clear_stored();
             self.sender.clear_queue();
@@ -206,6 +209,8 @@ impl Shard {
                 .store_incarnation
                 .map(|store_incarnation| Bytes::copy_from_slice(store_incarnation.as_bytes()))
                 .unwrap_or_default(),
+            written_at: now.0,
+            restore: self.restore.map(Restore::to_stored),
             ..ShardRecord::default()
         };
         self.sender.save(&mut record);

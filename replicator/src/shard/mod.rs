@@ -25,6 +25,7 @@ mod tombstones;
 mod workflows;
 
 mod in_flight;
+mod restore;
 mod status;
 mod timers;
 mod work;

@@ -9,6 +9,7 @@ use super::{
     outbound::Outbound,
     quarantine::Quarantine,
     receiver::Receiver,
+    restore::Restore,
     sender::Sender,
     status::CacheStats,
     storage::{ReadPurpose, Storage},
@@ -89,6 +90,8 @@ pub struct Shard {
     pub(super) is_record_loaded: bool,
     /// The store incarnation, once it has been loaded.
     pub(super) store_incarnation: Option<StoreIncarnation>,
+    /// The last restore of the store, if this release has seen one.
+    pub(super) restore: Option<Restore>,
     /// Whether other hosts may acquire the shard without notice.
     pub(super) is_multi_host: bool,
 }
@@ -118,6 +121,7 @@ impl Shard {
             timers: Timers::default(),
             is_record_loaded: false,
             store_incarnation: None,
+            restore: None,
             is_multi_host: false,
         }
     }
@@ -243,6 +247,7 @@ impl Shard {
             Some(ReadPurpose::Queue(category)) => self.on_queue_loaded(now, category, loaded),
             Some(ReadPurpose::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
             Some(ReadPurpose::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
+            Some(ReadPurpose::Sweep(namespace, run)) => self.on_sweep_read(now, namespace, id, run.as_deref(), loaded),
             Some(ReadPurpose::PeerHistory(key, run)) => self.on_fetched(now, &key, run, loaded),
         }
     }

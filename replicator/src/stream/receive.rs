@@ -157,6 +157,16 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
     }
 }
 
+/// A run that an applied task has shown to be a stale copy whose close is lost. The task's own run counts only once the
+/// peer has sent all of it.
+#[must_use]
+pub fn find_stale_copy(draft: &Draft<'_>, incoming: &Incoming) -> Option<RunId> {
+    let IncomingKind::History(history) = &incoming.kind else { return None };
+    let is_whole =
+        |id: &RunId| *id != incoming.run.run || draft.runs[id].state.histories.current().versions == history.versions;
+    draft.runs.keys().copied().find(|id| placement::is_close_lost(draft, *id) && is_whole(id))
+}
+
 /// Recheck the children of a run, because they may have reported their close when it could not receive that:
 /// - Its events arrive after the namespace failed over to this cluster. A child may have arrived earlier and closed here.
 /// - One of its branches lost. A child may have reported to that branch, or found the run closed on it. A standby
@@ -382,28 +392,28 @@ fn receive_new_run(
     if let Some(outcome) = check_predecessor_closed(draft, id, RunClock::after_batch(last)) {
         return Ok(outcome);
     }
+    let is_reset = base.is_some();
     match base {
         None => create_run(draft, id, history)?,
         Some((_, range)) if !draft.loaded_ranges.contains_key(&range) => return Ok(ReceiveOutcome::NeedsEvents(range)),
         Some((branch, range)) => create_reset_run(draft, id, history, branch, &range)?,
     }
-    let mut digest_differs = digest_mismatch(draft, id, history.digest);
-    digest_differs |= create_new_run(draft, id, new_run)?;
-    if is_restored_zombie(draft, id, history) {
-        return Ok(ReceiveOutcome::AfterWrite);
-    }
-    let is_reset = base.is_some();
-    Ok(ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() })
-}
-
-/// Apply events to the branch that the resolution selected.
-fn apply_resolution(
     // This cluster closed and removed the run, and another continued it. Its own branch is gone, but workers may have it.
     let is_own = |item: &VersionHistoryItem| draft.topology.is_mine(item.version);
     let has_returned = !is_own(&history.versions.last()) && history.versions.items().iter().any(is_own);
     if let Some(run) = draft.runs.get_mut(&id).filter(|_| has_returned && !is_reset && !draft.is_recovering) {
         run.state.local.conflict_resolved_at = Some(draft.now);
     }
+    let mut digest_differs = digest_mismatch(draft, id, history.digest);
+    digest_differs |= create_new_run(draft, id, new_run)?;
+    if is_restored_zombie(draft, id, history) {
+        return Ok(ReceiveOutcome::AfterWrite);
+    }
+    Ok(ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() })
+}
+
+/// Apply events to the branch that the resolution selected.
+fn apply_resolution(
     draft: &mut Draft<'_>,
     id: RunId,
     history: &IncomingHistory,

@@ -16,6 +16,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, ShardId, WorkflowId},
     io::{StreamKey, StreamRole},
+    time::Timestamp,
 };
 
 /// A position in a namespace's runs, which are ordered by workflow id and run id.
@@ -43,6 +44,8 @@ pub struct ResyncProgress {
     pub after: Option<ResyncCursor>,
     /// Whether all runs have been sent.
     pub is_complete: bool,
+    /// If the peer has a complete copy of the namespace: since when its store has lost no run.
+    pub intact_since: Option<Timestamp>,
 }
 
 /// A shard's completed and pending resyncs.
@@ -233,7 +236,13 @@ mod tests {
     }
 
     fn progress(request_number: u64, after: u8, is_complete: bool) -> ResyncProgress {
-        ResyncProgress { namespace: namespace(), request_number, after: Some(cursor(after)), is_complete }
+        ResyncProgress {
+            namespace: namespace(),
+            request_number,
+            after: Some(cursor(after)),
+            is_complete,
+            intact_since: None,
+        }
     }
 
     /// The number and cursor of the next request.
@@ -269,10 +278,7 @@ mod tests {
         resyncs.on_opened(stream(1));
         assert!(resyncs.has_unsent_request(stream(1)), "a new stream is asked again");
         assert_eq!(next_request(&mut resyncs, 1), Some((2, Some(cursor(3)))));
-        resyncs.on_progress(
-            stream(1),
-            ResyncProgress { namespace: namespace(), request_number: 2, after: None, is_complete: true },
-        );
+        resyncs.on_progress(stream(1), ResyncProgress { after: None, ..progress(2, 0, true) });
         resyncs.store(&mut record);
         assert!(record.seeding.is_empty());
         assert!(restored(&record).is_started(namespace()));

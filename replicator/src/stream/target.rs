@@ -42,6 +42,8 @@ pub struct Target {
     quiesced: BTreeMap<NamespaceId, FailoverVersion>,
     /// The peer's store incarnation, if it reports one.
     pub store_incarnation: Option<StoreIncarnation>,
+    /// If the peer is resending tasks from a backup: the incarnation that wrote them, and the id that they are below.
+    pub backup: Option<(StoreIncarnation, TaskId)>,
     /// Whether the current stream has shown which features the peer supports.
     pub has_shown_features: bool,
     /// When the peer last sent anything.
@@ -96,6 +98,7 @@ impl Target {
             pending_resync_pages: VecDeque::new(),
             quiesced: BTreeMap::new(),
             store_incarnation: None,
+            backup: None,
             has_shown_features: false,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
@@ -143,6 +146,12 @@ impl Target {
     /// `high_watermark`.
     pub fn on_quiesced(&mut self, high_watermark: TaskId, namespace: NamespaceId, version: FailoverVersion) {
         self.pending_quiesced.insert((high_watermark, namespace), version);
+    }
+
+    /// The store incarnation in which the peer wrote a task, if it reports that.
+    #[must_use]
+    pub fn incarnation_of(&self, task: TaskId) -> Option<StoreIncarnation> {
+        self.backup.filter(|(_, end)| task < *end).map(|(incarnation, _)| incarnation).or(self.store_incarnation)
     }
 
     /// Record a resync page whose tasks are below the watermark `high_watermark`.
@@ -307,6 +316,7 @@ mod tests {
             request_number: 1,
             after: None,
             is_complete: true,
+            intact_since: None,
         };
         target.on_task(TaskId(3));
         target.on_watermark(TaskId(5));

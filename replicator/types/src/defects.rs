@@ -198,6 +198,10 @@ defects! {
     ExpiredBranchIsNotReported,
     /// The caller of a Nexus operation keeps waiting for a handler that was lost.
     LostHandlerIsAwaited,
+    /// A restored cluster keeps the open runs of its backup that have since been removed everywhere.
+    BackupReopensRuns,
+    /// A peer applies the tasks in a restored cluster's backup again.
+    BackupTasksAreNew,
     /// Writes are acknowledged to callers before the synchronous replica has them.
     PartnerIsNotWaitedFor,
     /// The quorum appoints a synchronous replica that is missing writes acknowledged before its appointment.

@@ -84,6 +84,7 @@ impl Checker for AcknowledgedExactlyOnce {
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Restored { lost, .. } => self.lost.extend(lost.iter().cloned()),
+            Observation::MayReopen { runs } => self.lost.extend(runs.iter().map(|run| run.workflow.clone())),
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
         }

@@ -29,6 +29,8 @@ pub(super) struct ClosedStaysClosed {
     removed: BTreeMap<RunKey, BTreeMap<usize, VersionHistoryItem>>,
     /// The runs that a caller has deleted. The deleting cluster may not know that others continue them.
     deleted: BTreeSet<RunId>,
+    /// The runs that a restore may have reopened.
+    reopened: BTreeSet<RunKey>,
     may_conflict: bool,
     is_caught_up: bool,
 }
@@ -63,11 +65,15 @@ impl Checker for ClosedStaysClosed {
             Observation::CaughtUp => {
                 self.is_caught_up = true;
                 for (cluster, run) in self.open.keys() {
-                    self.check(run, |_| true, &format!("is open in {}", name(*cluster)))?;
+                    let result = self.check(run, |_| true, &format!("is open in {}", name(*cluster)));
+                    exemptions.excuse(result, self.reopened.contains(run), Exemption::RunReopenedByRestore)?;
                 }
             }
-            Observation::Restored { cluster, .. } => {
+            Observation::MayReopen { runs } => self.reopened.extend(runs.iter().cloned()),
+            Observation::Restored { cluster, runs, .. } => {
                 self.open.retain(|(of, _), _| of != cluster);
+                let open = runs.iter().filter(|state| state.is_open());
+                self.open.extend(open.map(|state| ((*cluster, state.run.clone()), state.histories.clone())));
                 self.ended.retain(|(of, _), _| of != cluster);
                 self.removed.values_mut().for_each(|by| by.retain(|of, _| of != cluster));
             }
@@ -109,7 +115,7 @@ impl Checker for ClosedStaysClosed {
                 let result = self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)));
                 let is_removed = self.removed.get(&attempt.run).is_some_and(|by| !by.is_empty());
                 exemptions.hit_if(is_removed && result.is_ok(), Exemption::ClosedRunDispatchedElsewhere);
-                result?;
+                exemptions.excuse(result, self.reopened.contains(&attempt.run), Exemption::RunReopenedByRestore)?;
             }
             _ => {}
         }

@@ -16,7 +16,7 @@ use super::{
     workflows::Workflows,
 };
 use crate::{
-    exemption::{Exemption, Exemptions},
+    exemption::{Exemption, Exemptions, first_applicable},
     store::Store,
     trace::name,
 };
@@ -108,7 +108,12 @@ impl Checker for ClustersConverge {
                         .all(|side| it.state.histories.containing(side.current_branch().versions.last()).is_some())
                 };
                 let applies = workflow.is_reported_as_expired(run) || run.replicas.iter().any(has_both);
-                exemptions.excuse(Err(Finding::of(run.key(), text)), applies, Exemption::RunExpiredBeforeAgreement)?;
+                let exemption = first_applicable([
+                    (applies, Exemption::RunExpiredBeforeAgreement),
+                    (run.entry.may_reopen, Exemption::RunReopenedByRestore),
+                    (workflow.has_lost_data(), Exemption::WritesLostWithStore),
+                ]);
+                exemptions.hit(exemption.ok_or_else(|| Finding::of(run.key(), text))?);
             }
         }
         Ok(())

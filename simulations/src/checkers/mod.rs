@@ -129,6 +129,11 @@ pub enum Observation<'a> {
         /// Workflows that permanently lost data, because no other cluster had it.
         lost: &'a BTreeSet<WorkflowKey>,
     },
+    /// Runs that are open in a restored backup have closed since, and no peer can prove that.
+    MayReopen {
+        /// The runs.
+        runs: &'a BTreeSet<RunKey>,
+    },
     /// A client or a worker sends or retries a signal.
     SignalSent {
         /// The target workflow.

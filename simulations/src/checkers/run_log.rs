@@ -50,6 +50,8 @@ pub(super) struct RunEntry {
     pub(super) is_deleted: bool,
     /// Whether a report says that one of its branches expired before it was replicated.
     pub(super) has_expired_branch: bool,
+    /// Whether a restore may have reopened it.
+    pub(super) may_reopen: bool,
     /// For each close event: the cluster that wrote it, and when.
     pub(super) closed: BTreeMap<VersionHistoryItem, (usize, u64)>,
 }
@@ -101,6 +103,12 @@ impl RunLog {
                 self.removed.push(Replica::read(cluster, state.clone(), store));
                 if let Some(entry) = self.runs.get_mut(&state.run) {
                     entry.removed.get_or_insert(self.commits);
+                }
+            }
+            Observation::MayReopen { runs } => {
+                for run in runs {
+                    self.lost.insert(run.workflow.clone());
+                    self.runs.entry(run.clone()).and_modify(|entry| entry.may_reopen = true);
                 }
             }
             Observation::Restored { cluster, runs, store, lost } => {

@@ -44,7 +44,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         staged::add_cuts_at_switch(&mut plan, &mut Random::of(seed, "silences", 0));
         faults::add_faults(&mut plan, &mut Random::of(seed, "faults", 0));
     }
-    if kind == FailoverKind::Forced {
+    if !is_calm {
         operators::add_restore(&mut plan, &mut Random::of(seed, "restore", 0));
     }
     // A cluster without our newest fields can neither request nor serve a resync.

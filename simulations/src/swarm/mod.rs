@@ -91,6 +91,8 @@ const RING: u32 = 80;
 const RETURN: u32 = 98;
 /// The workflow whose close one of three clusters lacks.
 const THIRD: u32 = 89;
+/// The workflow that closes between a backup and its restore.
+const BACKED_UP: u32 = 88;
 /// The cron workflow.
 const CRON: u32 = 97;
 /// The first schedule that starts workflows.

@@ -35,12 +35,15 @@ pub(super) fn plan(seed: u64) -> Plan {
     if plan.old_wire.contains(&true) {
         plan.backlog = None;
     } else {
-        add_membership(&mut plan, random);
+        add_membership(&mut plan, is_calm, random);
     }
     add_workflow(&mut plan, 0, random);
     add_theme(&mut plan, random);
     users::add_versions(&mut plan, random);
     conflicts::add_pins(&mut plan, random);
+    if !is_calm && !plan.old_wire.contains(&true) {
+        staged::add_old_backup(&mut plan, random);
+    }
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = operators::may_have_sync_replica(&plan) && random.chance(200_000);
     plan
@@ -75,8 +78,8 @@ fn add_disruptions(plan: &mut Plan, random: &mut Random) {
 }
 
 /// Clusters join, leave, are restored and remove closed runs.
-fn add_membership(plan: &mut Plan, random: &mut Random) {
-    if plan.may_conflict() {
+fn add_membership(plan: &mut Plan, is_calm: bool, random: &mut Random) {
+    if !is_calm {
         operators::add_restore(plan, random);
     }
     operators::add_late_cluster(plan, random);

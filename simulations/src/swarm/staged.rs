@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{CALLERS, PARTITIONED_UPDATE, RETURN, SPLIT, THIRD, pick, scaled};
+use super::{BACKED_UP, CALLERS, PARTITIONED_UPDATE, RETURN, SPLIT, THIRD, pick, scaled};
 use crate::{
     plan::{ClientCall, ClientRequest, Plan, Step, StepKind},
     program::{Instruction, Program, RemoteTarget},
@@ -55,6 +55,33 @@ pub(super) fn add_returning_cluster(plan: &mut Plan, random: &mut Random) {
     at(3_350, request(active, ClientCall::Signal));
     at(3_450, request(active, ClientCall::Signal));
     at(back + pick(random, [100, 2_000]), StepKind::FailOver { namespace, to: away, by: away });
+}
+
+/// A store is restored from a backup that is older than the retention period, and has a run open that is gone by then.
+pub(super) fn add_old_backup(plan: &mut Plan, random: &mut Random) {
+    let is_restored = plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..)));
+    if is_restored || !random.chance(150_000) {
+        return;
+    }
+    plan.retention = Some(500);
+    let begin = 1_000 + random.below(scaled(plan, 25_000));
+    let (namespace, active, restored) = (random.index(plan.namespaces.len()), random.index(2), random.index(2));
+    let request = |call| StepKind::Client(ClientRequest { from: active, namespace, workflow: BACKED_UP, call });
+    let program = match random.below(2) {
+        0 => vec![Instruction::Signals(1)],
+        _ => vec![Instruction::Signals(1), Instruction::ContinueAsNew, Instruction::Signals(9)],
+    };
+    let steps = [
+        (500, request(ClientCall::Start(Program(program)))),
+        // Sometimes the backup still has the run's replication tasks.
+        (pick(random, [520, 700, 1_500]), StepKind::BackUp(restored)),
+        (1_600, request(ClientCall::Signal)),
+        (pick(random, [2_500, 3_500]), StepKind::Restore(restored, random.duration(Range::millis(10, 2_000)))),
+    ];
+    let failover = plan.may_conflict().then_some((0, StepKind::FailOver { namespace, to: active, by: active }));
+    plan.steps.extend(
+        failover.into_iter().chain(steps).map(|(at, what)| Step { at: Duration::from_millis(begin + at), what }),
+    );
 }
 
 /// A run closes while its cluster is cut off from just one other, and the third cluster removes it.

@@ -81,6 +81,8 @@ use workers::Job;
 pub struct World {
     plan: Plan,
     steps: VecDeque<StepKind>,
+    /// Until when operators keep some clusters apart.
+    apart_until: Timestamp,
     /// Whether hosts may acquire each other's shards.
     has_shard_moves: bool,
     /// Whether this world has no faults.
@@ -150,6 +152,10 @@ struct Cluster {
     backup: Option<restore::Backup>,
     /// After a restore: the clusters whose namespace records it has not fetched yet.
     unfetched_peers: BTreeSet<usize>,
+    /// When it starts after its last restore.
+    restarts_from_backup_at: Timestamp,
+    /// The last events with which it has ever stored runs as closed.
+    closes: BTreeMap<RunKey, Vec<VersionHistoryItem>>,
     /// A summary of each stored run.
     runs: BTreeMap<RunKey, RunSummary>,
     /// How many runs of each workflow it has removed.
@@ -262,6 +268,8 @@ enum Event {
     Offer(Offer),
     /// A worker has finished its work.
     Work(Box<Job>),
+    /// An operator checks that the removal of a namespace has survived a restore.
+    CheckRemoval(usize),
     /// A cluster sends a namespace record to another.
     Publish(usize, usize, usize),
     /// A cluster receives a namespace record.
@@ -305,6 +313,7 @@ impl World {
         let seed = plan.seed;
         let (has_shard_moves, is_faultless) = (plan.has_shard_moves(), plan.is_faultless());
         let checkers = Checkers::new(&plan);
+        let apart_until = restore::apart_until(&plan);
         let steps = std::mem::take(&mut plan.steps);
         let clusters: Vec<Cluster> = (0..plan.clusters()).map(|number| Cluster::new(&plan, number)).collect();
         let tracked = |(number, active): (usize, &usize)| TrackedNamespace {
@@ -318,6 +327,7 @@ impl World {
         let mut world = Self {
             steps: VecDeque::new(),
             has_shard_moves,
+            apart_until,
             is_faultless,
             now: BEGIN,
             events: EventQueue::default(),
@@ -426,6 +436,7 @@ impl World {
             Event::Work(job) => self.on_work(*job),
             Event::Publish(from, to, namespace) => self.on_publish(from, to, namespace),
             Event::Published(from, to, task) => self.on_published(from, to, task),
+            Event::CheckRemoval(namespace) => self.repeat_lost_removal(namespace),
             Event::Sweep(cluster, namespace) => self.sweep(cluster, namespace),
             Event::Refresh(cluster, from, namespace) => self.on_refresh(cluster, from, namespace),
             Event::Join(cluster, number) => self.join_one(cluster, number),
@@ -569,6 +580,8 @@ impl Cluster {
             records: BTreeMap::new(),
             backup: None,
             unfetched_peers: BTreeSet::new(),
+            restarts_from_backup_at: BEGIN,
+            closes: BTreeMap::new(),
             runs: BTreeMap::new(),
             removed: BTreeMap::new(),
             incomplete_at: BEGIN,

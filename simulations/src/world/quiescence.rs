@@ -142,7 +142,11 @@ impl World {
             for (number, tracked) in self.namespaces.iter().enumerate() {
                 let known = |cluster: &super::Cluster| cluster.records.get(&tracked.id).map(replicated_part);
                 if tracked.is_removed {
-                    if known(here).zip(known(&self.clusters[0])).is_some_and(|(ours, theirs)| ours != theirs) {
+                    // A cluster that had left gets the removal, but no later change.
+                    let differs = |(ours, theirs): (Namespace, Namespace)| {
+                        ours != theirs && [0, cluster].iter().all(|any| ours.is_on(&name(*any).into()))
+                    };
+                    if known(here).zip(known(&self.clusters[0])).is_some_and(differs) {
                         return Some(format!("{} and {} differ on namespace {number}", name(0), name(cluster)));
                     }
                     if let Some(remains) = self.remains(cluster, number) {

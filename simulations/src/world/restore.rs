@@ -8,15 +8,19 @@ use std::{
 
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
-    ids::{NamespaceId, WorkflowKey},
+    ids::{NamespaceId, RunKey, WorkflowKey},
     namespace::{Federation, Namespace, recovery},
+    time::Timestamp,
+    version::VersionHistoryItem,
     workflow::MutableState,
 };
 
 use super::{Event, RunSummary, World, namespaces::attributes};
 use crate::{
     checkers::Observation,
+    exemption::Exemption,
     network::SendOutcome,
+    plan::{BEGIN, Plan, Step, StepKind},
     store::Store,
     trace::{Place, name},
 };
@@ -25,13 +29,16 @@ use crate::{
 pub(super) struct Backup {
     store: Store,
     records: BTreeMap<NamespaceId, Namespace>,
+    /// How often each cluster had started.
+    incarnations: Vec<u64>,
 }
 
 impl World {
     /// Copies a cluster's durable state.
     pub(super) fn back_up(&mut self, cluster: usize) {
+        let incarnations = self.clusters.iter().map(|any| any.incarnation).collect();
         let here = &mut self.clusters[cluster];
-        here.backup = Some(Backup { store: here.store.clone(), records: here.records.clone() });
+        here.backup = Some(Backup { store: here.store.clone(), records: here.records.clone(), incarnations });
     }
 
     /// Replaces a cluster's store with its backup.
@@ -41,7 +48,13 @@ impl World {
         }
         self.coverage.hit("fault: store brought back from a backup");
         self.crash_cluster(cluster);
+        // The cluster resumes under a new version, like one that takes over by force.
+        for namespace in Vec::from_iter(self.namespaces.iter().map(|tracked| tracked.id)) {
+            self.observe(&Observation::ConflictsPossible { namespace });
+        }
         let lost = self.known_nowhere_else(cluster);
+        self.note_reopening(cluster, self.now <= self.apart_until);
+        self.clusters[cluster].restarts_from_backup_at = self.now + time;
         let here = &mut self.clusters[cluster];
         let Some(backup) = &here.backup else { return };
         here.store = backup.store.restored(&here.store);
@@ -61,8 +74,46 @@ impl World {
         for other in self.clusters[cluster].unfetched_peers.clone() {
             self.after(time, Event::FetchNamespaces(cluster, other));
         }
+        for number in
+            (0..self.namespaces.len()).filter(|number| self.namespaces[*number].is_removed).collect::<Vec<_>>()
+        {
+            self.after(time, Event::CheckRemoval(number));
+        }
         // For the case that there are no peers to ask.
         self.resume_all(cluster);
+    }
+
+    /// An operator removes a namespace again if a restore has erased the only record of its removal.
+    pub(super) fn repeat_lost_removal(&mut self, number: usize) {
+        let id = self.namespaces[number].id;
+        if !self.clusters.iter().any(|any| any.records.get(&id).is_some_and(Namespace::is_removed)) {
+            self.coverage.exemptions.hit(Exemption::RemovalLostWithStore);
+            self.remove_namespace(number);
+            self.after(RETRY_DELAY, Event::CheckRemoval(number));
+        }
+    }
+
+    /// A long recovery may have given up waiting for a peer.
+    pub(super) fn on_recovered(&mut self, cluster: usize) {
+        self.note_reopening(cluster, PEER_TIMEOUT <= self.now.since(self.clusters[cluster].restarts_from_backup_at));
+    }
+
+    /// Tells the checkers of the runs that are open in a cluster's backup and have closed since, unless every peer has
+    /// had the close and can be asked.
+    fn note_reopening(&mut self, cluster: usize, are_peers_away: bool) {
+        let Some(Backup { store, incarnations, .. }) = &self.clusters[cluster].backup else { return };
+        // A peer stores what it has acknowledged within two seconds, which is longer than a simulated retention.
+        let has_restarted =
+            |any: usize| !self.clusters[any].is_up || self.clusters[any].incarnation != incarnations[any];
+        let may_have_forgotten =
+            self.has_shard_moves || (0..self.clusters.len()).any(|any| any != cluster && has_restarted(any));
+        let is_unprovable = |run: &&RunKey| {
+            let has_close = |any: usize| self.clusters[any].closes.contains_key(*run);
+            let mut peers = (0..self.clusters.len()).filter(|any| *any != cluster);
+            (0..self.clusters.len()).any(has_close) && (are_peers_away || may_have_forgotten || !peers.all(has_close))
+        };
+        let runs = store.runs().filter(|run| stored(store, run).is_open()).filter(is_unprovable).cloned().collect();
+        self.observe(&Observation::MayReopen { runs: &runs });
     }
 
     /// The workflows of which a cluster has data that no other cluster has.
@@ -81,7 +132,14 @@ impl World {
             state.local.buffered.is_empty() && others().any(|other| has_all(&other.store))
         };
         let states = store.runs().map(|run| stored(store, run));
-        states.filter(|state| !is_elsewhere(state)).map(|state| state.run.workflow).collect()
+        let stored = states.filter(|state| !is_elsewhere(state)).map(|state| state.run.workflow);
+        // Of a removed run, only its tombstone is left.
+        let is_unshared = |(run, ends): &(&RunKey, &Vec<VersionHistoryItem>)| {
+            let has_had = |end| others().any(|other| other.closes.get(run).is_some_and(|ends| ends.contains(end)));
+            store.run(run).is_none() && !ends.iter().all(has_had)
+        };
+        let removed = self.clusters[cluster].closes.iter().filter(is_unshared);
+        stored.chain(removed.map(|(run, _)| run.workflow.clone())).collect()
     }
 
     /// Requests another cluster's namespace records, and retries until they arrive.
@@ -151,9 +209,21 @@ impl World {
     }
 }
 
-fn stored(store: &Store, run: &replicator::ids::RunKey) -> MutableState {
+/// Until when operators keep some clusters apart. One that leaves or joins a namespace may never have had a run.
+pub(super) fn apart_until(plan: &Plan) -> Timestamp {
+    let until = |step: &Step| match step.what {
+        StepKind::Disconnect(_, _, time) => BEGIN + step.at + time,
+        StepKind::Leave(_) | StepKind::Join(_) => Timestamp::MAX,
+        _ => Timestamp::ZERO,
+    };
+    plan.steps.iter().map(until).max().unwrap_or_default()
+}
+
+fn stored(store: &Store, run: &RunKey) -> MutableState {
     MutableState::decode(store.run(run).expect("it is listed")).expect("a shard wrote it")
 }
 
 /// The delay before the request is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long a restored shard waits for its peers to apply the tasks of its backup, less the drift of its clock.
+const PEER_TIMEOUT: Duration = Duration::from_secs(9);

@@ -286,6 +286,9 @@ impl World {
         {
             self.observe(&Observation::ConflictsPossible { namespace: *namespace });
         }
+        if let Report::Recovered { .. } = report {
+            self.on_recovered(cluster);
+        }
         if let Report::OwnershipLost { .. } = report {
             self.check_status_after_ownership_loss(id);
         }

@@ -136,6 +136,9 @@ impl World {
                 verdict.and_then(|()| self.checkers.observe(&Observation::RunRemoved { state: &state, now: local }));
         }
         for after in runs {
+            if !after.is_open() {
+                here.closes.entry(after.run.clone()).or_default().push(after.histories.current().versions.last());
+            }
             let before = here.states.insert(after.run.clone(), after.clone());
             if is_decided_here(cluster, transaction, &after.run) {
                 verdict = verdict.and_then(|()| self.checkers.decided(before.as_deref(), &after, &here.store));

@@ -2,8 +2,8 @@
 //!
 //! Each concern has one file for its state and one for the shard's steps that change it: `gates` and `promoting`
 //! (failover), `handovers` and `pausing` (graceful failover), `recoveries` and `recovering` (a restored store),
-//! `confirmations` and `confirming` (synchronous replication), `reapplications` and `reapplying` (the inputs of losing
-//! branches). `quiescence` tells whether a peer's last writes have arrived.
+//! `sweeps` and `sweeping` (its obsolete runs), `confirmations` and `confirming` (synchronous replication),
+//! `reapplications` and `reapplying` (the inputs of losing branches). `quiescence` tells whether a peer's last writes have arrived.
 
 mod confirmations;
 mod confirming;
@@ -16,6 +16,8 @@ mod reapplications;
 mod reapplying;
 mod recoveries;
 mod recovering;
+mod sweeping;
+mod sweeps;
 
 use alloc::collections::BTreeSet;
 
@@ -140,7 +142,7 @@ impl Failover {
 
     /// Restores the state from the shard record.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
-        self.recoveries = Recoveries::from_record(record);
+        self.recoveries.restore(record);
     }
 
     /// Saves the state to the shard record.

@@ -36,9 +36,11 @@ impl Shard {
         if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
             self.schedule_recheck(now, id);
         }
+        if previous.is_none_or(|previous| !previous.is_on(&me)) {
+            self.recover_if_unknown(now, id);
+        }
         match (previous, was_active, namespace.is_active_in(&me)) {
             (None, _, is_active) => {
-                self.recover_if_unknown(now, id);
                 if !is_active && self.is_ready() {
                     self.begin_quiescing(now, namespace);
                 }

@@ -5,8 +5,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 
+use super::sweeps::Sweep;
 use crate::{
-    ids::{ClusterId, NamespaceId},
+    ids::{ClusterId, NamespaceId, ShardId},
+    io::{StreamKey, StreamRole},
     time::Timestamp,
 };
 
@@ -15,19 +17,24 @@ use crate::{
 pub(super) struct Recoveries(pub(super) BTreeMap<NamespaceId, Recovery>);
 
 impl Recoveries {
-    /// Reads the recoveries from the shard record.
-    pub(super) fn from_record(record: &ShardRecord) -> Self {
+    /// Replaces the recoveries with those in the shard record. It may lack the latest intact peers.
+    pub(super) fn restore(&mut self, record: &ShardRecord) {
         let read = |row: &stored::Recovery| {
             let id = NamespaceId::from_bytes(row.namespace.as_ref().try_into().ok()?);
-            Some((
-                id,
-                Recovery {
-                    unrequested: row.unasked.iter().copied().map(ClusterId).collect(),
-                    quarantine_deadline: None,
-                },
-            ))
+            let stream = |peer: &stored::PeerShard| StreamKey {
+                cluster: ClusterId(peer.cluster_id),
+                shard: ShardId(peer.shard_id),
+                role: StreamRole::Target,
+            };
+            let known = self.0.get(&id).into_iter().flat_map(|recovery| recovery.intact_peers.iter().copied());
+            let recovery = Recovery {
+                unrequested: row.unasked.iter().copied().map(ClusterId).collect(),
+                intact_peers: row.intact_peers.iter().map(stream).chain(known).collect(),
+                ..Recovery::default()
+            };
+            Some((id, recovery))
         };
-        Self(record.recovering.iter().filter_map(read).collect())
+        self.0 = record.recovering.iter().filter_map(read).collect();
     }
 
     /// Saves the recoveries to the shard record.
@@ -35,6 +42,9 @@ impl Recoveries {
         let write = |(id, recovery): (&NamespaceId, &Recovery)| stored::Recovery {
             namespace: Bytes::copy_from_slice(id.as_bytes()),
             unasked: recovery.unrequested.iter().map(|cluster| cluster.0).collect(),
+            intact_peers: (recovery.intact_peers.iter())
+                .map(|peer| stored::PeerShard { cluster_id: peer.cluster.0, shard_id: peer.shard.0 })
+                .collect(),
         };
         record.recovering = self.0.iter().map(write).collect();
     }
@@ -53,10 +63,14 @@ impl Recoveries {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Recovery {
     /// Clusters from which no resync has been requested yet, because their shard count is not known.
     pub(super) unrequested: BTreeSet<ClusterId>,
-    /// Until when the recovery waits for quarantined tasks.
+    /// Until when the recovery waits for quarantined tasks, here and at peers.
     pub(super) quarantine_deadline: Option<Timestamp>,
+    /// The peer shards that have completed their resync, and have lost no run since the backup.
+    pub(super) intact_peers: BTreeSet<StreamKey>,
+    /// The search for runs that were removed since the backup, once it has begun.
+    pub(super) sweep: Option<Sweep>,
 }

@@ -10,9 +10,10 @@
 //!
 //! 1. acquires a range far above any that was ever assigned, so that no task id is reused;
 //! 2. requests a resync from every cluster of each namespace, like a cluster that joins late;
-//! 3. decides nothing for a namespace until these resyncs are complete. If the namespace is active here, the shard also
-//!    waits until the cluster has resumed it in this incarnation under a new version ([`crate::namespace::recovery`]),
-//!    so that new events never reuse a lost event's id and version;
+//! 3. decides nothing for a namespace until these resyncs are complete, and the runs that were removed since the backup
+//!    are gone (`sweeping.rs`). If the namespace is active here, the shard also waits until the cluster has resumed it in
+//!    this incarnation under a new version ([`crate::namespace::recovery`]), so that new events never reuse a lost
+//!    event's id and version;
 //! 4. then makes every peer request a resync, because some peers may have more of this cluster's writes than others.
 //!
 //! A cluster that is permanently gone sends nothing. The shard does not wait for a cluster that an operator has removed
@@ -39,13 +40,15 @@ impl Shard {
         self.report(Report::Restored { namespaces: self.failover.recoveries.0.len() });
     }
 
-    /// Starts the recovery of a newly known namespace if it is not in the backup.
+    /// Starts the recovery of a namespace that this cluster has joined since the backup, or has rejoined while recovering.
     pub(super) fn recover_if_unknown(&mut self, now: Timestamp, id: NamespaceId) {
         let needs_recovery = |known: &Namespace| {
             self.store_incarnation
                 .is_some_and(|store_incarnation| recovery::needs_shard_recovery(known, store_incarnation))
         };
-        if self.namespaces.get(&id).is_some_and(needs_recovery) && !self.receiver.resyncs().is_started(id) {
+        // Leaving a namespace cancels the resyncs of its recovery.
+        let is_due = self.failover.is_recovering(id) || self.namespaces.get(&id).is_some_and(needs_recovery);
+        if is_due && !self.receiver.resyncs().is_started(id) {
             self.recover_namespace(now, id);
         }
     }
@@ -62,7 +65,7 @@ impl Shard {
                 .store_incarnation
                 .is_some_and(|store_incarnation| recovery::needs_shard_recovery(known, store_incarnation))
         {
-            self.failover.recoveries.0.insert(id, Recovery { unrequested, quarantine_deadline: None });
+            self.failover.recoveries.0.insert(id, Recovery { unrequested, ..Recovery::default() });
             self.receiver.reset_resync(id);
             self.timers.set(Timer::Record, now);
         }
@@ -118,40 +121,43 @@ impl Shard {
         if self.failover.recoveries.0.is_empty() || !self.is_ready() {
             return;
         }
-        let me = self.topology.current();
-        let is_complete = |(id, recovery): &(&NamespaceId, &Recovery)| self.awaited_clusters(**id, recovery).is_empty();
-        let complete: BTreeSet<NamespaceId> =
-            self.failover.recoveries.0.iter().filter(is_complete).map(|(id, _)| *id).collect();
-        // A quarantined task that is applied later would not be replicated to any other cluster. So wait for such
-        // tasks, but not for long: most transient causes clear quickly.
-        for (id, recovery) in &mut self.failover.recoveries.0 {
-            if complete.contains(id) {
-                let due = *recovery.quarantine_deadline.get_or_insert(now + QUARANTINE_TIMEOUT);
-                recovery.quarantine_deadline =
-                    Some(if self.quarantine.contains_namespace(*id) { due } else { due.min(now) });
-            }
+        let (mut finished, mut next_due) = (Vec::new(), None);
+        for id in self.failover.recoveries.0.keys().copied().collect::<Vec<_>>() {
+            let (is_finished, due) = self.advance_recovery(now, id);
+            finished.extend(is_finished.then_some(id));
+            next_due = next_due.into_iter().chain(due).min();
         }
-        let deadlines = self.failover.recoveries.0.values().filter_map(|recovery| recovery.quarantine_deadline);
-        self.timers.replace(Timer::Recovery, deadlines.filter(|due| *due > now).min());
-        let is_finished = |id: &NamespaceId, recovery: &Recovery, namespace: &Namespace| {
-            let has_waited = recovery.quarantine_deadline.is_some_and(|due| due <= now);
-            complete.contains(id)
-                && has_waited
-                && (!namespace.is_active_in(me) || namespace.resumed_in == self.store_incarnation)
-        };
-        let finished = self.failover.recoveries.0.iter().filter(|(id, recovery)| {
-            self.namespaces.get(id).is_some_and(|namespace| is_finished(id, recovery, namespace))
-        });
-        for id in finished.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.failover.recoveries.0.remove(&id);
+        self.timers.replace(Timer::Recovery, next_due);
+        self.failover.recoveries.0.retain(|id, _| !finished.contains(id));
+        // Before any run expires: its removal must know that peers may lack its close.
+        if self.failover.recoveries.0.is_empty() {
+            self.force_gaps(now);
+        }
+        for id in finished {
             self.timers.set(Timer::Record, now);
             self.report(Report::Recovered { namespace: id });
             self.reprocess_tasks(now, id);
             self.advance_namespace(now, id);
         }
-        if self.failover.recoveries.0.is_empty() {
-            self.force_gaps(now);
+    }
+
+    /// Returns whether the namespace can resume, and when that must be checked again.
+    fn advance_recovery(&mut self, now: Timestamp, id: NamespaceId) -> (bool, Option<Timestamp>) {
+        let is_resynced =
+            self.failover.recoveries.0.get(&id).is_some_and(|it| self.awaited_clusters(id, it).is_empty());
+        let Some(recovery) = self.failover.recoveries.0.get_mut(&id).filter(|_| is_resynced) else {
+            return (false, None);
+        };
+        // A quarantined task that is applied later would not be replicated to any other cluster. So wait for such
+        // tasks, but not for long: most transient causes clear quickly.
+        let deadline = *recovery.quarantine_deadline.get_or_insert(now + QUARANTINE_TIMEOUT);
+        if now < deadline && self.quarantine.contains_namespace(id) {
+            return (false, Some(deadline));
         }
+        let (is_swept, due) = self.advance_sweep(now, id, deadline);
+        let is_resumed =
+            |it: &Namespace| !it.is_active_in(self.topology.current()) || it.resumed_in == self.store_incarnation;
+        (is_swept && self.namespaces.get(&id).is_some_and(is_resumed), due)
     }
 
     /// Only this cluster can replicate what it wrote before the restore. Treats all older tasks as deleted, so that

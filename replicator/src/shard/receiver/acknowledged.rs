@@ -5,7 +5,7 @@
 //! not recreate its run.
 //!
 //! A cluster that is rebuilt, or restored from a backup, has a new store incarnation. Acknowledgements to the previous
-//! incarnation do not apply to it.
+//! incarnation apply only to the tasks that it has from the backup.
 
 use alloc::collections::BTreeMap;
 

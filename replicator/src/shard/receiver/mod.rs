@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod frontiers;
+mod losses;
 mod receiving;
 mod resyncing;
 mod unknown_namespaces;
@@ -10,7 +11,9 @@ use alloc::{collections::BTreeMap, vec::Vec};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{acknowledged::AckedWatermarks, frontiers::Frontiers, unknown_namespaces::UnknownNamespaces};
+use self::{
+    acknowledged::AckedWatermarks, frontiers::Frontiers, losses::PeerLosses, unknown_namespaces::UnknownNamespaces,
+};
 use crate::{
     ids::{NamespaceId, TaskId},
     io::StreamKey,
@@ -34,8 +37,8 @@ pub(crate) struct Receiver {
     /// Watermarks of peers that have deleted tasks which this shard lacks. They take effect once the resync request is
     /// persisted.
     gaps: Vec<(StreamKey, TaskId)>,
-    /// Whether a peer that was restored from a backup has announced a gap.
-    has_restored_peer: bool,
+    /// When peers last lost data.
+    losses: PeerLosses,
     /// Peers' tasks of namespaces that are not known here yet.
     unknown: UnknownNamespaces,
 }
@@ -56,9 +59,14 @@ impl Receiver {
         &self.frontiers
     }
 
-    /// Whether a peer has returned from a restore since this host began to own the shard.
+    /// Whether a peer was ever restored from a backup.
     pub(crate) fn has_restored_peer(&self) -> bool {
-        self.has_restored_peer
+        self.losses.has_restore()
+    }
+
+    /// When peers last lost data.
+    pub(crate) fn losses(&self) -> &PeerLosses {
+        &self.losses
     }
 
     /// The resyncs that this shard needs or has completed.
@@ -78,9 +86,12 @@ impl Receiver {
 
     /// Whether the peer has resent a task that was already acknowledged.
     pub(crate) fn is_redelivered(&self, inbound: &InboundTask) -> bool {
-        let store_incarnation = self.target(inbound.stream).and_then(|target| target.store_incarnation);
-        matches!(inbound.origin, InboundOrigin::Streamed(_))
-            && self.acknowledged.contains_task(inbound.stream, store_incarnation, inbound.incoming.task)
+        let (key, task) = (inbound.stream, inbound.incoming.task);
+        let is_acknowledged = |target: &Target| {
+            let incarnations = [target.store_incarnation, target.incarnation_of(task)];
+            incarnations.into_iter().any(|incarnation| self.acknowledged.contains_task(key, incarnation, task))
+        };
+        matches!(inbound.origin, InboundOrigin::Streamed(_)) && self.target(key).is_some_and(is_acknowledged)
     }
 
     /// Restores the state when the shard record is first loaded.
@@ -88,6 +99,7 @@ impl Receiver {
         self.resyncs.restore(record);
         self.acknowledged.restore(record);
         self.frontiers.restore(record);
+        self.losses.restore(record);
     }
 
     /// Saves the state to the shard record.
@@ -95,6 +107,7 @@ impl Receiver {
         self.resyncs.store(record);
         self.acknowledged.save(record);
         self.frontiers.save(record);
+        self.losses.save(record);
     }
 
     /// Resets the persisted state after a restore from a backup, because the store lacks some of what was received.
@@ -125,5 +138,6 @@ impl Receiver {
     pub(crate) fn retain(&mut self, topology: &Topology) {
         self.targets.retain(|key, _| topology.name_of(key.cluster).is_some());
         self.frontiers.retain(topology);
+        self.losses.retain(topology);
     }
 }

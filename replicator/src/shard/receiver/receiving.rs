@@ -14,6 +14,7 @@ use proto::{
 
 use super::unknown_namespaces::{DroppedTasks, UNKNOWN_NAMESPACE_TIMEOUT};
 use crate::{
+    defects::{Defect, planted},
     ids::{NamespaceId, RunId, StoreIncarnation, TaskId, WorkflowId, WorkflowKey},
     io::{Frame, Output, Report, StreamEvent, StreamKey},
     shard::{
@@ -72,13 +73,12 @@ impl Shard {
     /// Handles a frame of tasks. All tasks of one workflow in a frame are decided together.
     fn on_tasks(&mut self, now: Timestamp, key: StreamKey, messages: wire::WorkflowReplicationMessages) {
         let mut to_advance = Vec::new();
-        let store_incarnation = messages
-            .meridian
-            .as_ref()
-            .and_then(|ours| ours.life.as_ref().try_into().ok())
-            .map(StoreIncarnation::from_bytes);
         if let Some(target) = self.receiver.targets.get_mut(&key).filter(|_| !messages.replication_tasks.is_empty()) {
-            target.store_incarnation = store_incarnation;
+            let (ours, parse) = (messages.meridian.as_ref(), |life: &[u8]| life.try_into().ok());
+            target.store_incarnation = ours.and_then(|ours| parse(&ours.life)).map(StoreIncarnation::from_bytes);
+            target.backup = ours.filter(|_| !planted(Defect::BackupTasksAreNew)).and_then(|ours| {
+                Some((StoreIncarnation::from_bytes(parse(&ours.backup_life)?), TaskId(ours.backup_below_task_id)))
+            });
         }
         for task in messages.replication_tasks {
             let Some(target) = self.receiver.targets.get_mut(&key) else { return };
@@ -212,7 +212,9 @@ impl Shard {
                 (target.take_ack(), take_resync_requests(&mut self.receiver.resyncs, &self.failover, target.key));
             let (first_quarantined, quarantined_namespaces) =
                 (self.quarantine.first_task_id(target.key), self.quarantine.namespaces_of(target.key));
-            if let (Some(below), Some(store_incarnation)) = (new_watermark, target.store_incarnation) {
+            if let Some(below) = new_watermark
+                && let Some(store_incarnation) = target.incarnation_of(TaskId(below.0.saturating_sub(1)))
+            {
                 self.receiver.acknowledged.advance(target.key, store_incarnation, below);
                 self.timers.set_if_unset(Timer::StoreAcks, now + RECORD_WRITE_DELAY);
             }
@@ -297,7 +299,14 @@ fn take_resync_requests(resyncs: &mut Resyncs, failover: &Failover, key: StreamK
 fn parse_resync_progress(page: Seeded) -> Option<ResyncProgress> {
     let after = RunId::parse(&page.run_id).ok().map(|run| (WorkflowId::from(page.workflow_id), run));
     let namespace = NamespaceId::parse(&page.namespace_id).ok()?;
-    Some(ResyncProgress { namespace, request_number: page.question, after, is_complete: page.is_complete })
+    let intact_since = page.intact_since.map(Timestamp);
+    Some(ResyncProgress {
+        namespace,
+        request_number: page.question,
+        after,
+        is_complete: page.is_complete,
+        intact_since,
+    })
 }
 
 /// Acknowledgements only bound what a source retains, so they are delayed briefly and batched.

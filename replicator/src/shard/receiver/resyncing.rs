@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use crate::{
-    ids::{NamespaceId, TaskId},
+    ids::{ClusterId, NamespaceId, TaskId},
     io::{Report, StreamKey, StreamRole},
     namespace::Namespace,
     shard::{Shard, timers::Timer},
@@ -73,7 +73,14 @@ impl Shard {
             .values()
             .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
         let is_restored = TaskIds::restore_distance() <= high.0;
-        self.receiver.has_restored_peer |= is_restored;
+        let is_new = !self.receiver.acknowledged.contains_stream(key);
+        let has_failed_over = shared.clone().any(|namespace| !namespace.failover_history.is_empty());
+        if is_restored {
+            self.receiver.losses.of_mut(key.cluster).restored.get_or_insert(now);
+        }
+        if has_failed_over {
+            self.receiver.losses.of_mut(key.cluster).backlog_dropped = Some(now);
+        }
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
             self.receiver.resyncs.start_for_gap(key, namespace);
             if is_restored {
@@ -82,8 +89,14 @@ impl Shard {
         }
         self.receiver.gaps.push((key, high));
         self.timers.set(Timer::Record, now);
-        self.report(Report::Gap { from: key.cluster, is_new: !self.receiver.acknowledged.contains_stream(key) });
+        self.report(Report::Gap { from: key.cluster, is_new });
         self.request_resyncs(now);
+    }
+
+    /// Records that a peer requests a resync because it was restored from a backup.
+    pub(in crate::shard) fn on_peer_restored(&mut self, now: Timestamp, peer: ClusterId) {
+        self.receiver.losses.of_mut(peer).restored = Some(now);
+        self.timers.set(Timer::Record, now);
     }
 
     /// Handles a peer's reminder that this cluster left a namespace and has rejoined it. Unless this is already known,
@@ -104,10 +117,11 @@ impl Shard {
     pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<ResyncProgress>) {
         for progress in pages {
             let namespace = progress.namespace;
-            let is_complete = progress.is_complete;
+            let (is_complete, intact_since) = (progress.is_complete, progress.intact_since);
             if self.receiver.resyncs.on_progress(key, progress) {
                 self.timers.set(Timer::Record, now);
                 if is_complete {
+                    self.note_intact_peer(key, namespace, intact_since);
                     self.on_resync_complete(now, key, namespace);
                     // An acknowledgement shows the peer that no request remains. A page without tasks does not trigger
                     // one.

@@ -156,6 +156,8 @@ pub(crate) struct RunFootprint {
     close_task_id: TaskId,
     /// The clusters that wrote to the run.
     writers: Vec<ClusterId>,
+    /// The task id of the close event, if this cluster wrote it.
+    own_close: Option<TaskId>,
     /// The close, if a peer wrote it.
     pub(super) remote_close: Option<RemoteClose>,
 }
@@ -184,6 +186,7 @@ impl RunFootprint {
             start_task_id: state.local.first_write_task_id,
             close_task_id: state.local.close_replication_task_id,
             writers,
+            own_close: (topology.is_mine(end.version) && !state.is_open()).then_some(end.task),
             remote_close,
         }
     }
@@ -197,6 +200,14 @@ impl RunFootprint {
     /// The task id from which the cluster may have the run.
     pub(super) fn start_task_id_for(&self, cluster: ClusterId) -> TaskId {
         if self.writers.contains(&cluster) { TaskId(0) } else { self.start_task_id }
+    }
+
+    /// Whether this cluster closed the run before it was restored, so that acknowledgements do not prove that a peer has
+    /// applied the close. Either the close came back from a peer and `is_resynced` is false. Or the run has won over
+    /// another since, and the peer may have acknowledged its tasks when their events were gone.
+    pub(super) fn may_be_unknown_after(&self, backup_end: TaskId, is_resynced: impl FnOnce() -> bool) -> bool {
+        self.own_close.is_some_and(|close| close < backup_end)
+            && (self.start_task_id == TaskId(0) || self.close_task_id == TaskId(0) && !is_resynced())
     }
 
     /// Whether several clusters wrote to the run. One that misses an acknowledgement resends its part, without the

@@ -191,10 +191,19 @@ impl Shard {
             let missed_close = |absence: Absence| started <= absence.left_at && absence.acked < ended;
             let absence = membership.absence().filter(|_| !planted(Defect::LeaverIsForgotten));
             absence.is_some_and(missed_close)
+                || self.may_lack_restored_close(*cluster, workflow, footprint)
                 || self.sources_for_workflow(*cluster, workflow).any(|source| source.may_have_open(started, ended))
                 || footprint.remote_close.is_some_and(|close| self.may_lack_remote_close(*cluster, workflow, close))
         };
         others.filter(may_have).map(|(cluster, _)| cluster).collect()
+    }
+
+    fn may_lack_restored_close(&self, cluster: ClusterId, workflow: &WorkflowKey, footprint: &RunFootprint) -> bool {
+        let is_resynced = || {
+            let (name, floor) = (self.topology.name_of(cluster), self.sender.queue.floor());
+            !self.is_recovering() && name.is_some_and(|name| self.has_applied(name, workflow.namespace, floor.next()))
+        };
+        self.restore.is_some_and(|restore| footprint.may_be_unknown_after(restore.backup_end, is_resynced))
     }
 
     /// Whether the frontier of the peer that closed a run shows that another cluster may have the run open.

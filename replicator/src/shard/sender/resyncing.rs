@@ -32,6 +32,9 @@ impl Shard {
         for namespace in namespaces.filter(|id| self.is_member(key.cluster, *id)).collect::<Vec<_>>() {
             self.sender.memberships.on_resync_requested(key, namespace);
         }
+        if requests.iter().any(|request| request.is_restored) {
+            self.on_peer_restored(now, key.cluster);
+        }
         let session = self.sender.resyncs.0.entry(key).or_default();
         for request in requests {
             let Ok(namespace) = NamespaceId::parse(&request.namespace_id) else { continue };
@@ -281,10 +284,17 @@ impl Shard {
         };
         scan.watermark = Some(end);
         let (namespace, request_number, is_complete) = (scan.namespace, scan.request_number, scan.is_last_page);
-        session
-            .unannounced_pages
-            .push((end, ResyncProgress { namespace, request_number, after: scan.cursor.clone(), is_complete }));
+        let after = scan.cursor.clone();
+        let intact_since = self.intact_since().filter(|_| is_complete && self.is_synced(namespace));
+        let progress = ResyncProgress { namespace, request_number, after, is_complete, intact_since };
+        self.sender.resyncs.0.entry(key).or_default().unannounced_pages.push((end, progress));
         self.schedule_send(now);
+    }
+
+    /// Since when the store has lost no run; `None` if an earlier release restored it.
+    fn intact_since(&self) -> Option<Timestamp> {
+        let is_original = self.store_incarnation == Some(StoreIncarnation::FIRST);
+        self.restore.map(|restore| restore.time).or(is_original.then_some(Timestamp::ZERO))
     }
 
     /// Handles a run that cannot be read. It is retried with exponential backoff for as long as the stream is open. The

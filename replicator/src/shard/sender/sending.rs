@@ -17,6 +17,7 @@ use crate::{
     io::{BacklogTask, Frame, Load, LoadId, Loaded, Output, Report, StreamEvent, StreamKey},
     shard::{
         Shard,
+        restore::Restore,
         storage::ReadPurpose,
         timers::{RECORD_WRITE_DELAY, RETRY_DELAY, Timer},
     },
@@ -240,11 +241,15 @@ impl Shard {
         if tasks.is_empty() {
             return count > 0;
         }
+        let backup = self.restore.filter(|restore| source.acked.next() < restore.backup_end);
+        let backup = backup.map(Restore::to_stored).unwrap_or_default();
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: (source.sent.0 + 1).min(end.0),
             replication_tasks: tasks,
             meridian: self.store_incarnation.map(|store_incarnation| StreamExtension {
                 life: bytes::Bytes::copy_from_slice(store_incarnation.as_bytes()),
+                backup_life: backup.backup_life,
+                backup_below_task_id: backup.backup_below_task_id,
                 ..StreamExtension::default()
             }),
             ..wire::WorkflowReplicationMessages::default()

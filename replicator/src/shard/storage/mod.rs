@@ -8,7 +8,7 @@ use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use self::{outbox::Outbox, ownership::Ownership};
 use crate::{
     defects::{Defect, planted},
-    ids::{RangeId, RunId, ShardId, TaskId, WorkflowKey},
+    ids::{NamespaceId, RangeId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
     io::{Failure, Load, LoadId, Output, RequestId, StreamKey, Transaction, TransactionId},
     shard::in_flight::InFlightWrite,
     task::Category,
@@ -240,4 +240,6 @@ pub(crate) enum ReadPurpose {
     Runs(StreamKey),
     /// Events of a run, fetched from a peer.
     PeerHistory(WorkflowKey, RunId),
+    /// After a restore: a page of a namespace's runs, or one run as this cluster or a peer has it.
+    Sweep(NamespaceId, Option<Box<RunKey>>),
 }

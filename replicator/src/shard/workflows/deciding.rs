@@ -92,7 +92,7 @@ pub(super) struct Deletion {
 /// Why a run is removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum RemovalReason {
-    /// A caller of this cluster deleted the run.
+    /// A caller of this cluster deleted the run, or it is a stale copy from a backup.
     Deleted,
     /// A peer replicated the deletion.
     Peer(ClusterId),
@@ -268,6 +268,11 @@ impl Turn {
         }
     }
 
+    /// Deletes a run in every cluster, because its close is lost ([`placement::is_close_lost`]).
+    fn delete_stale_copy(&mut self, run: RunId) {
+        self.deletions.push(Deletion { run, completed_task: None, removal: None, reason: RemovalReason::Deleted });
+    }
+
     /// Decides one item of work, or records what must happen first.
     fn decide(&mut self, draft: &mut Draft<'_>, work: Work) {
         let mode = if matches!(work, Work::Incoming(_)) { Mode::Passive } else { Mode::Active };
@@ -320,6 +325,11 @@ impl Turn {
             }
             // Outbound requests are checked after every turn.
             Work::CheckOutbound(_) | Work::CheckBuffer => {}
+            Work::Resync(run, to) if placement::is_close_lost(draft, run.run) => {
+                self.mode = mode;
+                self.delete_stale_copy(run.run);
+                self.stop = Some(StopReason::NeedsWrite(Work::Resync(run, to)));
+            }
             Work::Resync(run, to) => {
                 placement::terminate_own_zombie(draft, run.run);
                 self.resync_run(draft, run, to, mode);
@@ -467,6 +477,9 @@ impl Turn {
                 }
                 if let InboundOrigin::Streamed(_) = inbound.origin {
                     self.reports.push(Report::Applied { from, written: inbound.incoming.written_at });
+                }
+                if let Some(run) = receive::find_stale_copy(draft, &inbound.incoming) {
+                    self.delete_stale_copy(run);
                 }
                 self.finish_incoming(inbound);
             }

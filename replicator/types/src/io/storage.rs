@@ -327,7 +327,7 @@ pub enum Loaded {
     },
     /// To [`Load::PeerHistory`]: batches, oldest first, with the version history of their branch.
     PeerHistory(Box<admin::GetWorkflowExecutionRawHistoryV2Response>),
-    /// The peer reports that it has no such run. This never causes a deletion.
+    /// The peer reports that it has no such run. That alone does not prove that the run was removed.
     PeerNotFound,
     /// The read failed and may be retried.
     Failed(String),

@@ -317,6 +317,7 @@ fn resync(seeds: &mut Seeds) {
             .encode_to_vec()
     };
     let resynced = |is_complete| Seeded {
+        intact_since: None,
         namespace_id: namespace_id.clone(),
         workflow_id: "workflow".into(),
         run_id: world::run().run.to_string(),

@@ -1,0 +1,56 @@
+//! What a shard remembers of the last restore of its store.
+
+use bytes::Bytes;
+use proto::meridian::persistence::v1::{self as stored, ShardRecord};
+
+use crate::{
+    ids::{StoreIncarnation, TaskId},
+    time::Timestamp,
+};
+
+/// A restore from a backup.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Restore {
+    /// When the shard noticed it.
+    pub(super) time: Timestamp,
+    /// The backup was taken at this time or later. Zero if an earlier release wrote it.
+    pub(super) backup_time: Timestamp,
+    /// The store incarnation in which the backup was taken.
+    pub(super) backup_incarnation: StoreIncarnation,
+    /// The backup's tasks have lower ids, and all later tasks higher ones.
+    pub(super) backup_end: TaskId,
+}
+
+impl Restore {
+    /// The restore of a backup that has this record, which was written in `backup_incarnation`.
+    pub(super) fn of_backup(
+        now: Timestamp,
+        record: &ShardRecord,
+        backup_incarnation: StoreIncarnation,
+        backup_end: TaskId,
+    ) -> Self {
+        // A backup that was taken during a recovery has the runs of the backup before it.
+        let unfinished = Self::from_record(record).filter(|_| !record.recovering.is_empty());
+        let backup_time = unfinished.map_or(Timestamp(record.written_at), |earlier| earlier.backup_time);
+        Self { time: now, backup_time, backup_incarnation, backup_end }
+    }
+
+    pub(super) fn from_record(record: &ShardRecord) -> Option<Self> {
+        let stored = record.restore.as_ref()?;
+        Some(Self {
+            time: Timestamp(stored.restored_at),
+            backup_time: Timestamp(stored.backup_time),
+            backup_incarnation: StoreIncarnation::from_bytes(stored.backup_life.as_ref().try_into().ok()?),
+            backup_end: TaskId(stored.backup_below_task_id),
+        })
+    }
+
+    pub(super) fn to_stored(self) -> stored::Restore {
+        stored::Restore {
+            restored_at: self.time.0,
+            backup_time: self.backup_time.0,
+            backup_life: Bytes::copy_from_slice(self.backup_incarnation.as_bytes()),
+            backup_below_task_id: self.backup_end.0,
+        }
+    }
+}
