@@ -1,6 +1,7 @@
 //! `meridian workflow divergence` and `meridian replication report`: the outcome of events on losing branches, and what
 //! they did outside their runs.
 
+mod caveats;
 mod effects;
 
 use std::{collections::BTreeMap, fmt};
@@ -11,8 +12,11 @@ use proto::meridian::divergence::v1::{
 };
 use serde::Serialize;
 
-pub use self::effects::{Effect, LostRun};
 use self::effects::{summary, word};
+pub use self::{
+    caveats::Caveat,
+    effects::{Effect, LostRun},
+};
 use super::{
     CommandResult, Failed, Output,
     connection::{Address, Connection},
@@ -53,6 +57,7 @@ pub struct Report {
 pub(crate) struct Divergences {
     runs: Vec<Run>,
     expired_branches: Vec<ExpiredBranch>,
+    caveats: Vec<Caveat>,
     totals: Totals,
 }
 
@@ -209,17 +214,17 @@ impl Report {
             ..Default::default()
         };
         let (mut runs, mut expired_branches) = (Vec::new(), Vec::new());
-        loop {
+        let caveats = loop {
             let page = client.list_divergences(request.clone()).await;
             let page = page.map_err(|status| self.address.failed("list the conflicts", &status))?.into_inner();
             runs.extend(page.runs.into_iter().map(Run::from));
             expired_branches.extend(page.expired_branches.into_iter().map(ExpiredBranch::from));
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
-                break;
+                break page.caveats.into_iter().map(Caveat::from).collect();
             }
-        }
-        Divergences { expired_branches, ..Divergences::new(runs) }.write(output)
+        };
+        Divergences { expired_branches, caveats, ..Divergences::new(runs) }.write(output)
     }
 }
 
@@ -233,7 +238,7 @@ pub const MAX_REPORT_BYTES: usize = 256 << 20;
 
 impl Divergences {
     fn new(runs: Vec<Run>) -> Self {
-        Self { totals: Totals::of(&runs), runs, expired_branches: Vec::new() }
+        Self { totals: Totals::of(&runs), runs, expired_branches: Vec::new(), caveats: Vec::new() }
     }
 }
 
@@ -354,6 +359,17 @@ fn text(text: String) -> Option<Text> {
 
 impl fmt::Display for Divergences {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.caveats.is_empty() {
+            return self.write_conflicts(f);
+        }
+        let conflicts = fmt::from_fn(|f| self.write_conflicts(f)).to_string();
+        write!(f, "{}\n\nNot listed:", conflicts.trim_end())?;
+        self.caveats.iter().try_for_each(|caveat| write!(f, "\n- {caveat}"))
+    }
+}
+
+impl Divergences {
+    fn write_conflicts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.runs.iter().all(|run| run.conflicts.is_empty()) && self.expired_branches.is_empty() {
             return f.write_str("No conflicts: no history diverged.");
         }

@@ -3,7 +3,7 @@
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use cli::{
-    divergence::{Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals},
+    divergence::{Caveat, Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals},
     time::format_timestamp,
     tree::{Item, Tree, VersionHistory},
 };
@@ -32,6 +32,7 @@ struct Diverged {
     namespace: String,
     runs: Vec<Run>,
     expired: Vec<ExpiredBranch>,
+    caveats: Vec<Caveat>,
     /// The token for the next page.
     after: Option<String>,
 }
@@ -87,7 +88,9 @@ pub(super) async fn diverged(
         .map(|token| BASE64_URL_SAFE_NO_PAD.encode(token));
     let runs = response.runs.into_iter().map(Run::from).collect();
     let expired = response.expired_branches.into_iter().map(ExpiredBranch::from).collect();
-    View::live(format!("Conflicts in {namespace}"), &Diverged { namespace: namespace.to_owned(), runs, expired, after })
+    let caveats = response.caveats.into_iter().map(Caveat::from).collect();
+    let page = Diverged { namespace: namespace.to_owned(), runs, expired, caveats, after };
+    View::live(format!("Conflicts in {namespace}"), &page)
 }
 
 #[derive(Template)]

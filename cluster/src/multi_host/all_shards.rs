@@ -71,6 +71,7 @@ impl AllShards {
             statuses.extend(response.failover_version.map(|version| NamespaceStatus {
                 failover_version: FailoverVersion(version),
                 unannounced: response.unannounced_clusters.iter().map(|name| name.as_str().into()).collect(),
+                caveats: response.caveats,
             }));
         }
         Lacking {

@@ -7,8 +7,10 @@
 //!
 //! `classes` says what each event type means when it loses. `events` lists the events with their outcomes, `effects`
 //! derives what they did outside their run, and `lookups` reads the present state of the workflows concerned. `workers`
-//! finds the workers that served both sides, and `expired` the conflicts of which one side was removed.
+//! finds the workers that served both sides, and `expired` the conflicts of which one side was removed. `caveats` says
+//! what the report cannot list.
 
+mod caveats;
 mod classes;
 mod effects;
 mod events;
@@ -36,7 +38,7 @@ use proto::{
 };
 use replicator::{
     divergence::{self, Input, InputResolution, Origin, View},
-    ids::{EventId, RunId, ShardId, TaskId, WorkflowKey},
+    ids::{EventId, NamespaceId, RunId, ShardId, TaskId, WorkflowKey},
     io::{Call, Load, Loaded, Response as ShardResponse, RunView},
     schedule,
     task::{Category, HistoryTask, TaskKey},
@@ -78,11 +80,25 @@ impl DivergenceService for Operations {
         request: Request<ListDivergencesRequest>,
     ) -> Result<Response<ListDivergencesResponse>, Status> {
         let request = request.into_inner();
-        let namespace = self.namespace(&request.namespace)?.id;
+        let namespace = self.namespace(&request.namespace)?;
+        let mut page = self.report_page(namespace.id, &request).await?;
+        if page.next_page_token.is_empty() {
+            page.caveats = self.caveats(&namespace).await;
+        }
+        Ok(Response::new(page))
+    }
+}
+
+impl Operations {
+    /// A page of the diverged runs of a namespace, or of the expired branches that follow them.
+    async fn report_page(
+        &self,
+        namespace: NamespaceId,
+        request: &ListDivergencesRequest,
+    ) -> Result<ListDivergencesResponse, Status> {
         let size = page_size(request.page_size);
         if let Some(position) = expired::Position::from_token(&request.next_page_token) {
-            let page = self.expired_branches(namespace, request.winning_version, position, size).await?;
-            return Ok(Response::new(page));
+            return self.expired_branches(namespace, request.winning_version, position, size).await;
         }
         let (mut shard, mut after) = decode_token(&request.next_page_token)?;
         let (mut runs, mut bytes, began) = (Vec::new(), 0, Instant::now());
@@ -101,7 +117,7 @@ impl DivergenceService for Operations {
                 let is_slow = !runs.is_empty() && began.elapsed() >= PAGE_TIME;
                 if runs.len() == size || bytes >= PAGE_BYTES || is_slow {
                     let next_page_token = token(shard, task.key.id).into();
-                    return Ok(Response::new(ListDivergencesResponse { runs, next_page_token, ..Default::default() }));
+                    return Ok(ListDivergencesResponse { runs, next_page_token, ..Default::default() });
                 }
             }
             if after.is_none() {
@@ -109,11 +125,9 @@ impl DivergenceService for Operations {
             }
         }
         let expired = self.expired_branches(namespace, request.winning_version, expired::Position::FIRST, size).await?;
-        Ok(Response::new(ListDivergencesResponse { runs, ..expired }))
+        Ok(ListDivergencesResponse { runs, ..expired })
     }
-}
 
-impl Operations {
     /// A page of one of a shard's queues, starting after the given task.
     async fn stored_tasks(
         &self,

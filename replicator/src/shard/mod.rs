@@ -32,6 +32,7 @@ mod work;
 
 mod commits;
 mod lifecycle;
+mod namespace_status;
 #[expect(clippy::module_inception, reason = "the type that the module is named after")]
 mod shard;
 mod tasks;

@@ -4,7 +4,9 @@ use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
-use core::time::Duration;
+use core::{cmp::Reverse, time::Duration};
+
+use proto::meridian::divergence::v1::Caveat;
 
 use crate::{
     defects::{Defect, planted},
@@ -123,6 +125,8 @@ pub struct NamespaceStatus {
     pub failover_version: FailoverVersion,
     /// The other clusters whose features are unknown. While there is one, the shard rejects every feature.
     pub unannounced: BTreeSet<ClusterName>,
+    /// What the conflict report cannot list: at most one of each kind for each cluster.
+    pub caveats: Vec<Caveat>,
 }
 
 impl NamespaceStatus {
@@ -131,6 +135,10 @@ impl NamespaceStatus {
     pub fn merge(mut self, other: Self) -> Self {
         self.failover_version = self.failover_version.min(other.failover_version);
         self.unannounced.extend(other.unannounced);
+        self.caveats.extend(other.caveats);
+        // The latest of each stays.
+        self.caveats.sort_by_key(|it| (it.kind, it.cluster.clone(), Reverse(it.time.map(Timestamp::from))));
+        self.caveats.dedup_by(|one, other| (one.kind, &one.cluster) == (other.kind, &other.cluster));
         self
     }
 }

@@ -23,6 +23,7 @@ fn the_report_says_what_a_failover_cost() {
             ("chains", a_middle_run_was_executed_and_discarded),
             ("workers", a_worker_that_served_both_sides_is_named),
             ("concurrent", a_workflow_that_ran_to_its_end_on_the_losing_side_is_listed),
+            ("caveats", the_report_says_that_the_old_cluster_has_not_caught_up),
             ("schedules", a_scheduled_time_that_ran_on_both_sides_is_listed_with_both_runs),
         ],
     );
@@ -259,6 +260,28 @@ fn until_effects(case: &Case<'_>, id: &str, expected: &[[&str; 3]]) -> Value {
 #[track_caller]
 fn until_conflict(side: &Side<'_>, id: &str, run: &str) -> Value {
     wait::until(&format!("a conflict of run {run} of {id}"), || side.conflicts_of_run(id, run).pop().ok_or("none"))
+}
+
+fn the_report_says_that_the_old_cluster_has_not_caught_up(case: &Case<'_>) {
+    let report = |side: &Side<'_>, output| {
+        cli::meridian(&["replication", "report", "default", "-o", output, "--address", side.address])
+    };
+    let until_caveats = |side, expected: Value| {
+        wait::until("the caveats", || {
+            let report = report(side, "json").json();
+            let caveats = Value::from_iter(items(&report["caveats"]).map(|it| json!([it["kind"], it["cluster"]])));
+            if caveats == expected { Ok(()) } else { Err(caveats) }
+        });
+    };
+    until_caveats(case.b, json!([]));
+    case.cut();
+    case.force_failover();
+    until_caveats(case.b, json!([["not-caught-up", "a"], ["unrecorded-work", null]]));
+    let shown = report(case.b, "text").ok();
+    assert!(shown.contains("\n\nNot listed:\n- Cluster a has not confirmed"), "{shown}");
+    case.heal();
+    until_caveats(case.b, json!([["unrecorded-work", null]]));
+    assert!(console(case.a, "diverged").contains("No event records an attempt"));
 }
 
 fn divergence(side: &Side<'_>, id: &str, run: &str) -> String {

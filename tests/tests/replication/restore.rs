@@ -55,6 +55,10 @@ async fn a_cluster_that_was_failed_over_from_stands_by() {
     verify(&b);
     check(&[&a, &b], "one two three four").await;
     assert_eq!((active(&a), active(&b), version(&a)), ("b".into(), "b".into(), 2));
+    for server in [&a, &b] {
+        let report = cli::meridian(&["replication", "report", "default", "--address", server.address(0)]).ok();
+        assert!(report.contains("Cluster a returned from a backup at 2"), "{report}");
+    }
 }
 
 fn start(name: &str) -> [Server; 2] {

@@ -13,27 +13,13 @@ use proto::{
 
 use crate::{
     defects::{Defect, planted},
-    ids::NamespaceId,
     io::{Frame, Output, StreamKey},
-    shard::{Shard, status::NamespaceStatus, timers::Timer},
+    shard::{Shard, timers::Timer},
     time::Timestamp,
-    version::{ClusterName, Feature},
+    version::Feature,
 };
 
 impl Shard {
-    /// What this shard knows of a namespace and its clusters; `None` until it is ready and has the namespace.
-    #[must_use]
-    pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
-        let namespace = self.namespaces.get(&id).filter(|_| self.is_ready())?;
-        let is_known =
-            |name: &ClusterName| self.topology.id_of(name).is_some_and(|id| self.sender.peer_features.contains(id));
-        let unannounced = namespace.members().filter(|name| *name != self.topology.current() && !is_known(name));
-        Some(NamespaceStatus {
-            failover_version: namespace.failover_version,
-            unannounced: unannounced.cloned().collect(),
-        })
-    }
-
     /// Sends the first frame of a stream. It has no watermark, so it need not wait until the shard is ready.
     pub(super) fn announce_features(&mut self, key: StreamKey) {
         let extension = StreamExtension { features: Feature::numbers(&Feature::ALL), ..StreamExtension::default() };

@@ -15,6 +15,7 @@ mod limits;
 mod long_outages;
 mod memory;
 mod nexus;
+mod old_backups;
 mod oversized;
 mod ownership;
 mod pauses;

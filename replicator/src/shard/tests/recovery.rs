@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Resumes the namespace in a restored cluster that has consulted all its peers. Returns its namespace record.
-fn resume_namespace(world: &mut World, cluster: usize, backup: &(Store, Namespace)) -> Namespace {
+pub(super) fn resume_namespace(world: &mut World, cluster: usize, backup: &(Store, Namespace)) -> Namespace {
     let store_incarnation = world.clusters[cluster].store.store_incarnation();
     let federation = Federation::standalone(super::world::topology(cluster, world.clusters.len()));
     let known = if world.namespace.failover_version > backup.1.failover_version { &world.namespace } else { &backup.1 };

@@ -1,0 +1,78 @@
+//! What a shard knows of a namespace's other clusters, and what its conflict report therefore cannot list.
+
+use alloc::{string::ToString, vec::Vec};
+
+use proto::meridian::divergence::v1::{Caveat, CaveatKind};
+
+use super::{Shard, failover::InboundStreams, status::NamespaceStatus};
+use crate::{
+    ids::{ClusterId, NamespaceId},
+    io::{StreamKey, StreamRole},
+    namespace::Namespace,
+    time::Timestamp,
+    version::{ClusterName, Feature},
+    workflow::transaction::draft::Quiescence as _,
+};
+
+impl Shard {
+    /// What this shard knows of a namespace and its clusters; `None` until it is ready and has the namespace.
+    #[must_use]
+    pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
+        let namespace = self.namespaces.get(&id).filter(|_| self.is_ready())?;
+        let is_known =
+            |name: &ClusterName| self.topology.id_of(name).is_some_and(|id| self.sender.peer_features().contains(id));
+        let unannounced = namespace.members().filter(|name| *name != self.topology.current() && !is_known(name));
+        Some(NamespaceStatus {
+            failover_version: namespace.failover_version,
+            unannounced: unannounced.cloned().collect(),
+            caveats: self.caveats(namespace),
+        })
+    }
+
+    fn caveats(&self, namespace: &Namespace) -> Vec<Caveat> {
+        let caveat = |cluster: &ClusterName, kind: CaveatKind, time: Option<Timestamp>| Caveat {
+            kind: kind.into(),
+            cluster: cluster.to_string(),
+            time: time.map(Into::into),
+        };
+        let restored = self.restore.map(|it| caveat(self.topology.current(), CaveatKind::Restored, Some(it.time)));
+        let mut caveats = Vec::from_iter(restored);
+        let first_failover = namespace.failover_history.first().map(|(time, _)| *time);
+        for peer in self.sender.known_members(namespace.id) {
+            let Some(name) = self.topology.name_of(peer) else { continue };
+            let (losses, features) = (self.receiver.losses(), self.sender.peer_features());
+            let is_older = features.contains(peer) && !features.supports(peer, Feature::ChainConflicts);
+            let is_quarantined = |stream| self.quarantine.namespaces_of(stream).contains(&namespace.id);
+            let conditions = [
+                (CaveatKind::NotCaughtUp, first_failover.is_some() && !self.has_all_writes(peer, namespace)),
+                (CaveatKind::Quarantined, self.inbound_streams(peer).any(is_quarantined)),
+                (CaveatKind::OlderPeer, first_failover.is_some() && is_older && namespace.is_on(name)),
+            ];
+            caveats
+                .extend(conditions.into_iter().filter(|(_, holds)| *holds).map(|(kind, _)| caveat(name, kind, None)));
+            let dropped =
+                losses.backlog_dropped(peer).filter(|time| first_failover.is_some_and(|first| first <= *time));
+            let events = [(CaveatKind::BacklogDropped, dropped), (CaveatKind::Restored, losses.restored(peer))];
+            caveats.extend(
+                events.into_iter().filter(|(_, time)| time.is_some()).map(|(kind, time)| caveat(name, kind, time)),
+            );
+        }
+        caveats
+    }
+
+    /// Whether this shard has everything that a peer wrote before the last failover, as far as it can tell.
+    fn has_all_writes(&self, peer: ClusterId, namespace: &Namespace) -> bool {
+        if self.receiver.resyncs().pending_streams(namespace.id).any(|stream| stream.cluster == peer) {
+            return false;
+        }
+        if self.topology.name_of(peer) == Some(&namespace.active) {
+            return self.inbound_streams(peer).all(|key| self.receiver.target(key).is_some_and(|it| it.is_open));
+        }
+        InboundStreams::new(self.id, &self.topology, &self.receiver).is_quiesced(peer, namespace)
+    }
+
+    fn inbound_streams(&self, cluster: ClusterId) -> impl Iterator<Item = StreamKey> + '_ {
+        let shards = self.topology.overlapping_shards(self.id, cluster);
+        shards.map(move |shard| StreamKey { cluster, shard, role: StreamRole::Target })
+    }
+}
