@@ -17,7 +17,7 @@ use crate::{
 /// Mark the run that a losing branch or run started.
 pub(super) fn lose_successor(draft: &mut Draft<'_>, successor: RunId) -> Result<(), Need> {
     if load(draft, successor)?.is_some() {
-        lose(draft, successor);
+        lose(draft, successor)?;
     }
     Ok(())
 }
@@ -40,8 +40,8 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         // The winning side may have known the chain, and have closed or deleted it before it started another.
         let was_removed = draft.tombstoned_version.is_some() || state.local.suppressed_by.is_some();
         if state.execution.close().is_some_and(|close| close.next_run == Some(started)) && !was_removed {
-            lose(draft, before);
-            lose_current_branch(draft, before);
+            lose(draft, before)?;
+            lose_current_branch(draft, before)?;
         }
         let run = draft.runs.get_mut(&before).expect("it was just loaded");
         if run.state.local.pending_reapplications.lose_continued(&run.state.histories, version) {
@@ -57,25 +57,25 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
 }
 
 /// Clear the mark of a run whose chain has won after all.
-pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) {
-    let Some(state) = draft.runs.get(&id).map(|run| &run.state) else { return };
+pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
+    let Some(state) = draft.runs.get(&id).map(|run| &run.state) else { return Ok(()) };
     let is_marked = state.local.pending_reapplications.lost_with_chain && !state.is_open();
     let was_terminated = state.execution.close().is_some_and(|close| close.lost);
-    if is_marked && !was_terminated && current(draft).is_some_and(|current| current.descends_from(state) == Some(true))
-    {
+    if is_marked && !was_terminated && is_ancestor_of_current(draft, state)? == Some(true) {
         let run = draft.runs.get_mut(&id).expect("it was just read");
         run.state.set_lost(false);
         run.state.local.suppressed_by = None;
         run.note_bookkeeping();
     }
+    Ok(())
 }
 
 /// Mark a loaded run as lost, if the current run certainly does not descend from it.
-fn lose(draft: &mut Draft<'_>, id: RunId) {
-    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return };
+fn lose(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
+    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return Ok(()) };
     let is_marked = state.local.pending_reapplications.lost_with_chain;
-    if is_marked || winner.descends_from(state) != Some(false) || planted(Defect::DescendantDoesNotLose) {
-        return;
+    if is_marked || is_ancestor_of_current(draft, state)? != Some(false) || planted(Defect::DescendantDoesNotLose) {
+        return Ok(());
     }
     // The winner may be a run that both sides had, and that was started under an older version.
     let version = if state.start_clock() < winner.start_clock() {
@@ -92,22 +92,23 @@ fn lose(draft: &mut Draft<'_>, id: RunId) {
     }
     run.state.local.pending_reapplications.lost_with_chain = true;
     run.note_bookkeeping();
+    Ok(())
 }
 
 /// A run's current branch started a run that has lost. If the current run descends from another of its branches, the
 /// current branch has lost from the fork on, although it has the higher version.
-fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) {
-    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return };
+fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
+    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return Ok(()) };
     let (histories, own) = (&state.histories, state.histories.current_index());
     let others = histories.all().iter().enumerate().filter(|(index, _)| *index != own);
     let forks = others.filter_map(|(_, other)| other.versions.lowest_common_ancestor(&histories.current().versions));
     // If it is not known which branch survives, the winner skips the inputs that it has.
-    let Some(fork) = forks.min_by_key(|fork| fork.event_id) else { return };
-    if winner.descends_from(state) != Some(true)
+    let Some(fork) = forks.min_by_key(|fork| fork.event_id) else { return Ok(()) };
+    if is_ancestor_of_current(draft, state)? != Some(true)
         || state.local.reset_run.is_some()
         || planted(Defect::DescendantDoesNotLose)
     {
-        return;
+        return Ok(());
     }
     let winner =
         Suppression { run: winner.run.run, version: winner.last_write_version(), time: draft.now, shared: Some(fork) };
@@ -116,6 +117,22 @@ fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) {
     run.state.local.pending_reapplications.set_reapplied_through(own, fork.event_id);
     run.state.local.suppressed_by = Some(winner);
     run.note_bookkeeping();
+    Ok(())
+}
+
+/// Whether the current run descends from `state`; `None` if that is not known. Runs that an earlier release wrote or
+/// received have no chain record, so their predecessors are asked.
+fn is_ancestor_of_current(draft: &Draft<'_>, state: &MutableState) -> Result<Option<bool>, Need> {
+    let mut descendant = current(draft);
+    for _ in 0..MAX_PREDECESSORS {
+        let Some(run) = descendant else { break };
+        if let Some(answer) = run.descends_from(state) {
+            return Ok(Some(answer));
+        }
+        let Ok(before) = RunId::parse(&run.execution.start.attributes.continued_execution_run_id) else { break };
+        descendant = load(draft, before)?;
+    }
+    Ok(None)
 }
 
 fn current<'a>(draft: &'a Draft<'_>) -> Option<&'a MutableState> {

@@ -186,7 +186,7 @@ fn read_losing_events<'a>(
     draft: &mut Draft<'a>,
     source: RunId,
 ) -> Result<(Vec<PendingRange>, Vec<&'a HistoryEvent>), Need> {
-    chains::restore_ancestor(draft, source);
+    chains::restore_ancestor(draft, source)?;
     let pending = pending_ranges(draft, source);
     if let Some(missing) = pending.iter().find(|entry| !draft.loaded_ranges.contains_key(&entry.range)) {
         return Err(Need::Events(missing.range.clone()));
