@@ -124,6 +124,7 @@ impl Shard {
         }
         to_advance.drain(..).for_each(|workflow| self.advance(now, &workflow));
         let high = TaskId(messages.exclusive_high_watermark);
+        self.detect_restore(now, key.cluster, high);
         let Some(target) = self.receiver.targets.get_mut(&key) else { return };
         let extension = messages.meridian.unwrap_or_default();
         if let Some(frontier) = extension.frontier {

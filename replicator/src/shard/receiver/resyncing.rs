@@ -72,20 +72,13 @@ impl Shard {
             .namespaces
             .values()
             .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
-        let is_restored = TaskIds::restore_distance() <= high.0;
         let is_new = !self.receiver.acknowledged.contains_stream(key);
         let has_failed_over = shared.clone().any(|namespace| !namespace.failover_history.is_empty());
-        if is_restored {
-            self.receiver.losses.of_mut(key.cluster).restored.get_or_insert(now);
-        }
         if has_failed_over {
             self.receiver.losses.of_mut(key.cluster).backlog_dropped = Some(now);
         }
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
             self.receiver.resyncs.start_for_gap(key, namespace);
-            if is_restored {
-                self.schedule_recheck(now, namespace);
-            }
         }
         self.receiver.gaps.push((key, high));
         self.timers.set(Timer::Record, now);
@@ -93,10 +86,21 @@ impl Shard {
         self.request_resyncs(now);
     }
 
-    /// Records that a peer requests a resync because it was restored from a backup.
+    /// Notices by its task ids that a peer was restored. Its stream may open before its request for a resync arrives.
+    pub(super) fn detect_restore(&mut self, now: Timestamp, peer: ClusterId, high: TaskId) {
+        if TaskIds::restore_distance() <= high.0 && self.receiver.losses.restored(peer).is_none() {
+            self.on_peer_restored(now, peer);
+        }
+    }
+
+    /// Records that a peer was restored from a backup, and looks for the children and handlers that it may have lost.
     pub(in crate::shard) fn on_peer_restored(&mut self, now: Timestamp, peer: ClusterId) {
         self.receiver.losses.of_mut(peer).restored = Some(now);
         self.timers.set(Timer::Record, now);
+        let shared = self.namespaces.keys().filter(|namespace| self.is_member(peer, **namespace));
+        for namespace in shared.copied().collect::<Vec<_>>() {
+            self.schedule_recheck(now, namespace);
+        }
     }
 
     /// Handles a peer's reminder that this cluster left a namespace and has rejoined it. Unless this is already known,
