@@ -66,9 +66,11 @@ fn is_overdue(context: Context<'_>, task: &HistoryTask) -> bool {
                     && is_caught_up(context, if it.awaits.is_empty() { 1 } else { 601_000 })
                     && context.is_free_of(&[Disturbance::ChannelFault], 601_000)
             }
-            // Reapplications wait for quarantined tasks, for a limited time.
+            // Reapplications wait for quarantined tasks and for the resync from a restored peer, for a limited time.
             TaskKind::Transfer(TransferTask::Reapply) => {
+                let is_resyncing = here.shard.pending_resyncs().any(|(pending, _)| pending == namespace);
                 is_decided()
+                    && (!is_resyncing || context.is_free_of(&[Disturbance::Restore], 6_000))
                     && here.shard.quarantined().next().is_none()
                     && context.is_free_of(&[Disturbance::ChannelFault], 6_000)
                     && !may_wait_for_writer(context, task)
