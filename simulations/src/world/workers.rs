@@ -253,12 +253,10 @@ impl World {
         let stored = self.clusters[cluster].store.events(branch, EventId::FIRST, task.view.next_event_id);
         let history: Vec<_> = stored.flat_map(|batch| batch.iter()).chain(&task.transient).collect();
         if self.random.workers.chance(self.plan.workers.fail) {
-            let cause = WorkflowTaskFailedCause::WorkflowWorkerUnhandledFailure.into();
-            let failed = api::RespondWorkflowTaskFailedRequest { cause, identity, ..Default::default() };
             if self.caches.begin(process, run.run, task.claim.version, &history).is_some() {
                 self.caches.evict(process, run.run);
             }
-            return (Call::FailWorkflowTask(task.claim.clone(), Box::new(failed)), None, None);
+            return (failure_of(task, WorkflowTaskFailedCause::WorkflowWorkerUnhandledFailure, identity), None, None);
         }
         let input = match history.first().and_then(|event| event.attributes.as_ref()) {
             Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) => start.input.clone(),
@@ -286,8 +284,13 @@ impl World {
         let is_sticky = self.random.workers.chance(self.plan.workers.sticky);
         // Otherwise, or if the process is busy with the run, a worker without a cache has the task.
         let cached = is_sticky.then(|| self.caches.begin(process, run.run, task.claim.version, &history)).flatten();
-        if cached.is_some_and(|cached| cached.differs_at.is_some()) {
+        if let Some(stale) = cached.filter(|cached| cached.differs_at.is_some()) {
             self.coverage.hit("path: worker has another branch in its cache");
+            // An SDK notices only some differences.
+            if !stale.has_gone_back && self.random.workers.chance(300_000) {
+                self.caches.evict(process, run.run);
+                return (failure_of(task, WorkflowTaskFailedCause::NonDeterministicError, identity), None, None);
+            }
         }
         let sticky_attributes = cached.map(|_| StickyExecutionAttributes {
             worker_task_queue: Some(TaskQueue { name: process.queue(), ..TaskQueue::default() }),
@@ -460,6 +463,11 @@ impl Job {
         let details = Some(program::payloads(format!("{identity}: {} to go", self.heartbeats).into_bytes()));
         Call::HeartbeatActivity { activity, details, identity }
     }
+}
+
+fn failure_of(task: &StartedWorkflowTask, cause: WorkflowTaskFailedCause, identity: String) -> Call {
+    let failed = api::RespondWorkflowTaskFailedRequest { cause: cause.into(), identity, ..Default::default() };
+    Call::FailWorkflowTask(task.claim.clone(), Box::new(failed))
 }
 
 /// The attempt that a call ends, and its worker.

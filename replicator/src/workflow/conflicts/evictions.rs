@@ -6,7 +6,8 @@ use proto::meridian::persistence::v1 as wire;
 
 use crate::{version::FailoverVersion, workflow::comparison::digest::Digest};
 
-/// The latest workers that evicted the run under one failover version. A worker is known by its sticky queue.
+/// The latest workers that evicted the run under one failover version. A worker is known by its sticky queue, or
+/// by its identity if it failed a task.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Evictions {
     version: FailoverVersion,

@@ -44,7 +44,7 @@ pub(super) fn handle(
     let run = find::run(draft, request)?;
     let task = find::started_task(&draft.runs[&run].state, claim)?.clone();
     check_fields(completion)?;
-    if let Some(worker) = sticky(completion).filter(|worker| stale_cache::is_suspect(draft, run, worker)) {
+    if let Some(worker) = sticky(completion).filter(|worker| stale_cache::is_suspect(draft, run, &worker.task_queue)) {
         stale_cache::evict(&mut draft.transition(run).expect("the run is loaded"), worker);
         return Err(find::no_task());
     }

@@ -23,7 +23,7 @@ use replicator::{
 };
 use simulations::{
     checkers::{
-        Exchange, priority,
+        Exchange, has_evicted_worker, priority,
         verdict::{Verdict, same},
     },
     world::is_decided_here,
@@ -136,6 +136,17 @@ fn check_call<'a>(context: Context<'a>, exchange: &Exchange<'a>) -> Verdict {
         Call::Pause(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionPaused, ""),
         Call::Unpause(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionUnpaused, ""),
         Call::UpdateOptions(it) => is_in(Fields::of(&**it), Kind::WorkflowExecutionOptionsUpdated, ""),
+        Call::FailWorkflowTask(_, it)
+            if exchange.before.zip(exchange.after).is_some_and(|(before, after)| has_evicted_worker(before, after)) =>
+        {
+            new_events.iter().try_for_each(|event| match &event.attributes {
+                Some(E::WorkflowTaskFailedEventAttributes(failed)) => {
+                    let cause = failed.failure.as_ref().and_then(|failure| failure.cause.as_deref());
+                    same("the cause of the failure", cause, it.failure.as_ref())
+                }
+                _ => Ok(()),
+            })
+        }
         Call::FailWorkflowTask(_, it)
             if !new_events.iter().any(|event| event.event_type() == Kind::WorkflowExecutionTerminated) =>
         {

@@ -139,7 +139,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
     }
 }
 
-/// Whether a completion was refused so that its worker evicts the run.
+/// Whether a task failed because its worker may have cached a losing branch.
 #[must_use]
 pub fn has_evicted_worker(before: &MutableState, after: &MutableState) -> bool {
     before.local.evictions != after.local.evictions
@@ -147,12 +147,17 @@ pub fn has_evicted_worker(before: &MutableState, after: &MutableState) -> bool {
 
 /// Only a worker with a cache is refused, once, and only in a run that began before a failover. It gets the next task.
 fn check_eviction(exchange: &Exchange<'_>, claim: &TaskClaim, before: &MutableState, after: &MutableState) -> Verdict {
+    require(before.start_clock().0 < claim.version, "the run began under an older version")?;
+    if let Call::FailWorkflowTask(_, failed) = exchange.call {
+        let is_first_attempt = after.workflow_task.pending.as_ref().is_none_or(|next| next.attempt == 1);
+        same("the cause that a cache may explain", failed.cause(), WorkflowTaskFailedCause::NonDeterministicError)?;
+        return require(is_first_attempt, "the next failure is recorded");
+    }
     let (Call::CompleteWorkflowTask(_, completion), Err(_)) = (exchange.call, exchange.reply) else {
         return Err("a worker is made to evict the run, and its completion is not refused".into());
     };
     let queue = completion.sticky_attributes.as_ref().and_then(|it| it.worker_task_queue.as_ref());
     let queue = &queue.ok_or("a worker without a cache is refused")?.name;
-    require(before.start_clock().0 < claim.version, "the run began under an older version")?;
     require(!before.local.evictions.contains(claim.version, queue), "a worker is refused once")?;
     same("the last completion", after.workflow_task.last_completed, before.workflow_task.last_completed)?;
     if !is_running(after) || after.is_paused() {
