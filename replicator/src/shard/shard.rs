@@ -299,6 +299,9 @@ impl Shard {
             self.advance_namespace(now, id);
         }
         self.update_memberships(now, id);
+        if namespace.is_replicated() && previous.as_ref() != Some(&namespace) {
+            self.schedule_frontier_for(now, namespace.retention);
+        }
         self.remind_rejoined_peers();
         self.send_to_all_peers(now);
         self.request_resyncs(now);

@@ -24,9 +24,9 @@ use crate::{
 pub(super) struct OwnFrontier {
     /// The id after the newest replication task.
     written_below: TaskId,
-    peers: BTreeMap<ClusterId, Progress>,
+    peer_progress: BTreeMap<ClusterId, Progress>,
     /// What every open stream has been told.
-    announced: Option<Frontier>,
+    last_frontier: Option<Frontier>,
 }
 
 /// Both ids are earlier values of `written_below`. An acknowledged watermark can lie between an event's id and that of
@@ -46,7 +46,7 @@ impl OwnFrontier {
 
     /// A stream has opened, and has not been told anything.
     pub(super) fn on_stream_opened(&mut self) {
-        self.announced = None;
+        self.last_frontier = None;
     }
 
     /// Advances a peer's progress. `sources` has an entry for each of its shards that needs a stream.
@@ -54,7 +54,7 @@ impl OwnFrontier {
         let has_applied = |below| {
             !sources.is_empty() && sources.iter().all(|source| source.is_some_and(|it| it.has_applied_below(below)))
         };
-        let progress = self.peers.entry(cluster).or_default();
+        let progress = self.peer_progress.entry(cluster).or_default();
         for below in [progress.target, self.written_below] {
             if has_applied(below) {
                 *progress = Progress { applied_below: below, target: self.written_below };
@@ -78,7 +78,7 @@ impl Shard {
     }
 
     /// The same for a namespace with this retention period, which may be new.
-    pub(super) fn schedule_frontier_for(&mut self, now: Timestamp, retention: Duration) {
+    pub(in crate::shard) fn schedule_frontier_for(&mut self, now: Timestamp, retention: Duration) {
         if self.has_several_peers() {
             self.timers.set_no_later_than(Timer::Frontier, now + (retention / 8).clamp(MIN_INTERVAL, MAX_INTERVAL));
         }
@@ -91,20 +91,24 @@ impl Shard {
     /// Sends the frontier to every peer, if it has changed.
     pub(in crate::shard) fn announce_frontier(&mut self) {
         let (sender, here) = (&mut self.sender, self.topology.current_id());
-        sender.frontier.peers.retain(|cluster, _| self.topology.name_of(*cluster).is_some());
+        sender.frontier.peer_progress.retain(|cluster, _| self.topology.name_of(*cluster).is_some());
         let peers = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != here).map(|cluster| {
             let source = |shard| sender.sources.get(&StreamKey { cluster, shard, role: StreamRole::Source });
             let sources: Vec<_> = self.topology.overlapping_shards(self.id, cluster).map(source).collect();
             sender.frontier.progress(cluster, &sources)
         });
         let frontier = Some(Frontier { peers: peers.collect(), written_below: sender.frontier.written_below.0 });
-        if core::mem::replace(&mut sender.frontier.announced, frontier.clone()) == frontier {
+        if core::mem::replace(&mut sender.frontier.last_frontier, frontier.clone()) == frontier {
             return;
         }
         let extension = Some(StreamExtension { frontier, ..StreamExtension::default() });
-        let messages = wire::WorkflowReplicationMessages { meridian: extension, ..Default::default() };
         for source in sender.sources.values().filter(|source| source.is_open) {
-            self.storage.emit(Output::Frame(source.key, Box::new(Frame::Tasks(messages.clone()))));
+            let messages = wire::WorkflowReplicationMessages {
+                exclusive_high_watermark: source.sent.next().0,
+                meridian: extension.clone(),
+                ..Default::default()
+            };
+            self.storage.emit(Output::Frame(source.key, Box::new(Frame::Tasks(messages))));
         }
     }
 }

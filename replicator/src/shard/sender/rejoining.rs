@@ -21,9 +21,6 @@ impl Shard {
         };
         let (here, is_global) = (self.topology.current_id(), namespace.is_global);
         let members: Vec<ClusterId> = namespace.peers(&self.topology).collect();
-        if !members.is_empty() {
-            self.schedule_frontier_for(now, namespace.retention);
-        }
         for (cluster, membership) in Vec::from_iter(self.sender.memberships.of_namespace(id)) {
             if !members.contains(&cluster) {
                 self.record_departure(now, id, cluster);

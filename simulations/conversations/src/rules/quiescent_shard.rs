@@ -95,15 +95,17 @@ const RETAINED_AFTER_NAMESPACE_CHANGE: [&str; 2] = ["rows", "timers"];
 const TOMBSTONE_FIELDS: [&str; 4] = ["by_expiry", "by_run", "expiring", "recheck_at"];
 
 /// Fields that are filled only in a shard that has done work. None of them grows with that work.
-const RETAINED_FIELDS: [&str; 14] = [
+const RETAINED_FIELDS: [&str; 16] = [
     "announced_rejoins",
     "initial_backlog",
+    "last_frontier",
     "last_poll_watermarks",
     "last_served",
     "limit",
     "lru",
     "newest_task_time",
     "outbound.retries",
+    "peer_progress",
     "quiesced",
     "recently_closed",
     "rejoined",
