@@ -1,5 +1,6 @@
 """An earlier release is replaced under load. `MERIDIAN_EARLIER` names its binary."""
 
+import json
 import os
 import re
 import sqlite3
@@ -51,6 +52,35 @@ class Upgrade(unittest.TestCase):
         stores = {name: f"mysql://meridian:secret@127.0.0.1:{port}/{name}" for name in "ab"}
         sql = {"pluginName": "mysql8", "connectAddr": f"127.0.0.1:{port}", "user": "meridian", "password": "secret"}
         self.upgraded_on(stores, sql)
+
+    def test_a_conflict_with_an_earlier_release(self):
+        a, b = pair(self, self.folder, [EARLIER])
+        order = ["-n", "shop", "--workflow-id", "order"]
+        a.temporal("workflow", "start", *order, "--type", "Order", "--task-queue", "nobody")
+        until("the run in b", lambda: "Order" in b.temporal("workflow", "describe", *order, fails=None))
+        self.assertEqual(b.stop(), 0)
+        a.temporal("workflow", "signal", *order, "--name", "lost")
+        a.kill()
+        b.command = [meridian()]
+        b.start()
+        b.meridian("failover", "shop", "--to", "b", "--force", "--yes")
+        b.temporal("workflow", "signal", *order, "--name", "won")
+        a.start()
+
+        def signals(cluster):
+            return re.findall(r'"signalName": "(\w+)"', cluster.temporal("workflow", "show", *order, "-o", "json"))
+
+        def has_older_peer():
+            report = json.loads(b.meridian("replication", "report", "shop", "-o", "json"))
+            self.assertEqual([run["workflow_id"] for run in report["runs"]], ["order"])
+            return any(caveat["kind"] == "older-peer" for caveat in report["caveats"])
+
+        until("both signals, once each", lambda: signals(a) == signals(b) == ["won", "lost"])
+        self.assertTrue(has_older_peer())
+        self.upgrade(a, lambda cluster: None)
+        until("the announcement of a", lambda: not has_older_peer())
+        self.assertEqual(signals(b), ["won", "lost"])
+        b.meridian("replication", "verify", "shop", "--to", "a")
 
     def upgraded_on(self, stores, sql):
         for name in "ab":
