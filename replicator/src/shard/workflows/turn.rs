@@ -38,6 +38,7 @@ use crate::{
 impl Shard {
     /// Makes as much progress on the workflow's parked work as possible.
     pub(in crate::shard) fn advance(&mut self, now: Timestamp, key: &WorkflowKey) {
+        let (mut fewest_parked, mut idle_turns) = (usize::MAX, 0);
         loop {
             self.sync_speculative_tasks(key);
             if !self.is_ready() {
@@ -45,6 +46,9 @@ impl Shard {
             }
             let is_allowed = self.failover.work_filter(key.namespace);
             let Some(slot) = self.workflows.get_mut(key) else { return };
+            idle_turns = if slot.parked.len() < fewest_parked { 0 } else { idle_turns + 1 };
+            fewest_parked = fewest_parked.min(slot.parked.len());
+            assert!(idle_turns < MAX_IDLE_TURNS, "a turn completes work, or starts a read or a write");
             if !slot.parked.iter().all(is_allowed) {
                 // Held work keeps its order, behind the work that may proceed.
                 let parked = core::mem::take(&mut slot.parked);
@@ -320,3 +324,6 @@ fn replication_tasks(transaction: &Transaction, resync_tasks: Vec<BacklogTask>) 
 fn is_update_reply(output: &Output) -> bool {
     matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
 }
+
+/// Work that waits for a write which never happens would keep the shard's thread for ever.
+const MAX_IDLE_TURNS: u32 = 10_000;

@@ -26,8 +26,8 @@ use crate::{
 ///
 /// What must happen first.
 pub(super) fn find(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<Option<RunId>, Box<Handled>> {
-    // The events of a run that this draft has closed cannot be read yet.
-    let is_touched = || draft.runs.values().any(|run| run.changes.is_touched());
+    // The events of a run that this draft has closed cannot be read yet. An open run may change without a write.
+    let is_touched = || draft.runs.values().any(|run| !run.state.is_open() && run.changes.is_touched());
     search(draft, run, update)
         .map_err(|need| Box::new(if is_touched() { Handled::AfterWrite } else { Handled::Needs(need) }))
 }
