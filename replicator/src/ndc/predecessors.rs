@@ -10,6 +10,7 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         MutableState,
+        chains::record::InputId,
         transaction::draft::{Draft, Need},
     },
 };
@@ -90,6 +91,7 @@ pub(super) fn inputs_that_took_effect(
     let had_effect = inputs.iter().filter(|event| {
         origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
             || was_consumed(draft, source, predecessors, event)
+            || is_update_of_removed_predecessor(draft, predecessors, event)
     });
     had_effect.map(|event| origins(event)[0]).collect()
 }
@@ -116,6 +118,22 @@ fn was_consumed(
         }
     };
     earlier.chain(*draft.current).any(has_consumed) && !planted(Defect::InputIsGivenTwice)
+}
+
+/// Whether the event is a reapplied update that comes from the surviving chain, from a run that has been removed since.
+fn is_update_of_removed_predecessor(
+    draft: &Draft<'_>,
+    predecessors: &[(RunId, ClosingBranch)],
+    event: &HistoryEvent,
+) -> bool {
+    let id = event.attributes.as_ref().and_then(event::delivered_update_id);
+    let Some((id, origin)) = id.zip(Origin::from_links(event)) else { return false };
+    let chain = predecessors.iter().map(|(run, _)| *run).chain(*draft.current).filter_map(|run| draft.runs.get(&run));
+    draft.absent.contains(&origin.run)
+        && chain.map(|run| &run.state).any(|state| {
+            RunId::parse(&state.execution.start.attributes.continued_execution_run_id).ok() == Some(origin.run)
+                && state.chain.consumed_under(InputId::update(id)) == Some(origin.version)
+        })
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.
