@@ -118,6 +118,13 @@ impl Resyncs {
         self.completed.contains(&namespace) && !self.is_resyncing(namespace)
     }
 
+    /// The same for the workflows of one shard of a peer: that peer's other shards have none of them.
+    #[must_use]
+    pub fn is_complete_for(&self, namespace: NamespaceId, peer: StreamKey) -> bool {
+        let is_sibling = |stream: StreamKey| stream.cluster == peer.cluster && stream.shard != peer.shard;
+        self.completed.contains(&namespace) && self.pending_streams(namespace).all(is_sibling)
+    }
+
     /// Whether a resync of the namespace is in progress.
     #[must_use]
     pub fn is_resyncing(&self, namespace: NamespaceId) -> bool {

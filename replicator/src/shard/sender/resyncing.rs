@@ -285,7 +285,9 @@ impl Shard {
         scan.watermark = Some(end);
         let (namespace, request_number, is_complete) = (scan.namespace, scan.request_number, scan.is_last_page);
         let after = scan.cursor.clone();
-        let intact_since = self.intact_since().filter(|_| is_complete && self.is_synced(namespace));
+        let has_all =
+            self.receiver.resyncs().is_complete_for(namespace, key) && !self.failover.is_recovering(namespace);
+        let intact_since = self.intact_since().filter(|_| is_complete && has_all);
         let progress = ResyncProgress { namespace, request_number, after, is_complete, intact_since };
         self.sender.resyncs.0.entry(key).or_default().unannounced_pages.push((end, progress));
         self.schedule_send(now);
