@@ -240,6 +240,9 @@ exemptions! {
     DeletedRunMayReopen = "deleted-run-may-reopen",
         KnownLimit(RemovedRuns),
         "A deleted run is not checked for staying closed in a world where conflicts are possible; each skip counts.";
+    LosingBranchOfDeletedRun = "losing-branch-of-deleted-run",
+        KnownLimit(RemovedRuns),
+        "A cluster whose deletion of a run has lost a conflict may lack the losing branch that it deleted.";
     RunReopenedByRestore = "run-reopened-by-restore",
         KnownLimit(Restores),
         "A run that is open in a backup may be continued if a peer lacked its close or has restarted, operators keep peers apart, or the \

@@ -26,6 +26,8 @@ use crate::{
 pub(super) struct ClustersConverge {
     /// Workflows of which a run is being deleted.
     deleting: BTreeSet<WorkflowKey>,
+    /// The branch that was current when a cluster removed a run that a caller had deleted.
+    deleted_branches: BTreeSet<(RunKey, String)>,
     /// Whether a cluster runs an earlier release, whose deletions do not say that the deleted run was the current one.
     has_old_wire: bool,
 }
@@ -44,6 +46,11 @@ impl Checker for ClustersConverge {
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Deleting { workflow } = seen {
             self.deleting.insert((*workflow).clone());
+        }
+        if let Observation::RunRemoved { state, .. } = seen
+            && state.local.is_deleted
+        {
+            self.deleted_branches.insert((state.run.clone(), state.histories.current().versions.to_string()));
         }
         let Observation::Reported { cluster, report } = seen else { return Ok(()) };
         match report {
@@ -83,7 +90,10 @@ impl Checker for ClustersConverge {
                 .collect::<Result<Vec<RunSnapshot>, Finding>>()?;
             let may_miss_deletion = self.has_old_wire && self.deleting.contains(&run.workflow);
             for (cluster, snapshot) in snapshots.iter().enumerate().skip(1) {
-                if let Some(part) = snapshots[0].difference(snapshot, may_miss_deletion) {
+                let is_deleted = |branch: &String| self.deleted_branches.contains(&(run.clone(), branch.clone()));
+                if snapshots[0].differs_only_in(snapshot, is_deleted) {
+                    exemptions.hit(Exemption::LosingBranchOfDeletedRun);
+                } else if let Some(part) = snapshots[0].difference(snapshot, may_miss_deletion) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }
@@ -133,6 +143,16 @@ struct RunSnapshot {
 }
 
 impl RunSnapshot {
+    /// Whether one of the clusters lacks some of the selected losing branches, and all else is equal.
+    fn differs_only_in(&self, other: &Self, is_selected: impl Fn(&String) -> bool) -> bool {
+        let rest = |snapshot: &Self| {
+            let mut branches = snapshot.branches.clone();
+            branches.retain(|name, _| *name == snapshot.current || !is_selected(name));
+            (branches, snapshot.current.clone(), snapshot.phase, snapshot.digest, snapshot.is_current)
+        };
+        self.branches.len() != other.branches.len() && rest(self) == rest(other)
+    }
+
     /// `may_miss_deletion`: whether one of the clusters may not know that a newer run was deleted.
     fn difference(&self, other: &Self, may_miss_deletion: bool) -> Option<String> {
         if !self.branches.keys().eq(other.branches.keys()) {
