@@ -25,6 +25,8 @@ pub(super) struct WatermarkIsDurable {
     is_bounded: bool,
     /// The replication tasks that each shard wrote.
     outgoing: BTreeMap<(usize, ShardId), BTreeMap<TaskId, Outgoing>>,
+    /// The number of the transaction that wrote each of them. A backup may bring back a task that was deleted since.
+    written_in: BTreeMap<(usize, ShardId, TaskId), u64>,
     have: BTreeMap<(usize, RunKey), VersionHistories>,
     /// The version histories of runs when a cluster removed them. A run that comes back lacks its losing branches.
     had: BTreeMap<(usize, RunKey), Vec<VersionHistories>>,
@@ -173,7 +175,8 @@ impl Checker for WatermarkIsDurable {
                 self.watermarks.retain(|(by, _, source, _), _| by != cluster && source != cluster);
                 self.have.extend(runs.iter().map(|state| ((*cluster, state.run.clone()), state.histories.clone())));
                 for (shard, task) in store.tasks() {
-                    self.outgoing.entry((*cluster, shard)).or_default().extend(outgoing_of(task, self.commits));
+                    let commit = self.written_in.get(&(*cluster, shard, task.key.id)).unwrap_or(&self.commits);
+                    self.outgoing.entry((*cluster, shard)).or_default().extend(outgoing_of(task, *commit));
                 }
                 Ok(())
             }
@@ -188,6 +191,9 @@ impl Checker for WatermarkIsDurable {
                 }
                 for task in &transaction.tasks {
                     match &task.kind {
+                        TaskKind::Replication(_) => {
+                            self.written_in.insert((*cluster, transaction.shard, task.key.id), self.commits);
+                        }
                         TaskKind::Quarantined(kept) => {
                             let source = usize::try_from(kept.cluster.0 - 1).expect("a known cluster");
                             self.quarantined.insert((*cluster, source, kept.shard, kept.source));

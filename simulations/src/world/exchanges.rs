@@ -33,6 +33,8 @@ pub(super) struct PendingRequest {
     removed: Option<u64>,
     /// Whether the shard had heard from every other cluster by then.
     knows_peers: bool,
+    /// Whether the namespace had a single cluster then.
+    was_unreplicated: bool,
 }
 
 impl PendingRequest {
@@ -62,6 +64,7 @@ impl World {
             before,
             removed: here.removed.get(&request.workflow).copied(),
             knows_peers: self.nodes[&node].heard_from.len() + 1 == self.clusters.len(),
+            was_unreplicated: here.records.get(&request.workflow.namespace).is_some_and(|it| it.members().count() < 2),
         };
         self.calls.entry(call).and_modify(|call| call.arrived = Some(Box::new(arrived)));
     }
@@ -99,8 +102,8 @@ impl World {
             let finding = Finding::global(format!("a call is refused with {reply:?}"));
             return self.report_violation("a shard that has heard from its peers knows their features", finding);
         }
-        let may_be_unreplicated =
-            here.records.get(&request.workflow.namespace).is_none_or(|it| it.members().count() < 2);
+        let may_be_unreplicated = arrived.was_unreplicated
+            || here.records.get(&request.workflow.namespace).is_none_or(|it| it.members().count() < 2);
         let exchange = Exchange {
             call: &request.call,
             reply,

@@ -131,6 +131,10 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
         return require(begun.is_none(), "a refused start starts no run");
     }
     match exchange.before.filter(|before| !before.local.is_deleted).zip(exchange.after) {
+        Some((before, _)) if is_child_without_request_id(exchange.call, before) => {
+            exchange.succeeds(true)?;
+            return require(begun.is_none(), "a parent's retry starts no second child");
+        }
         Some((before, after)) if is_orphan(exchange.call, before) => check_adoption(exchange, before, after)?,
         Some((before, after)) => check_id_in_use(exchange, &start, before, after)?,
         None => require(exchange.succeeds(true)? && exchange.current.is_some(), "a run starts")?,
@@ -146,6 +150,16 @@ fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
         from.version < run.execution.start.version.0 && run.execution.start.request_id != start.request_id
     };
     child.is_restart && exchange.before.is_none_or(|before| before.local.is_deleted || is_later(before))
+}
+
+/// Whether a parent repeats the start of a child that an older peer has replicated without its request id.
+fn is_child_without_request_id(call: &Call, run: &MutableState) -> bool {
+    let Call::ExternalRequest(errand) = call else { return false };
+    let Some(from) = &errand.from else { return false };
+    let start = &run.execution.start.attributes;
+    run.execution.start.request_id.is_empty()
+        && start.parent_workflow_execution == from.execution
+        && (start.parent_initiated_event_id, start.parent_initiated_event_version) == (from.event_id, from.version)
 }
 
 /// Whether a parent starts a child whose id is in use by a child of one of its own losing branches.
