@@ -38,7 +38,9 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         let (started, version) = (state.lineage.original_run(later, EventId::FIRST), state.execution.start.version);
         let Some(state) = load(draft, before)? else { break };
         // The winning side may have known the chain, and have closed or deleted it before it started another.
-        let was_removed = draft.tombstoned_version.is_some() || state.local.suppressed_by.is_some();
+        let is_removal_older = draft.deleted_clock.is_some_and(|deleted| deleted < RunClock::at_start(state));
+        let was_removed =
+            draft.tombstoned_version.is_some() && !is_removal_older || state.local.suppressed_by.is_some();
         if state.execution.close().is_some_and(|close| close.next_run == Some(started)) && !was_removed {
             lose(draft, before)?;
             lose_current_branch(draft, before)?;
