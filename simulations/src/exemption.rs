@@ -243,6 +243,9 @@ exemptions! {
     LosingBranchOfDeletedRun = "losing-branch-of-deleted-run",
         KnownLimit(RemovedRuns),
         "A cluster whose deletion of a run has lost a conflict may lack the losing branch that it deleted.";
+    StaleCopyRemoved = "stale-copy-removed",
+        KnownLimit(Restores),
+        "A zombie may be removed if a restore erased data of its workflow, such as its close, that no other cluster had.";
     RunReopenedByRestore = "run-reopened-by-restore",
         KnownLimit(Restores),
         "A run that is open in a backup may be continued if a peer lacked its close or has restarted, operators keep peers apart, or the \

@@ -7,7 +7,7 @@ use std::{
 };
 
 use replicator::{
-    ids::{NamespaceId, RunId},
+    ids::{NamespaceId, RunId, WorkflowKey},
     version::FailoverVersion,
 };
 
@@ -29,6 +29,8 @@ pub(super) struct OnlyIntendedRemovals {
     namespaces: BTreeSet<NamespaceId>,
     /// The version of each run's last event when it was first deleted or removed.
     versions: BTreeMap<RunId, FailoverVersion>,
+    /// Workflows of which a restore erased data that no other cluster had.
+    erased: BTreeSet<WorkflowKey>,
 }
 
 impl OnlyIntendedRemovals {
@@ -37,7 +39,7 @@ impl OnlyIntendedRemovals {
         let is_steady = plan.has_steady_clocks();
         let retention = plan.retention.map(Duration::from_millis);
         let (runs, deleted, namespaces) = Default::default();
-        Self { retention, is_steady, runs, deleted, namespaces, versions: BTreeMap::new() }
+        Self { retention, is_steady, runs, deleted, namespaces, versions: BTreeMap::new(), erased: BTreeSet::new() }
     }
 }
 
@@ -49,6 +51,7 @@ impl Checker for OnlyIntendedRemovals {
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::NamespaceRemoved { namespace } => drop(self.namespaces.insert(*namespace)),
+            Observation::Restored { lost, .. } => self.erased.extend(lost.iter().cloned()),
             Observation::Committed { runs, .. } => {
                 for state in runs.iter().filter(|state| state.local.is_deleted) {
                     self.runs.insert(state.run.run);
@@ -70,10 +73,12 @@ impl Checker for OnlyIntendedRemovals {
                 if is_due || self.deleted.contains(&state.run.run) || is_removed {
                     return Ok(());
                 }
+                let is_stale_copy = state.execution.is_zombie() && self.erased.contains(&state.run.workflow);
                 // Only the first removal is checked: other clusters may follow it.
                 let exemption = first_applicable([
                     (!is_first, Exemption::RemovalFollowsOtherCluster),
                     (!self.is_steady && ended.is_some(), Exemption::EarlyRemovalWithClockFault),
+                    (is_stale_copy, Exemption::StaleCopyRemoved),
                 ]);
                 let finding = || Finding::of(&state.run, "it is removed, but is neither deleted nor expired".into());
                 exemptions.hit(exemption.ok_or_else(finding)?);
