@@ -91,7 +91,7 @@ pub(super) fn inputs_that_took_effect(
     let had_effect = inputs.iter().filter(|event| {
         origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
             || was_consumed(draft, source, predecessors, event)
-            || is_update_of_removed_predecessor(draft, predecessors, event)
+            || is_update_of_removed_predecessor(draft, event)
     });
     had_effect.map(|event| origins(event)[0]).collect()
 }
@@ -121,19 +121,13 @@ fn was_consumed(
 }
 
 /// Whether the event is a reapplied update that comes from the surviving chain, from a run that has been removed since.
-fn is_update_of_removed_predecessor(
-    draft: &Draft<'_>,
-    predecessors: &[(RunId, ClosingBranch)],
-    event: &HistoryEvent,
-) -> bool {
+/// The chain record then has its id under the version of its origin.
+fn is_update_of_removed_predecessor(draft: &Draft<'_>, event: &HistoryEvent) -> bool {
     let id = event.attributes.as_ref().and_then(event::delivered_update_id);
     let Some((id, origin)) = id.zip(Origin::from_links(event)) else { return false };
-    let chain = predecessors.iter().map(|(run, _)| *run).chain(*draft.current).filter_map(|run| draft.runs.get(&run));
-    draft.absent.contains(&origin.run)
-        && chain.map(|run| &run.state).any(|state| {
-            RunId::parse(&state.execution.start.attributes.continued_execution_run_id).ok() == Some(origin.run)
-                && state.chain.consumed_under(InputId::update(id)) == Some(origin.version)
-        })
+    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    !draft.runs.contains_key(&origin.run)
+        && current.is_some_and(|run| run.state.chain.consumed_under(InputId::update(id)) == Some(origin.version))
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.
