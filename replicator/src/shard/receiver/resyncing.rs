@@ -79,6 +79,10 @@ impl Shard {
         }
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
             self.receiver.resyncs.start_for_gap(key, namespace);
+            // A restored peer announces a gap when it has recovered. More runs may be waiting for it by then.
+            if TaskIds::restore_distance() <= high.0 {
+                self.schedule_recheck(now, namespace);
+            }
         }
         self.receiver.gaps.push((key, high));
         self.timers.set(Timer::Record, now);
