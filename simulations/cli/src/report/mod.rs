@@ -79,7 +79,7 @@ mod tests {
         let (document, unused) = (json::document(&tally), json::document(&Tally::default()));
         let entry = &document["exemptions"]["writes-lost-with-store"];
         assert_eq!((entry["worlds"].as_u64(), entry["uses"].as_u64()), (Some(2), Some(7)));
-        assert_eq!(document["exemptions"]["task-after-gap"]["worlds"], 0);
+        assert_eq!(document["exemptions"]["task-of-removed-run"]["worlds"], 0);
         assert_eq!((&document["exercised"], &document["never"]), (&unused["exercised"], &unused["never"]));
 
         let mut text = Vec::new();
@@ -87,7 +87,7 @@ mod tests {
         let text = String::from_utf8(text).unwrap();
         let (_, table) = text.split_once("exemptions (worlds, uses, reason)").unwrap();
         let words: Vec<&str> = table.split_whitespace().collect();
-        assert_eq!(words.join(" "), "writes-lost-with-store 2 7 inherent: data that no peer had");
+        assert_eq!(words.join(" "), "writes-lost-with-store 2 7 known limit: A restore loses what no peer has");
     }
 
     /// A corpus seed that passed and a fresh one that violated an invariant.
