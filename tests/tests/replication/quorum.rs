@@ -92,6 +92,9 @@ fn another_cluster_has_every_write_as_long_as_one_confirms_it() {
 fn without_a_majority_a_failover_needs_an_explicit_override() {
     let mut quorum = Quorum::start("quorum-without-majority");
     let _ = quorum.at_a(&AUTOMATIC).ok();
+    // The policy may have been committed without b.
+    let mode_at_b = || quorum.at_b(&["policy", "shop", "-o", "json"]).json()["policies"][0]["mode"].clone();
+    wait::until_eq(&json!("automatic"), mode_at_b);
     quorum.a.kill();
     quorum.witness.kill();
 
