@@ -108,7 +108,7 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
     if before.and_then(|before| draft.runs.get(&before)).is_some_and(|before| before.state.execution.is_zombie()) {
         mark_winner(draft);
     }
-    // What its own descendants on a losing branch were given is lost with them.
+    // A run that becomes current again must not inherit inputs that only its losing descendants have.
     let loser = before.filter(|_| suppresses).and_then(|before| draft.runs.get(&before));
     if loser.is_none_or(|loser| loser.state.descends_from(&draft.runs[&id].state) != Some(true)) {
         draft.carry_over_reapplied(before, id, suppresses);

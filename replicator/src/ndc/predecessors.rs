@@ -120,8 +120,8 @@ fn was_consumed(
     earlier.chain(*draft.current).any(has_consumed) && !planted(Defect::InputIsGivenTwice)
 }
 
-/// Whether the event is a reapplied update that comes from the surviving chain, from a run that has been removed since.
-/// The chain record then has its id under the version of its origin.
+/// Whether the event is the copy of an update that the surviving chain executed in a run that is removed or not loaded.
+/// The chain record identifies it only by its id and by the version of its origin.
 fn is_update_of_removed_predecessor(draft: &Draft<'_>, event: &HistoryEvent) -> bool {
     let id = event.attributes.as_ref().and_then(event::delivered_update_id);
     let Some((id, origin)) = id.zip(Origin::from_links(event)) else { return false };

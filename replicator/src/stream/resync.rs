@@ -118,7 +118,7 @@ impl Resyncs {
         self.completed.contains(&namespace) && !self.is_resyncing(namespace)
     }
 
-    /// The same for the workflows of one shard of a peer: that peer's other shards have none of them.
+    /// Like [`Self::is_complete`], but ignores resyncs from the peer's other shards, which own other workflows.
     #[must_use]
     pub fn is_complete_for(&self, namespace: NamespaceId, peer: StreamKey) -> bool {
         let is_sibling = |stream: StreamKey| stream.cluster == peer.cluster && stream.shard != peer.shard;

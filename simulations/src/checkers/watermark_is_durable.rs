@@ -25,7 +25,7 @@ pub(super) struct WatermarkIsDurable {
     is_bounded: bool,
     /// The replication tasks that each shard wrote.
     outgoing: BTreeMap<(usize, ShardId), BTreeMap<TaskId, Outgoing>>,
-    /// The number of the transaction that wrote each of them. A backup may bring back a task that was deleted since.
+    /// The transaction that wrote each task. It is retained after the task's deletion, which a restore may undo.
     written_in: BTreeMap<(usize, ShardId, TaskId), u64>,
     have: BTreeMap<(usize, RunKey), VersionHistories>,
     /// The version histories of runs when a cluster removed them. A run that comes back lacks its losing branches.

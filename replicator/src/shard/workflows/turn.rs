@@ -325,5 +325,5 @@ fn is_update_reply(output: &Output) -> bool {
     matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
 }
 
-/// Work that waits for a write which never happens would keep the shard's thread for ever.
+/// The number of consecutive turns without progress after which the shard is considered livelocked.
 const MAX_IDLE_TURNS: u32 = 10_000;

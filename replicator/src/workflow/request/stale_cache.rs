@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Whether the worker with this sticky queue may have cached events that are not on the run's current branch.
+/// Whether a worker, named by sticky queue or identity, may have cached events that are not on the current branch.
 pub(super) fn is_suspect(draft: &Draft<'_>, run: RunId, worker: &str) -> bool {
     let (state, version) = (&draft.runs[&run].state, draft.namespace.failover_version);
     if version <= state.start_clock().0 || planted(Defect::StaleCacheIsTrusted) {
@@ -70,7 +70,7 @@ fn end_task(transition: &mut Transition<'_>, cause: Option<Failure>, worker: &st
     transition.run.state.local.evictions.add(transition.version, worker);
 }
 
-/// The report of a failure does not name the worker's sticky queue.
+/// The key of a worker that failed a task. Its request does not name its sticky queue.
 fn reporter(failed: &RespondWorkflowTaskFailedRequest) -> String {
     format!("identity {}", failed.identity)
 }
