@@ -162,11 +162,15 @@ fn suppress(draft: &mut Draft<'_>, id: RunId, by: RunId) {
     if must_terminate {
         terminate_loser(&mut transition);
     } else {
-        transition.run.state.execution.phase = Phase::Zombie;
-        transition.run.changes.passive = true;
-        transition.run.changes.changed = true;
+        make_zombie(transition.run);
     }
     transition.run.changes.regenerate_tasks = true;
+}
+
+fn make_zombie(run: &mut Run) {
+    run.state.execution.phase = Phase::Zombie;
+    run.changes.passive = true;
+    run.changes.changed = true;
 }
 
 /// Terminate a zombie whose last event this cluster wrote, flushing its buffered events; no other cluster will. The run
@@ -212,16 +216,24 @@ pub fn terminate_closed_remotely(
 }
 
 /// Terminate the current run if it is older than run `by`, which another cluster has closed and removed and which would
-/// otherwise have suppressed it. Returns whether the current run was terminated.
+/// otherwise have suppressed it. During a recovery it becomes a zombie, and is terminated afterwards
+/// ([`terminate_own_zombie`]). Returns whether the current run has lost.
 pub fn terminate_superseded(draft: &mut Draft<'_>, by: RunId, version: FailoverVersion) -> bool {
     let Some(current) = draft.current.filter(|current| *current != by) else { return false };
-    let must_terminate = |run: &Run| run.state.is_open() && must_terminate_locally(draft, &run.state, version);
-    if !draft.runs.get(&current).is_some_and(|run| must_terminate(run)) {
+    let has_lost = |run: &Run| run.state.is_open() && is_own_and_older(draft, &run.state, version);
+    if !draft.runs.get(&current).is_some_and(|run| has_lost(run)) {
         return false;
     }
-    let time = draft.now;
+    let (time, is_recovering) = (draft.now, draft.is_recovering);
+    if is_recovering {
+        *draft.current = None;
+    }
     let mut transition = draft.transition(current).expect("the current run was just checked");
-    terminate_loser(&mut transition);
+    if is_recovering {
+        make_zombie(transition.run);
+    } else {
+        terminate_loser(&mut transition);
+    }
     let run = transition.run;
     run.changes.regenerate_tasks = true;
     run.state.set_lost(true);
@@ -301,8 +313,13 @@ pub fn is_close_lost(draft: &Draft<'_>, id: RunId) -> bool {
 /// Whether this cluster is the one that terminates a suppressed run. It is not if both runs have the same version: the
 /// termination event would make the suppressed run the newer one again.
 fn must_terminate_locally(draft: &Draft<'_>, state: &MutableState, target: FailoverVersion) -> bool {
+    is_own_and_older(draft, state, target) && !draft.is_recovering
+}
+
+/// Whether this cluster wrote the run's last event, under a version below `target`.
+fn is_own_and_older(draft: &Draft<'_>, state: &MutableState, target: FailoverVersion) -> bool {
     let last = state.last_write_version();
-    draft.topology.is_mine(last) && last < target && !draft.is_recovering
+    draft.topology.is_mine(last) && last < target
 }
 
 /// Turn a zombie back into a running run, and clear any record that it lost.
