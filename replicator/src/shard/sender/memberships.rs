@@ -160,6 +160,8 @@ pub(crate) struct RunFootprint {
     own_close: Option<TaskId>,
     /// The close, if a peer wrote it.
     pub(super) remote_close: Option<RemoteClose>,
+    /// Whether the close never arrived here.
+    pub(crate) is_open: bool,
 }
 
 /// A close that a peer wrote, with task ids of that peer's shard.
@@ -188,6 +190,7 @@ impl RunFootprint {
             writers,
             own_close: (topology.is_mine(end.version) && !state.is_open()).then_some(end.task),
             remote_close,
+            is_open: state.is_open(),
         }
     }
 

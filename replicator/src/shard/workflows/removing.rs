@@ -101,6 +101,7 @@ impl Shard {
         }
         let ended = if let RemovalReason::Retention(ended) = reason { ended } else { self.storage.next_task_id() };
         let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
+        let was_open = footprint.as_ref().is_some_and(|footprint| footprint.is_open);
         let awaits = footprint
             .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
             .unwrap_or_default();
@@ -127,7 +128,10 @@ impl Shard {
         let members = awaits.iter().filter(|cluster| self.is_member(**cluster, run.workflow.namespace));
         let recipients: Vec<Option<ClusterId>> = match reason {
             RemovalReason::Deleted if has_peers => [None].into(),
-            // Other clusters may have received the run from this one.
+            // Other clusters may have received the run from this one. A resync may have sent an open copy to any of them.
+            RemovalReason::Peer(from) if removal.is_expired && was_open => {
+                namespace.peers(&self.topology).filter(|to| *to != from).map(Some).collect()
+            }
             RemovalReason::Peer(from) if removal.is_expired => {
                 members.filter(|to| **to != from).map(|to| Some(*to)).collect()
             }
