@@ -49,11 +49,28 @@ impl Shard {
         }
     }
 
-    /// The record of an expired branch. The report has it for as long as it would have had a losing branch.
-    pub(super) fn expired_branch_task(&mut self, now: Timestamp, run: RunKey, branch: ExpiredBranch) -> HistoryTask {
-        let fire_time = now + self.namespaces[&run.workflow.namespace].retention.max(MIN_TOMBSTONE_RETENTION);
-        let key = TaskKey { fire_time, id: self.storage.task_ids().expect("only an owner decides").next() };
-        HistoryTask { key, run, version: branch.remote.last().version, kind: TaskKind::ExpiredBranch(Box::new(branch)) }
+    /// Records an expired branch. The report has it for as long as it would have had a losing branch.
+    ///
+    /// If the run expired here, its removal is sent to every peer: one that had the close may have switched to the other
+    /// branch since.
+    pub(super) fn add_expired_branch(
+        &mut self,
+        now: Timestamp,
+        run: RunKey,
+        branch: ExpiredBranch,
+        closed: &mut ClosedDraft,
+    ) {
+        let expires_at = now + self.namespaces[&run.workflow.namespace].retention.max(MIN_TOMBSTONE_RETENTION);
+        let ids = self.storage.task_ids().expect("only an owner decides");
+        let mut add = |fire_time, version, kind| {
+            let key = TaskKey { fire_time, id: ids.next() };
+            closed.tasks.push(HistoryTask { key, run: run.clone(), version, kind });
+        };
+        add(expires_at, branch.remote.last().version, TaskKind::ExpiredBranch(Box::new(branch)));
+        if let Some(removal) = self.tombstones.removal(&run).filter(|removal| removal.is_expired) {
+            let deletion = ReplicationTask::Deletion { written: now, removal: Box::new(removal.clone()), to: None };
+            add(Timestamp::ZERO, removal.last().version, TaskKind::Replication(deletion));
+        }
     }
 
     /// Deletes a run, and discards all other changes that the turn made to it.

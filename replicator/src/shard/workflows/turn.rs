@@ -276,7 +276,7 @@ impl Shard {
         }
         // After the removals, which discard the other tasks of their runs.
         for (run, branch) in core::mem::take(&mut turn.expired_branches) {
-            closed.tasks.push(self.expired_branch_task(now, RunKey { workflow: key.clone(), run }, branch));
+            self.add_expired_branch(now, RunKey { workflow: key.clone(), run }, branch, &mut closed);
         }
         closed.completed.extend(turn.released.drain(..).map(|key| (Category::Quarantine, key)));
         let is_unchanged = closed.runs.is_empty() && closed.current.is_none();
