@@ -75,6 +75,11 @@ impl Failover {
         self.recoveries.is_recovering(namespace)
     }
 
+    /// Whether peers may have events of this cluster that a restore has erased here.
+    pub(crate) fn may_lack_own_events(&self, namespace: NamespaceId) -> bool {
+        self.is_recovering(namespace) || self.recoveries.interrupted.contains(&namespace)
+    }
+
     /// Whether the namespace's writes are paused for a handover.
     pub(crate) fn is_paused(&self, namespace: NamespaceId) -> bool {
         self.handovers.is_paused(namespace)

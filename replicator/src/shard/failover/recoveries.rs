@@ -14,7 +14,11 @@ use crate::{
 
 /// The namespaces that are suspended because the store lost their latest state.
 #[derive(Debug, Default)]
-pub(super) struct Recoveries(pub(super) BTreeMap<NamespaceId, Recovery>);
+pub(super) struct Recoveries {
+    pub(super) running: BTreeMap<NamespaceId, Recovery>,
+    /// Namespaces that this cluster left before it had recovered them. Their recovery starts again if it rejoins.
+    pub(super) interrupted: BTreeSet<NamespaceId>,
+}
 
 impl Recoveries {
     /// Replaces the recoveries with those in the shard record. It may lack the latest intact peers.
@@ -26,7 +30,7 @@ impl Recoveries {
                 shard: ShardId(peer.shard_id),
                 role: StreamRole::Target,
             };
-            let known = self.0.get(&id).into_iter().flat_map(|recovery| recovery.intact_peers.iter().copied());
+            let known = self.running.get(&id).into_iter().flat_map(|recovery| recovery.intact_peers.iter().copied());
             let recovery = Recovery {
                 unrequested: row.unasked.iter().copied().map(ClusterId).collect(),
                 intact_peers: row.intact_peers.iter().map(stream).chain(known).collect(),
@@ -34,7 +38,9 @@ impl Recoveries {
             };
             Some((id, recovery))
         };
-        self.0 = record.recovering.iter().filter_map(read).collect();
+        self.running = record.recovering.iter().filter_map(read).collect();
+        let ids = record.interrupted_recoveries.iter().filter_map(|id| id.as_ref().try_into().ok());
+        self.interrupted = ids.map(NamespaceId::from_bytes).collect();
     }
 
     /// Saves the recoveries to the shard record.
@@ -46,20 +52,22 @@ impl Recoveries {
                 .map(|peer| stored::PeerShard { cluster_id: peer.cluster.0, shard_id: peer.shard.0 })
                 .collect(),
         };
-        record.recovering = self.0.iter().map(write).collect();
+        record.recovering = self.running.iter().map(write).collect();
+        record.interrupted_recoveries =
+            self.interrupted.iter().map(|id| Bytes::copy_from_slice(id.as_bytes())).collect();
     }
 
     /// Adds clusters that joined the namespace after the backup was taken. They may have data that no other cluster
     /// has.
     pub(super) fn add_sources(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
-        if let Some(recovery) = self.0.get_mut(&namespace) {
+        if let Some(recovery) = self.running.get_mut(&namespace) {
             recovery.unrequested.extend(clusters);
         }
     }
 
     /// Whether the namespace's decisions are suspended.
     pub(super) fn is_recovering(&self, namespace: NamespaceId) -> bool {
-        self.0.contains_key(&namespace)
+        self.running.contains_key(&namespace)
     }
 }
 

@@ -17,7 +17,8 @@
 //! 4. then makes every peer request a resync, because some peers may have more of this cluster's writes than others.
 //!
 //! A cluster that is permanently gone sends nothing. The shard does not wait for a cluster that an operator has removed
-//! from the namespace or disconnected.
+//! from the namespace or disconnected. If this cluster itself is removed, it writes no events until it has rejoined and
+//! recovered.
 
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
@@ -37,7 +38,7 @@ impl Shard {
     pub(in crate::shard) fn begin_recovery(&mut self, now: Timestamp) {
         let known: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
         known.into_iter().for_each(|id| self.recover_namespace(now, id));
-        self.report(Report::Restored { namespaces: self.failover.recoveries.0.len() });
+        self.report(Report::Restored { namespaces: self.failover.recoveries.running.len() });
     }
 
     /// Starts the recovery of a namespace that this cluster has joined since the backup, or has rejoined while recovering.
@@ -65,15 +66,34 @@ impl Shard {
                 .store_incarnation
                 .is_some_and(|store_incarnation| recovery::needs_shard_recovery(known, store_incarnation))
         {
-            self.failover.recoveries.0.insert(id, Recovery { unrequested, ..Recovery::default() });
+            self.failover.recoveries.running.insert(id, Recovery { unrequested, ..Recovery::default() });
             self.receiver.reset_resync(id);
             self.timers.set(Timer::Record, now);
         }
     }
 
+    /// Recovers the namespaces that this cluster left during their recovery and has rejoined. Forgets removed ones.
+    fn restart_interrupted_recoveries(&mut self, now: Timestamp) {
+        let is_due = |id: &NamespaceId| self.namespaces.contains_key(id) && !self.has_left(*id);
+        for id in self.failover.recoveries.interrupted.iter().copied().filter(is_due).collect::<Vec<_>>() {
+            self.failover.recoveries.interrupted.remove(&id);
+            self.timers.set(Timer::Record, now);
+            if !self.namespaces[&id].is_removed() {
+                self.recover_namespace(now, id);
+                self.flush_buffers(now, id);
+            }
+        }
+    }
+
+    /// Whether the namespace goes on without this cluster.
+    fn has_left(&self, id: NamespaceId) -> bool {
+        self.namespaces.get(&id).is_some_and(|known| !known.is_on(self.topology.current()) && !known.is_removed())
+    }
+
     /// Requests resyncs from the clusters whose shard count was not known earlier.
     pub(in crate::shard) fn request_recovery_resyncs(&mut self, now: Timestamp) {
-        for (id, recovery) in &mut self.failover.recoveries.0 {
+        self.restart_interrupted_recoveries(now);
+        for (id, recovery) in &mut self.failover.recoveries.running {
             let Some(namespace) = self.namespaces.get(id) else { continue };
             recovery.unrequested.retain(|cluster| {
                 if !self.topology.name_of(*cluster).is_some_and(|name| namespace.is_on(name)) {
@@ -104,7 +124,7 @@ impl Shard {
 
     /// The namespaces that are waiting for a resync from the peer.
     pub(in crate::shard) fn namespaces_awaiting(&self, peer: ClusterId) -> impl Iterator<Item = NamespaceId> + '_ {
-        let recovering = self.failover.recoveries.0.iter();
+        let recovering = self.failover.recoveries.running.iter();
         recovering
             .filter(move |(id, recovery)| self.awaited_clusters(**id, recovery).contains(&peer))
             .map(|(id, _)| *id)
@@ -113,28 +133,31 @@ impl Shard {
     /// Whether any namespace is still recovering from a restore of the store.
     #[must_use]
     pub fn is_recovering(&self) -> bool {
-        !self.failover.recoveries.0.is_empty()
+        !self.failover.recoveries.running.is_empty()
     }
 
     /// Resumes the namespaces whose resyncs are complete.
     pub(in crate::shard) fn finish_recoveries(&mut self, now: Timestamp) {
-        if self.failover.recoveries.0.is_empty() || !self.is_ready() {
+        if self.failover.recoveries.running.is_empty() || !self.is_ready() {
             return;
         }
         let (mut finished, mut next_due) = (Vec::new(), None);
-        for id in self.failover.recoveries.0.keys().copied().collect::<Vec<_>>() {
+        for id in self.failover.recoveries.running.keys().copied().collect::<Vec<_>>() {
             let (is_finished, due) = self.advance_recovery(now, id);
             finished.extend(is_finished.then_some(id));
             next_due = next_due.into_iter().chain(due).min();
         }
         self.timers.replace(Timer::Recovery, next_due);
-        self.failover.recoveries.0.retain(|id, _| !finished.contains(id));
+        self.failover.recoveries.running.retain(|id, _| !finished.contains(id));
         // Before any run expires: its removal must know that peers may lack its close.
-        if self.failover.recoveries.0.is_empty() {
+        if self.failover.recoveries.running.is_empty() {
             self.force_gaps(now);
         }
         for id in finished {
             self.timers.set(Timer::Record, now);
+            if self.has_left(id) {
+                self.failover.recoveries.interrupted.insert(id);
+            }
             self.report(Report::Recovered { namespace: id });
             self.reprocess_tasks(now, id);
             self.advance_namespace(now, id);
@@ -144,8 +167,8 @@ impl Shard {
     /// Returns whether the namespace can resume, and when that must be checked again.
     fn advance_recovery(&mut self, now: Timestamp, id: NamespaceId) -> (bool, Option<Timestamp>) {
         let is_resynced =
-            self.failover.recoveries.0.get(&id).is_some_and(|it| self.awaited_clusters(id, it).is_empty());
-        let Some(recovery) = self.failover.recoveries.0.get_mut(&id).filter(|_| is_resynced) else {
+            self.failover.recoveries.running.get(&id).is_some_and(|it| self.awaited_clusters(id, it).is_empty());
+        let Some(recovery) = self.failover.recoveries.running.get_mut(&id).filter(|_| is_resynced) else {
             return (false, None);
         };
         // A quarantined task that is applied later would not be replicated to any other cluster. So wait for such

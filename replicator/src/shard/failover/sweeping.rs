@@ -35,7 +35,7 @@ impl Shard {
     /// Notes the end of a peer's resync, if that peer has lost no run since the backup.
     pub(in crate::shard) fn note_intact_peer(&mut self, stream: StreamKey, id: NamespaceId, since: Option<Timestamp>) {
         let is_intact = since.zip(self.restore).is_some_and(|(since, restore)| since <= restore.backup_time);
-        if let Some(recovery) = self.failover.recoveries.0.get_mut(&id).filter(|_| is_intact) {
+        if let Some(recovery) = self.failover.recoveries.running.get_mut(&id).filter(|_| is_intact) {
             recovery.intact_peers.insert(stream);
         }
     }
@@ -48,7 +48,7 @@ impl Shard {
         id: NamespaceId,
         deadline: Timestamp,
     ) -> (bool, Option<Timestamp>) {
-        let (Some(recovery), Some(restore)) = (self.failover.recoveries.0.get(&id), self.restore) else {
+        let (Some(recovery), Some(restore)) = (self.failover.recoveries.running.get(&id), self.restore) else {
             return (true, None);
         };
         if self.namespaces.get(&id).is_some_and(Namespace::is_removed) {
@@ -64,7 +64,7 @@ impl Shard {
                 return (false, Some(now + RETRY_DELAY));
             }
         }
-        let Some(recovery) = self.failover.recoveries.0.get_mut(&id) else { return (true, None) };
+        let Some(recovery) = self.failover.recoveries.running.get_mut(&id) else { return (true, None) };
         let sweep = recovery.sweep.get_or_insert_default();
         for (run, check) in sweep.checks.iter_mut().filter(|(_, check)| check.read.is_due(now)) {
             let purpose = ReadPurpose::Sweep(id, Some(Box::new(run.clone())));
@@ -102,7 +102,7 @@ impl Shard {
     }
 
     fn sweep_mut(&mut self, id: NamespaceId) -> Option<&mut Sweep> {
-        self.failover.recoveries.0.get_mut(&id)?.sweep.as_mut()
+        self.failover.recoveries.running.get_mut(&id)?.sweep.as_mut()
     }
 
     fn on_sweep_page(&mut self, now: Timestamp, id: NamespaceId, read: LoadId, loaded: Loaded) {
@@ -140,7 +140,7 @@ impl Shard {
                     return Some(check);
                 }
                 // Every later page would wait as long for this peer.
-                let recovery = self.failover.recoveries.0.get_mut(&run.workflow.namespace)?;
+                let recovery = self.failover.recoveries.running.get_mut(&run.workflow.namespace)?;
                 recovery.intact_peers.remove(&asked?.0);
                 None
             }
@@ -160,7 +160,7 @@ impl Shard {
             && (TaskId(1)..self.restore?.backup_end).contains(&state.local.first_write_task_id);
         let has_had =
             |peer: &StreamKey| peer.cluster == starter || is_own && self.has_applied_backup(*peer, workflow.namespace);
-        let intact = self.failover.recoveries.0.get(&workflow.namespace)?.intact_peers.iter().copied();
+        let intact = self.failover.recoveries.running.get(&workflow.namespace)?.intact_peers.iter().copied();
         let owners =
             intact.filter(|peer| self.topology.is_stream_for(workflow, peer.cluster, peer.cluster, peer.shard));
         owners.filter(is_member).find(has_had)

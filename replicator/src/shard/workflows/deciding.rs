@@ -545,7 +545,8 @@ impl Turn {
 /// again.
 fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) {
     let is_still_active = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
-    let Some(mut transition) = draft.transition(run).filter(|_| !is_still_active) else { return };
+    let may_flush = !is_still_active && !draft.is_recovering;
+    let Some(mut transition) = draft.transition(run).filter(|_| may_flush) else { return };
     let Some(buffered_under) = failover::buffered_version(&transition.run.state) else { return };
     if buffered_under < transition.run.state.last_write_version() {
         return;

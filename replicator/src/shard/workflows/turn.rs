@@ -107,7 +107,7 @@ impl Shard {
             routing: Routing::of(&self.routings, key.namespace),
             loaded_ranges: &loaded_ranges,
             absent: &absent,
-            is_recovering: self.failover.is_recovering(key.namespace),
+            is_recovering: self.failover.may_lack_own_events(key.namespace),
             fetched_gaps: &slot.fetched,
             quarantined: &quarantined,
             tombstoned_version: self.tombstones.highest_version(key),
