@@ -91,16 +91,17 @@ impl Shard {
             || self.quarantine.recent_runs(workflow).contains(&waiting_run);
         // A restored peer responds only after its resync, which is waiting for this task.
         let can_wait = can_wait && !self.sender.is_restored_peer_waiting(first.stream.cluster, workflow.namespace);
-        let may_lack_close = || self.has_unquiesced_third_peer(workflow.namespace, first.stream.cluster);
+        let may_lack_close = || {
+            self.may_have_expired(now, workflow, run)
+                && self.has_unquiesced_third_peer(workflow.namespace, first.stream.cluster)
+        };
         let is_obsolete = !is_other_run && gap.0.is_some() && is_on_dropped_branch(&first.incoming, gap, &loaded);
         let missing = match loaded {
             _ if is_obsolete => Err(String::new()),
             // The peer has no later events of the run, or has been unreachable for a while.
             Loaded::PeerHistory(history) if is_other_run && history.history_batches.is_empty() => Ok(None),
             // If the peer has removed the run, it has written that removal, which follows on its stream.
-            Loaded::PeerNotFound if is_other_run && can_wait && may_lack_close() => {
-                Err(RUN_REMOVED_AT_PEER.to_string())
-            }
+            Loaded::PeerNotFound if is_other_run && can_wait && may_lack_close() => Err(CLOSE_AWAITED.to_string()),
             Loaded::PeerNotFound if is_other_run => Ok(None),
             Loaded::Failed(_) if is_other_run && !can_wait => Ok(None),
             // Never delete anything because the peer does not have it. It may have removed the run while serving the
@@ -144,6 +145,14 @@ impl Shard {
         }
         reapplications.into_iter().for_each(|task| self.reprocess_task(now, task));
         self.advance(now, workflow);
+    }
+
+    /// Whether a run is old enough for another cluster to have closed and removed it. Half the retention period allows
+    /// for clock skew.
+    fn may_have_expired(&self, now: Timestamp, workflow: &WorkflowKey, run: RunId) -> bool {
+        let run = self.workflows.get(workflow).and_then(|slot| slot.runs.get(&run));
+        run.zip(self.namespaces.get(&workflow.namespace))
+            .is_none_or(|(run, namespace)| now.since(run.state.execution.start.time) >= namespace.retention / 2)
     }
 
     /// Treats a task as done without applying it.
@@ -237,3 +246,5 @@ fn parse_fetched_history(
 
 /// The quarantine reason of a task that needs events of a run which the peer has removed.
 const RUN_REMOVED_AT_PEER: &str = "the peer no longer has the run";
+/// The quarantine reason of a newer run's task, while the removal of the run before it may be in flight.
+const CLOSE_AWAITED: &str = "it would terminate a run that a third cluster may have closed";
