@@ -46,6 +46,8 @@ pub struct Source {
     pub next_task_at_close: TaskId,
     /// Whether the peer is missing deleted tasks and has not been resynced yet.
     pub needs_resync: bool,
+    /// The shard's next task id when it last resynced a run to the peer; zero if it has not.
+    pub last_resync: TaskId,
     /// The first task that the peer has quarantined; zero if there is none.
     pub first_quarantined: TaskId,
     /// The namespaces of all tasks that the peer has quarantined; `None` until it reports them.
@@ -87,6 +89,7 @@ impl Source {
             last_contact: Timestamp::ZERO,
             next_task_at_close: TaskId(0),
             needs_resync: false,
+            last_resync: TaskId(0),
             first_quarantined: TaskId(0),
             quarantined_namespaces: None,
             features: None,

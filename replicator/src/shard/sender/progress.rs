@@ -2,7 +2,7 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
-use super::memberships::{Absence, Membership, RemoteClose, RunFootprint};
+use super::memberships::{Absence, Membership, RunFootprint};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, ShardId, TaskId, WorkflowKey, shard_of},
@@ -193,7 +193,7 @@ impl Shard {
             absence.is_some_and(missed_close)
                 || self.may_lack_restored_close(*cluster, workflow, footprint)
                 || self.sources_for_workflow(*cluster, workflow).any(|source| source.may_have_open(started, ended))
-                || footprint.remote_close.is_some_and(|close| self.may_lack_remote_close(*cluster, workflow, close))
+                || self.may_lack_remote_close(*cluster, workflow, footprint)
         };
         others.filter(may_have).map(|(cluster, _)| cluster).collect()
     }
@@ -207,10 +207,14 @@ impl Shard {
     }
 
     /// Whether the frontier of the peer that closed a run shows that another cluster may have the run open.
-    fn may_lack_remote_close(&self, cluster: ClusterId, workflow: &WorkflowKey, close: RemoteClose) -> bool {
+    fn may_lack_remote_close(&self, cluster: ClusterId, workflow: &WorkflowKey, footprint: &RunFootprint) -> bool {
+        let Some(close) = footprint.remote_close else { return false };
         let Some(shards) = self.topology.shards_of(close.writer) else { return false };
         let writer = (close.writer, shard_of(workflow.namespace, &workflow.workflow, shards));
-        self.receiver.frontiers().may_have_open(writer, cluster, close.started, close.closed)
+        // A cluster that was disconnected from the writer all along may have the run from a resync of this shard.
+        let since = footprint.start_task_id_for(cluster);
+        let was_resynced = self.sources_for_workflow(cluster, workflow).any(|source| source.last_resync > since);
+        self.receiver.frontiers().may_have_open(writer, cluster, close.started.filter(|_| !was_resynced), close.closed)
             && self.is_member(cluster, workflow.namespace)
             && !planted(Defect::FrontierIsIgnored)
     }

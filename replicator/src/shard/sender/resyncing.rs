@@ -257,6 +257,9 @@ impl Shard {
     /// Records that the resync tasks of these runs were written or were not needed.
     pub(in crate::shard) fn on_runs_resynced(&mut self, now: Timestamp, resynced: &[(StreamKey, RunKey)]) {
         for (key, run) in resynced {
+            if let Some(source) = self.sender.sources.get_mut(key) {
+                source.last_resync = self.storage.next_task_id();
+            }
             if let Some(session) = self.sender.resyncs.0.get_mut(key) {
                 session.unreadable.remove(run);
                 self.finish_resync_run(now, *key, run);
