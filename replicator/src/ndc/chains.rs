@@ -14,10 +14,17 @@ use crate::{
     },
 };
 
-/// Mark the run that a losing branch or run started.
-pub(super) fn lose_successor(draft: &mut Draft<'_>, successor: RunId) -> Result<(), Need> {
-    if load(draft, successor)?.is_some() {
-        lose(draft, successor)?;
+/// Mark the run that a losing branch of `source`, or all of `source`, started.
+pub(super) fn lose_successor(draft: &mut Draft<'_>, source: RunId, successor: RunId) -> Result<(), Need> {
+    let Some(state) = load(draft, successor)? else { return Ok(()) };
+    if draft.current.is_some() {
+        return lose(draft, successor);
+    }
+    // A caller has deleted the winner. Nothing can be reapplied, but the report must list the inputs.
+    let deleted = draft.deleted_clock.filter(|deleted| RunClock::from_state(state).version < deleted.version);
+    if let Some(deleted) = deleted.filter(|_| !state.local.pending_reapplications.lost_with_chain) {
+        let winner = Suppression { run: source, version: deleted.version, time: draft.now, shared: None };
+        mark_lost(draft, successor, winner);
     }
     Ok(())
 }
@@ -87,14 +94,18 @@ fn lose(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     }
     .version;
     let winner = Suppression { run: winner.run.run, version, time: draft.now, shared: None };
-    let run = draft.runs.get_mut(&id).expect("it was just read");
+    mark_lost(draft, id, winner);
+    Ok(())
+}
+
+fn mark_lost(draft: &mut Draft<'_>, id: RunId, winner: Suppression) {
+    let run = draft.runs.get_mut(&id).expect("the run is loaded");
     if !run.state.local.pending_reapplications.run_lost {
         run.state.set_lost(true);
         run.state.local.suppressed_by = Some(winner);
     }
     run.state.local.pending_reapplications.lost_with_chain = true;
     run.note_bookkeeping();
-    Ok(())
 }
 
 /// A run's current branch started a run that has lost. If the current run descends from another of its branches, the

@@ -194,7 +194,7 @@ fn read_losing_events<'a>(
     let events = losing_events(draft.loaded_ranges, &pending, *draft.current);
     for event in &events {
         if let Some(Effect::StartedRun(successor)) = effects::effect(event) {
-            chains::lose_successor(draft, successor)?;
+            chains::lose_successor(draft, source, successor)?;
         }
     }
     Ok((pending, events))
