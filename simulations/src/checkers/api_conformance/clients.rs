@@ -212,17 +212,18 @@ fn check_options_event<'a>(
         same("its events", exchange.events(after).count(), count)?;
     }
     require(written != Some([false; 2]), "an options event sets an option")?;
+    let (version, stamps) = (after.newest_version(), before.setting_versions());
+    let has_failed_over = before.execution.start.version < version || before.chain.has_runs_before(version);
+    let stamps = [stamps.priority, stamps.versioning_override];
+    let may_confirm = [0, 1].map(|index| has_failed_over && is_named[index] && stamps[index] < version.0);
     // As in Temporal, the event has all options if no branch can lose.
     if exchange.context.may_be_unreplicated
         && written.is_some_and(|[priority, sets_override]| sets_override && changes[0] <= priority)
     {
-        return require(changes.contains(&true), "its event changes an option");
+        return require(changes.contains(&true) || may_confirm.contains(&true), "its event changes an option");
     }
-    let (version, stamps) = (after.newest_version(), before.setting_versions());
-    let has_failed_over = before.execution.start.version < version || before.chain.has_runs_before(version);
-    for (index, stamp) in [stamps.priority, stamps.versioning_override].into_iter().enumerate() {
+    for (index, may_confirm) in may_confirm.into_iter().enumerate() {
         let is_set = written.is_some_and(|fields| fields[index]);
-        let may_confirm = has_failed_over && is_named[index] && stamp < version.0;
         require(is_set == changes[index] || is_set && may_confirm, "its event has the options that change")?;
     }
     Ok(())
