@@ -162,6 +162,8 @@ struct Cluster {
     removed: BTreeMap<WorkflowKey, u64>,
     /// When it was last seen to lack a namespace.
     incomplete_at: Timestamp,
+    /// The config version with which it was last removed from each namespace. It may learn of that after it has rejoined.
+    left_with: BTreeMap<NamespaceId, i64>,
     /// The stored runs, decoded.
     states: BTreeMap<RunKey, Arc<MutableState>>,
     random: Random,
@@ -585,6 +587,7 @@ impl Cluster {
             runs: BTreeMap::new(),
             removed: BTreeMap::new(),
             incomplete_at: BEGIN,
+            left_with: BTreeMap::new(),
             states: BTreeMap::new(),
             random: Random::of(plan.seed, "cluster", number as u64),
         }

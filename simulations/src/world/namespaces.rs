@@ -190,6 +190,8 @@ impl World {
             self.update(active, id, &request);
             self.announce(active, id);
             self.publish(active, number);
+            let version = self.clusters[active].records[&id].config_version;
+            self.clusters[cluster].left_with.insert(id, version);
         }
         self.late.insert(cluster);
     }
@@ -201,7 +203,9 @@ impl World {
             let is_member = |id: NamespaceId| {
                 let is_listed = |any: &Cluster| any.records.get(&id).is_some_and(|it| it.is_on(&name(cluster).into()));
                 let mut shards = self.nodes.values().filter(|node| node.cluster == cluster);
+                let Cluster { records, left_with, .. } = &self.clusters[cluster];
                 self.clusters.iter().all(is_listed)
+                    && left_with.get(&id).is_none_or(|version| *version <= records[&id].config_version)
                     && shards.all(|node| !node.core.is_ready() || node.core.is_synced(id))
             };
             if !self.namespaces.iter().all(|tracked| tracked.is_removed || is_member(tracked.id)) {
