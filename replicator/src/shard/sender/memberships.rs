@@ -206,11 +206,11 @@ impl RunFootprint {
     }
 
     /// Whether this cluster closed the run before it was restored, so that acknowledgements do not prove that a peer has
-    /// applied the close. Either the close came back from a peer and `is_resynced` is false. Or the run has won over
-    /// another since, and the peer may have acknowledged its tasks when their events were gone.
+    /// applied the close. Until the peer `is_resynced`, the close may have come back from another peer, or the peer may
+    /// have left the namespace unnoticed. Or the run has won over another since, and the peer may have acknowledged its
+    /// tasks when their events were gone.
     pub(super) fn may_be_unknown_after(&self, backup_end: TaskId, is_resynced: impl FnOnce() -> bool) -> bool {
-        self.own_close.is_some_and(|close| close < backup_end)
-            && (self.start_task_id == TaskId(0) || self.close_task_id == TaskId(0) && !is_resynced())
+        self.own_close.is_some_and(|close| close < backup_end) && (self.start_task_id == TaskId(0) || !is_resynced())
     }
 
     /// Whether several clusters wrote to the run. One that misses an acknowledgement resends its part, without the
