@@ -118,11 +118,10 @@ impl Resyncs {
         self.completed.contains(&namespace) && !self.is_resyncing(namespace)
     }
 
-    /// Like [`Self::is_complete`], but ignores resyncs from the peer's other shards, which own other workflows.
+    /// Like [`Self::is_complete`], but ignores resyncs from the peer itself, which knows what it has not sent.
     #[must_use]
-    pub fn is_complete_for(&self, namespace: NamespaceId, peer: StreamKey) -> bool {
-        let is_sibling = |stream: StreamKey| stream.cluster == peer.cluster && stream.shard != peer.shard;
-        self.completed.contains(&namespace) && self.pending_streams(namespace).all(is_sibling)
+    pub fn is_complete_for(&self, namespace: NamespaceId, peer: ClusterId) -> bool {
+        self.completed.contains(&namespace) && self.pending_streams(namespace).all(|stream| stream.cluster == peer)
     }
 
     /// Whether a resync of the namespace is in progress.

@@ -153,6 +153,9 @@ impl Shard {
         if self.failover.recoveries.running.is_empty() {
             self.force_gaps(now);
         }
+        if !finished.is_empty() {
+            self.advance_resyncs();
+        }
         for id in finished {
             self.timers.set(Timer::Record, now);
             if self.has_left(id) {

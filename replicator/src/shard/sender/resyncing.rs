@@ -76,7 +76,9 @@ impl Shard {
         if session.scan.is_none() {
             let namespaces = &self.namespaces;
             let is_shared = |id: &NamespaceId| namespaces.get(id).is_some_and(|known| known.is_on(peer));
-            let Some(next) = session.requests.keys().copied().find(is_shared) else { return };
+            // A backup may hold runs that were removed since. Only a peer that is recovering, too, cannot wait for that.
+            let is_ready = |id: &NamespaceId| !self.failover.is_recovering(*id) || session.restored.contains(id);
+            let Some(next) = session.requests.keys().copied().filter(is_ready).find(is_shared) else { return };
             // A cluster that lost its store also gets its own writes back. So wait until everything that it has sent is
             // durable here.
             if self
@@ -289,7 +291,7 @@ impl Shard {
         let (namespace, request_number, is_complete) = (scan.namespace, scan.request_number, scan.is_last_page);
         let after = scan.cursor.clone();
         let has_all =
-            self.receiver.resyncs().is_complete_for(namespace, key) && !self.failover.is_recovering(namespace);
+            self.receiver.resyncs().is_complete_for(namespace, key.cluster) && !self.failover.is_recovering(namespace);
         let intact_since = self.intact_since().filter(|_| is_complete && has_all);
         let progress = ResyncProgress { namespace, request_number, after, is_complete, intact_since };
         self.sender.resyncs.0.entry(key).or_default().unannounced_pages.push((end, progress));
