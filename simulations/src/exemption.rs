@@ -281,6 +281,10 @@ exemptions! {
         Inherent("the peer is resynced"),
         "A peer may lack a task that was written before a gap was announced to it, before a restore, or before it had \
          joined and synchronized the namespaces.";
+    ConfirmedWriteRemoved = "confirmed-write-removed",
+        Inherent("the reply may arrive after the write is gone"),
+        "A cluster may lack a synchronously replicated write when the caller gets the reply, if it was restored or has \
+         removed a run of that workflow.";
     TemporaryQuarantine = "temporary-quarantine",
         Inherent("a fault delays what the task needs"),
         "A task may be quarantined for one of the reasons that pass by themselves.";

@@ -37,7 +37,7 @@ pub struct Plan {
     /// The retention of closed runs, in milliseconds; `None` means longer than the world lasts.
     #[serde(default)]
     pub retention: Option<u64>,
-    /// Whether the standby of two clusters is a synchronous replica, which must confirm every write.
+    /// Whether the cluster after the active one is its synchronous replica, which must confirm every write.
     #[serde(default)]
     pub is_paired: bool,
     /// Whether workers are versioned, with continuous rollouts.

@@ -184,14 +184,12 @@ pub enum Observation<'a> {
         /// What was acknowledged.
         fact: &'a Fact,
     },
-    /// An acknowledgement in a world with a synchronous replica, where both clusters must already have the write.
+    /// An acknowledgement in a world with a synchronous replica, where two clusters must already have the write.
     SyncAcknowledged {
-        /// One of the two clusters.
-        cluster: usize,
         /// What was acknowledged.
         fact: &'a Fact,
-        /// That cluster's store.
-        store: &'a Store,
+        /// Each cluster's store, and whether it was restored or has removed a run of that workflow.
+        stores: &'a [(&'a Store, bool)],
     },
     /// A shard emits a report for operators.
     Reported {

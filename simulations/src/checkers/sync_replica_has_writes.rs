@@ -1,4 +1,4 @@
-//! With a synchronous replica, both clusters have every acknowledged write.
+//! With a synchronous replica, two clusters have every acknowledged write.
 
 use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes};
 use replicator::{
@@ -11,7 +11,11 @@ use super::{
     acknowledged_exactly_once::{Once, once_of},
     state_of,
 };
-use crate::{exemption::Exemptions, store::Store, trace::name};
+use crate::{
+    exemption::{Exemption, Exemptions},
+    store::Store,
+    trace::name,
+};
 
 /// Stateless.
 pub(super) struct SyncReplicaHasWrites;
@@ -21,13 +25,21 @@ impl Checker for SyncReplicaHasWrites {
         "the synchronous replica has every write when it is acknowledged"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
-        let Observation::SyncAcknowledged { cluster, fact, store } = seen else { return Ok(()) };
-        if has(store, fact)? {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let Observation::SyncAcknowledged { fact, stores } = seen else { return Ok(()) };
+        let (mut holders, mut former_holders) = (Vec::new(), 0);
+        for (cluster, (store, may_have_lost)) in stores.iter().enumerate() {
+            match has(store, fact)? {
+                true => holders.push(name(cluster)),
+                false => former_holders += usize::from(*may_have_lost),
+            }
+        }
+        if 2 <= holders.len() {
             return Ok(());
         }
-        let text = format!("{} does not have {fact:?}", name(*cluster));
-        Err(Finding { subject: Some(fact.workflow().workflow.clone()), text })
+        let text = format!("only {holders:?} have {fact:?}");
+        let finding = Finding { subject: Some(fact.workflow().workflow.clone()), text };
+        exemptions.excuse(Err(finding), 2 <= holders.len() + former_holders, Exemption::ConfirmedWriteRemoved)
     }
 
     fn check_quiescent(&mut self, _: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {

@@ -118,16 +118,8 @@ pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
     plan.steps.push(Step { at: backup + age, what: StepKind::Restore(cluster, down) });
 }
 
-/// Whether both clusters retain what they receive, so that the standby can be a synchronous replica.
+/// Whether every cluster can be a synchronous replica throughout. Only a quorum replaces one, and these worlds have none.
 pub(super) fn may_have_sync_replica(plan: &Plan) -> bool {
-    let forgets = |step: &Step| match &step.what {
-        StepKind::Restore(..) | StepKind::Leave(_) | StepKind::Join(_) | StepKind::Remove(_) => true,
-        StepKind::Client(request) => request.call == ClientCall::Delete,
-        _ => false,
-    };
-    plan.clusters() == 2
-        && plan.retention.is_none()
-        && plan.late.is_empty()
-        && !plan.old_wire.contains(&true)
-        && !plan.steps.iter().any(forgets)
+    let changes_members = |step: &Step| matches!(step.what, StepKind::Leave(_) | StepKind::Join(_));
+    plan.late.is_empty() && !plan.old_wire.contains(&true) && !plan.steps.iter().any(changes_members)
 }

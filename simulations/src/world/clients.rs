@@ -13,13 +13,13 @@ use replicator::{
 };
 
 use super::{
-    Event, World,
+    Cluster, Event, World,
     calls::Purpose,
     requests::{request, request_id},
 };
 use crate::{
     checkers::{Fact, Observation},
-    plan::{ClientCall, ClientRequest, workflow_name},
+    plan::{BEGIN, ClientCall, ClientRequest, workflow_name},
     random::Range,
     trace::{Place, name},
 };
@@ -100,17 +100,19 @@ impl World {
         self.call(from, to, request, Purpose::Client(number));
     }
 
-    /// With a synchronous replica, has the checkers verify that both clusters have an acknowledged write.
+    /// With a synchronous replica, has the checkers verify that it has an acknowledged write.
     pub(super) fn show_confirmed(&mut self, fact: &Fact) {
         if !self.plan.is_paired {
             return;
         }
         self.coverage.hit("path: write confirmed by another cluster");
-        for cluster in 0..self.clusters.len() {
-            let observation = Observation::SyncAcknowledged { cluster, fact, store: &self.clusters[cluster].store };
-            if let Err((invariant, finding)) = self.checkers.observe(&observation) {
-                self.report_violation(invariant, finding);
-            }
+        let may_have_lost =
+            |any: &Cluster| any.removed.contains_key(fact.workflow()) || BEGIN < any.restarts_from_backup_at;
+        let stores = Vec::from_iter(self.clusters.iter().map(|any| (&any.store, may_have_lost(any))));
+        if let Err((invariant, finding)) =
+            self.checkers.observe(&Observation::SyncAcknowledged { fact, stores: &stores })
+        {
+            self.report_violation(invariant, finding);
         }
     }
 

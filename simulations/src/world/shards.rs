@@ -162,7 +162,7 @@ impl World {
 
     /// A namespace record with its synchronous replica, if this world has one.
     fn with_sync_replica(&self, cluster: usize, record: Namespace) -> Namespace {
-        let sync_replica = self.plan.is_paired.then(|| name(1 - cluster).into());
+        let sync_replica = self.plan.is_paired.then(|| name((cluster + 1) % self.clusters.len()).into());
         Namespace { sync_replica, ..record }
     }
 
