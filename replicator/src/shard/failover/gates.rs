@@ -5,7 +5,12 @@ use alloc::{
     vec::Vec,
 };
 
-use crate::{ids::NamespaceId, io::StreamKey, time::Timestamp, version::FailoverVersion};
+use crate::{
+    ids::NamespaceId,
+    io::{StreamKey, TransactionId},
+    time::Timestamp,
+    version::FailoverVersion,
+};
 
 /// The namespaces of a shard that have just failed over.
 #[derive(Debug, Default)]
@@ -14,6 +19,9 @@ pub(super) struct Gates {
     closed: BTreeMap<NamespaceId, Gate>,
     /// Namespaces that are active elsewhere and that this shard has not yet announced as quiesced.
     quiescing: BTreeMap<NamespaceId, FailoverVersion>,
+    /// The announcements wait until this write or a later one has committed. A former owner of the shard does not know
+    /// what the present one has written.
+    pub(super) ownership_proof: Option<TransactionId>,
 }
 
 impl Gates {

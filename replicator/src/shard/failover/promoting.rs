@@ -15,7 +15,7 @@ use crate::{
     ids::{ClusterId, NamespaceId},
     io::{Failure, Output, Report, StreamKey},
     namespace::Namespace,
-    shard::{Shard, timers::Timer},
+    shard::{Shard, in_flight::InFlightWrite, timers::Timer},
     stream::Target,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
@@ -57,9 +57,24 @@ impl Shard {
             (Some(previous), false, false)
                 if previous.failover_version < namespace.failover_version && self.is_ready() =>
             {
-                self.begin_quiescing(now, namespace);
+                self.quiesce_after_failover(now, namespace);
             }
             (Some(_), false, false) | (Some(_), true, true) => {}
+        }
+    }
+
+    /// Quiesces a namespace. If another host may have taken the shard, a write must first prove that none has. Failovers
+    /// that follow while it is in flight share the next write of the shard record.
+    fn quiesce_after_failover(&mut self, now: Timestamp, namespace: &Namespace) {
+        if !self.is_multi_host {
+            return self.begin_quiescing(now, namespace);
+        }
+        let is_proving = self.failover.gates.ownership_proof.replace(self.storage.next_write()).is_some();
+        self.begin_quiescing(now, namespace);
+        if is_proving {
+            self.timers.set(Timer::Record, now);
+        } else if let Some(transaction) = self.storage.new_transaction() {
+            self.storage.begin_write(transaction, InFlightWrite::without_task_ids());
         }
     }
 
@@ -111,7 +126,8 @@ impl Shard {
     /// here.
     pub(in crate::shard) fn announce_quiesced(&mut self) {
         // Until its queues are loaded, a shard does not know which runs have buffered events.
-        if !self.is_ready() {
+        self.failover.gates.ownership_proof.take_if(|write| self.storage.has_committed_since(*write));
+        if !self.is_ready() || self.failover.gates.ownership_proof.is_some() {
             return;
         }
         let quiesced: Vec<_> =
@@ -193,7 +209,7 @@ impl Shard {
         let was_held = self.failover.gates.open(namespace.id).is_some();
         // A shard that is not ready does this when it becomes ready.
         if self.is_ready() {
-            self.begin_quiescing(now, namespace);
+            self.quiesce_after_failover(now, namespace);
         }
         if was_held {
             self.advance_namespace(now, namespace.id);

@@ -26,6 +26,8 @@ pub(crate) struct Storage {
     outbox: Outbox<Output>,
     /// The last id assigned to a read or write.
     last_id: u64,
+    /// The newest write that has committed. The shard had no other owner when that write began.
+    last_committed: TransactionId,
 }
 
 impl Storage {
@@ -38,6 +40,7 @@ impl Storage {
             reads: BTreeMap::new(),
             outbox: Outbox::default(),
             last_id: 1,
+            last_committed: TransactionId(0),
         }
     }
 
@@ -88,6 +91,16 @@ impl Storage {
     /// Whether the range is nearly exhausted, and no write is in flight that renewing it could fence.
     pub(crate) fn needs_new_range(&self) -> bool {
         self.ownership.is_exhausted() && self.writes.is_empty()
+    }
+
+    /// A lower bound on the ids of the writes that have not begun yet.
+    pub(crate) fn next_write(&self) -> TransactionId {
+        TransactionId(self.last_id + 1)
+    }
+
+    /// Whether this write or a later one has committed, which proves that the shard was still owned then.
+    pub(crate) fn has_committed_since(&self, write: TransactionId) -> bool {
+        write <= self.last_committed
     }
 
     /// The range under which the shard is owned.
@@ -189,6 +202,7 @@ impl Storage {
 
     /// Releases the outputs that waited for a write that is durable.
     pub(crate) fn on_committed(&mut self, id: TransactionId) {
+        self.last_committed = self.last_committed.max(id);
         self.outbox.on_committed(id);
     }
 
