@@ -152,6 +152,11 @@ impl Shard {
         others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }
 
+    /// Whether a cluster has announced the namespace as quiesced, and its last events have arrived.
+    pub(in crate::shard) fn has_quiesced(&self, cluster: ClusterId, namespace: &Namespace) -> bool {
+        InboundStreams::new(self.id, &self.topology, &self.receiver).is_quiesced(cluster, namespace)
+    }
+
     /// Whether a member of the namespace other than `peer` may have written what has not arrived.
     pub(in crate::shard) fn has_unquiesced_third_peer(&self, id: NamespaceId, peer: ClusterId) -> bool {
         self.unquiesced_peers(id).iter().any(|name| self.topology.id_of(name) != Some(peer))

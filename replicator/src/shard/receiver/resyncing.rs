@@ -121,6 +121,29 @@ impl Shard {
         self.timers.set_if_unset(Timer::Ack, now);
     }
 
+    /// Requests a resync from the remaining members if a cluster has left a namespace before it had quiesced here. They
+    /// may have more of its writes, which no cluster sends again.
+    pub(in crate::shard) fn resync_writes_of_departed(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+        let Some(namespace) = self.namespaces.get(&id) else { return };
+        let (me, name) = (self.topology.current(), self.topology.name_of(cluster));
+        let has_left = name.is_none_or(|name| !namespace.is_on(name));
+        let may_have_written = !namespace.failover_history.is_empty();
+        if !has_left
+            || !may_have_written
+            || !namespace.is_on(me)
+            || namespace.is_removed()
+            || self.has_quiesced(cluster, namespace)
+        {
+            return;
+        }
+        for peer in namespace.peers(&self.topology) {
+            for shard in self.topology.overlapping_shards(self.id, peer) {
+                self.receiver.resyncs.start_for_gap(StreamKey { cluster: peer, shard, role: StreamRole::Target }, id);
+                self.timers.set_if_unset(Timer::Ack, now);
+            }
+        }
+    }
+
     /// Handles resync pages that are durable here.
     pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<ResyncProgress>) {
         for progress in pages {

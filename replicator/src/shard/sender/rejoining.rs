@@ -102,7 +102,7 @@ impl Shard {
     fn record_departure(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         let (key, mut absence) = ((id, cluster), self.absence_of(cluster));
         match (self.sender.memberships.all[&key], self.sender.memberships.rejoined.remove(&key)) {
-            (Membership::Member, _) => {}
+            (Membership::Member, _) => self.resync_writes_of_departed(now, id, cluster),
             (Membership::Left(_), false) => return,
             // The cluster left again before it had caught up. It still lacks what it lacked, and may have newer runs.
             (Membership::Left(before) | Membership::Resyncing(before), _) => absence.acked = before.acked,
