@@ -6,6 +6,7 @@ use crate::{
         tombstones::Tombstones,
         work::{InboundOrigin, InboundTask},
     },
+    version::{FailoverVersion, VersionHistoryItem},
 };
 
 /// The admission decision for a peer's task.
@@ -36,6 +37,9 @@ pub(super) struct AdmissionFacts<'a> {
     pub(super) is_redelivered: bool,
     /// The task's run exists here.
     pub(super) is_loaded: bool,
+    /// The failover version under which this store is writing. It has had every event of that version, so a run that
+    /// ends with one and does not exist here was removed.
+    pub(super) own_version: Option<FailoverVersion>,
     pub(super) tombstones: &'a Tombstones,
     /// Returns what blocks the earlier tasks of a run, if anything.
     pub(super) blocker: &'a dyn Fn(&RunKey) -> Option<Blocker>,
@@ -50,7 +54,10 @@ pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Ad
     let (incoming, tombstones) = (&mut inbound.incoming, facts.tombstones);
     let workflow = incoming.run.workflow.clone();
     let extends_tombstone = tombstones.is_extended_by(incoming);
-    let is_stale = |run, last| facts.is_redelivered || !extends_tombstone && tombstones.covers(&workflow, run, last);
+    let is_removed = |run, last: VersionHistoryItem| {
+        tombstones.covers(&workflow, run, last) || facts.own_version == Some(last.version)
+    };
+    let is_stale = |run, last| facts.is_redelivered || !extends_tombstone && is_removed(run, last);
     // A deletion does not wait for quarantined tasks: it makes them obsolete.
     let keeps_order = matches!(inbound.origin, InboundOrigin::Streamed(_)) && !incoming.is_deletion();
     // An earlier task may resurrect the run. This task is then not stale, and waits behind it.
@@ -81,7 +88,7 @@ mod tests {
         stream::{Incoming, incoming::IncomingKind},
         task::{HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
         time::Timestamp,
-        version::{FailoverVersion, VersionHistory, VersionHistoryItem},
+        version::VersionHistory,
     };
 
     const KEY: TaskKey = TaskKey { fire_time: Timestamp::ZERO, id: TaskId(1) };
@@ -98,6 +105,8 @@ mod tests {
             ("streamed", 5, "loaded", Some(Blocker::Quarantine), Wait(Blocker::Quarantine)),
             ("streamed", 5, "repeated", None, Stale),
             ("streamed", 5, "repeated loaded", None, Apply),
+            ("streamed", 5, "own", None, Stale),
+            ("streamed", 5, "own loaded", None, Apply),
             ("streamed", 5, "deleted", None, Stale),
             ("streamed", 6, "deleted", None, Apply),
             ("streamed", 5, "deleted loaded", None, Apply),
@@ -125,6 +134,7 @@ mod tests {
                 was_skipped: known.contains("skipped"),
                 is_redelivered: known.contains("repeated"),
                 is_loaded: known.contains("loaded"),
+                own_version: known.contains("own").then_some(FailoverVersion(1)),
                 tombstones: &tombstones,
                 blocker: &|_| blocker,
             };
