@@ -93,7 +93,12 @@ impl Checker for OnlyIntendedRemovals {
             for run in store.runs().filter(|run| self.runs.contains(&run.run)) {
                 let is_continued = self.versions[&run.run] < state_of(store, run)?.last_write_version();
                 let finding = Finding::of(run, "it was deleted, but is still stored".into());
-                exemptions.excuse(Err(finding), is_continued, Exemption::RemovedRunRemains)?;
+                let is_erased = self.deleted.contains(&run.run) && self.erased.contains(&run.workflow);
+                let exemption = first_applicable([
+                    (is_continued, Exemption::RemovedRunRemains),
+                    (is_erased, Exemption::WritesLostWithStore),
+                ]);
+                exemptions.hit(exemption.ok_or(finding)?);
             }
         }
         Ok(())
