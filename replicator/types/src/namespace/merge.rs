@@ -90,14 +90,18 @@ pub fn overridden(old: &Namespace, task: &NamespaceTaskAttributes) -> Vec<Overri
 
 /// Whether a merged record must be forwarded to the other clusters, and as which operation. New settings are forwarded
 /// although their author sends them to all clusters: the author may lose its store before all have them, and a cluster
-/// that the settings add has ignored the failovers that the author did not know of.
+/// that the settings add has ignored the failovers that the author did not know of. So is another time of a known
+/// failover: replication streams reveal only a newer version.
 #[must_use]
 pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
     // A namespace that is deleted only here is not replicated.
     let is_public = new.state != NamespaceState::Deleted || new.is_removed();
     let has_newer_settings =
         old.is_some_and(|old| compare_settings(old, new) == Ordering::Less || old.stamps != new.stamps);
-    (is_public && has_newer_settings).then_some(NamespaceOperation::Update)
+    let has_other_history = old.is_some_and(|old| {
+        old.failover_version == new.failover_version && old.failover_history != new.failover_history
+    });
+    (is_public && (has_newer_settings || has_other_history)).then_some(NamespaceOperation::Update)
 }
 
 /// Merges the settings and the active cluster of two records.

@@ -428,6 +428,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
                 || was.config != is.config
                 || old.clusters != new.clusters
                 || old.stamps != new.stamps
+                || old.failover_version == new.failover_version && old.failover_history != new.failover_history
                 || old.config_version < new.config_version)
             || new.state == NamespaceState::Deleted && (!new.is_removed() || old.config_version == new.config_version),
         "new settings are forwarded",
