@@ -96,6 +96,8 @@ pub(super) enum RemovalReason {
     Deleted,
     /// A peer replicated the deletion.
     Peer(ClusterId),
+    /// The run was removed earlier without a tombstone, and this peer has sent a stale copy of it.
+    StaleAt(ClusterId),
     /// The run's retention has expired. It had closed when this task id was allocated.
     Retention(TaskId),
     /// The run's namespace was removed. No peer can resurrect the run.
@@ -231,9 +233,23 @@ impl Turn {
                 {
                     self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
                 } else {
+                    self.remove_peers_copy(&inbound, &facts);
                     self.finish_incoming(inbound);
                 }
             }
+        }
+    }
+
+    /// Tells a peer to remove its copy of a run that ends with an event of this cluster's present version, and that was
+    /// removed here. Without a tombstone, nothing else would.
+    fn remove_peers_copy(&mut self, inbound: &InboundTask, facts: &AdmissionFacts<'_>) {
+        let (IncomingKind::History(history), run) = (&inbound.incoming.kind, &inbound.incoming.run) else { return };
+        let last = history.versions.last();
+        let is_known = facts.tombstones.removal(run).is_some_and(|removal| removal.covers(last));
+        if facts.own_version == Some(last.version) && !is_known {
+            let (removal, reason) =
+                (Removal::from_versions(history.versions.clone()), RemovalReason::StaleAt(inbound.stream.cluster));
+            self.deletions.push(Deletion { run: run.run, completed_task: None, removal: Some(removal), reason });
         }
     }
 

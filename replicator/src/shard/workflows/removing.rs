@@ -145,6 +145,7 @@ impl Shard {
         let members = awaits.iter().filter(|cluster| self.is_member(**cluster, run.workflow.namespace));
         let recipients: Vec<Option<ClusterId>> = match reason {
             RemovalReason::Deleted if has_peers => [None].into(),
+            RemovalReason::StaleAt(peer) => [Some(peer)].into(),
             // Other clusters may have received the run from this one. A resync may have sent an open copy to any of them.
             RemovalReason::Peer(from) if removal.is_expired && was_open => {
                 namespace.peers(&self.topology).filter(|to| *to != from).map(Some).collect()
