@@ -285,6 +285,9 @@ exemptions! {
         Inherent("the reply may arrive after the write is gone"),
         "A cluster may lack a synchronously replicated write when the caller gets the reply, if it was restored or has \
          removed a run of that workflow.";
+    RemovedNamespaceAtFormerMember = "removed-namespace-at-former-member",
+        Inherent("only members get later changes"),
+        "Two clusters that both know a namespace as removed may differ in its record if one of them had left it.";
     TemporaryQuarantine = "temporary-quarantine",
         Inherent("a fault delays what the task needs"),
         "A task may be quarantined for one of the reasons that pass by themselves.";

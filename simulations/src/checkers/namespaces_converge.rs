@@ -3,7 +3,10 @@
 use replicator::namespace::Namespace;
 
 use super::{Checker, Finding, Observation, QuiescentWorld};
-use crate::{exemption::Exemptions, trace::name};
+use crate::{
+    exemption::{Exemption, Exemptions},
+    trace::name,
+};
 
 /// Needs no model: clusters are compared with each other.
 pub(super) struct NamespacesConverge;
@@ -17,12 +20,14 @@ impl Checker for NamespacesConverge {
         Ok(())
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         for (cluster, records) in world.records.iter().enumerate().skip(1) {
-            if let Some((id, ours)) = world.records[0].iter().find(|(id, ours)| !agrees(ours, records.get(id))) {
+            for (id, ours) in world.records[0].iter().filter(|(id, ours)| !agrees(ours, records.get(id))) {
                 let theirs = records.get(id);
                 let text = format!("{} has {ours:?}, but {} has {theirs:?}", name(0), name(cluster));
-                return Err(Finding::global(text));
+                let has_left = [0, cluster].iter().any(|any| !ours.is_on(&name(*any).into()));
+                let is_excused = has_left && ours.is_removed() && theirs.is_some_and(Namespace::is_removed);
+                exemptions.excuse(Err(Finding::global(text)), is_excused, Exemption::RemovedNamespaceAtFormerMember)?;
             }
         }
         Ok(())
