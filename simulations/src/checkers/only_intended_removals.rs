@@ -31,6 +31,8 @@ pub(super) struct OnlyIntendedRemovals {
     versions: BTreeMap<RunId, FailoverVersion>,
     /// Workflows of which a restore erased data that no other cluster had.
     erased: BTreeSet<WorkflowKey>,
+    /// The clusters that have recorded a run's deletion or removed it, and were not restored to a state before that.
+    removed_by: BTreeMap<RunId, BTreeSet<usize>>,
 }
 
 impl OnlyIntendedRemovals {
@@ -38,8 +40,8 @@ impl OnlyIntendedRemovals {
         // A clock may jump back between a decision and its write.
         let is_steady = plan.has_steady_clocks();
         let retention = plan.retention.map(Duration::from_millis);
-        let (runs, deleted, namespaces) = Default::default();
-        Self { retention, is_steady, runs, deleted, namespaces, versions: BTreeMap::new(), erased: BTreeSet::new() }
+        let (runs, deleted, namespaces, versions, erased, removed_by) = Default::default();
+        Self { retention, is_steady, runs, deleted, namespaces, versions, erased, removed_by }
     }
 }
 
@@ -51,8 +53,17 @@ impl Checker for OnlyIntendedRemovals {
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::NamespaceRemoved { namespace } => drop(self.namespaces.insert(*namespace)),
-            Observation::Restored { lost, .. } => self.erased.extend(lost.iter().cloned()),
-            Observation::Committed { runs, .. } => {
+            Observation::Restored { cluster, runs, lost, .. } => {
+                self.erased.extend(lost.iter().cloned());
+                for state in runs.iter().filter(|state| !state.local.is_deleted) {
+                    self.removed_by.entry(state.run.run).or_default().remove(cluster);
+                }
+            }
+            Observation::Committed { cluster, transaction, runs, .. } => {
+                let deleted = runs.iter().filter(|state| state.local.is_deleted).map(|state| &state.run);
+                for run in transaction.removed().chain(deleted) {
+                    self.removed_by.entry(run.run).or_default().insert(*cluster);
+                }
                 for state in runs.iter().filter(|state| state.local.is_deleted) {
                     self.runs.insert(state.run.run);
                     self.deleted.insert(state.run.run);
@@ -93,7 +104,9 @@ impl Checker for OnlyIntendedRemovals {
             for run in store.runs().filter(|run| self.runs.contains(&run.run)) {
                 let is_continued = self.versions[&run.run] < state_of(store, run)?.last_write_version();
                 let finding = Finding::of(run, "it was deleted, but is still stored".into());
-                let is_erased = self.deleted.contains(&run.run) && self.erased.contains(&run.workflow);
+                let is_erased = self.deleted.contains(&run.run)
+                    && (self.erased.contains(&run.workflow)
+                        || self.removed_by.get(&run.run).is_none_or(BTreeSet::is_empty));
                 let exemption = first_applicable([
                     (is_continued, Exemption::RemovedRunRemains),
                     (is_erased, Exemption::WritesLostWithStore),
