@@ -10,7 +10,7 @@ use proto::temporal::{
     },
 };
 use replicator::{
-    ids::NamespaceId,
+    ids::{NamespaceId, StoreIncarnation},
     namespace::{
         Federation, Namespace,
         merge::{ExistingNamespaces, merge, operation_to_forward},
@@ -47,6 +47,9 @@ impl World {
         if self.plan.archives {
             record.extra_config.history_archival = super::archive::enabled();
         }
+        // As in the server, a new namespace needs no recovery.
+        let store_incarnation = self.clusters[first_cluster].store.store_incarnation();
+        record.resumed_in = Some(store_incarnation).filter(|it| *it != StoreIncarnation::FIRST);
         self.clusters[first_cluster].records.insert(id, record);
         self.announce(first_cluster, id);
         self.publish(first_cluster, number);
