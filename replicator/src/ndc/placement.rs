@@ -45,11 +45,13 @@ fn run_to_suppress<'a>(draft: &'a Draft<'_>, run: RunId, target: RunClock) -> Op
 /// Add a run that is new to this cluster, and decide whether it becomes current.
 pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
     let has_successor = run.state.execution.close().is_some_and(|close| close.next_run.is_some());
-    let placement = policy::place(
-        RunUpdate::Created { has_successor },
-        RunClock::from_state(&run.state),
-        current_run_info(draft, id),
-    );
+    // A restored cluster gets its own run back, and the run that won over it is removed already.
+    let has_lost = draft.is_recovering
+        && run.state.is_open()
+        && draft.tombstoned_version.is_some_and(|removed| is_own_and_older(draft, &run.state, removed));
+    let change =
+        if has_lost { RunUpdate::Updated { survives_deletion: false } } else { RunUpdate::Created { has_successor } };
+    let placement = policy::place(change, RunClock::from_state(&run.state), current_run_info(draft, id));
     assert_ne!(placement, Placement::StaysCurrent, "a new run is not the current one");
     draft.runs.insert(id, Box::new(run));
     apply_placement(draft, id, placement);
