@@ -449,6 +449,9 @@ fn apply_resolution(
             }
             // Create the new run first, while the current run is unchanged.
             create_new_run(draft, id, new_run)?;
+            if let Some(new) = new_run {
+                retain_as_possible_loser(draft, new.run);
+            }
             let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
             resolution::backfill(run, target, batches, read, draft.entropy);
             let lost = LostHistory::from_batches(batches.get(target.skip..).unwrap_or_default());
@@ -546,8 +549,19 @@ fn create_new_run(draft: &mut Draft<'_>, before: RunId, new: Option<&IncomingRun
     }
     if let Some(run) = draft.runs.get_mut(&before) {
         run.changes.new_run = Some(new.run);
+        if run.state.local.conflict_resolved_at.is_some() {
+            retain_as_possible_loser(draft, new.run);
+        }
     }
     Ok(digest_mismatch(draft, new.run, new.digest))
+}
+
+/// Start the retention of a run that follows a conflict and is not current. It may have closed long ago, and must not
+/// expire before a reapplication has found that it lost.
+fn retain_as_possible_loser(draft: &mut Draft<'_>, id: RunId) {
+    if let Some(run) = draft.runs.get_mut(&id).filter(|_| *draft.current != Some(id)) {
+        run.state.local.conflict_resolved_at = Some(draft.now);
+    }
 }
 
 /// For a run created by a reset: the branch of the base run that it forks, and the range of shared events. `None` if
