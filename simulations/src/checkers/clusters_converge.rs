@@ -224,6 +224,7 @@ fn is_transient(reason: &str) -> bool {
         "the events before it cannot be fetched",
         "the branch that it belongs to cannot be read",
         "it would end a run that has tasks in quarantine",
+        "it would terminate a run that a third cluster may have closed",
         "blocked behind an earlier task",
         PEER_LACKS_RUN,
     ];
