@@ -283,8 +283,8 @@ exemptions! {
          joined and synchronized the namespaces.";
     ConfirmedWriteRemoved = "confirmed-write-removed",
         Inherent("the reply may arrive after the write is gone"),
-        "A cluster may lack a synchronously replicated write when the caller gets the reply, if it was restored or has \
-         removed a run of that workflow.";
+        "A cluster may lack a synchronously replicated write when the caller gets the reply, if it was restored, or if \
+         the namespace or a run of that workflow was removed.";
     RemovedNamespaceAtFormerMember = "removed-namespace-at-former-member",
         Inherent("only members get later changes"),
         "Two clusters that both know a namespace as removed may differ in its record if one of them had left it.";

@@ -188,8 +188,10 @@ pub enum Observation<'a> {
     SyncAcknowledged {
         /// What was acknowledged.
         fact: &'a Fact,
-        /// Each cluster's store, and whether it was restored or has removed a run of that workflow.
+        /// Each cluster's store, and whether it was restored.
         stores: &'a [(&'a Store, bool)],
+        /// Whether a cluster has removed the namespace or a run of that workflow.
+        is_removed: bool,
     },
     /// A shard emits a report for operators.
     Reported {

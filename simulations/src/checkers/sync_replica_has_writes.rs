@@ -4,6 +4,7 @@ use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes}
 use replicator::{
     history::event::delivered_update_id,
     ids::{EventId, RunId},
+    workflow::chains::record::InputId,
 };
 
 use super::{
@@ -26,12 +27,12 @@ impl Checker for SyncReplicaHasWrites {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        let Observation::SyncAcknowledged { fact, stores } = seen else { return Ok(()) };
-        let (mut holders, mut former_holders) = (Vec::new(), 0);
-        for (cluster, (store, may_have_lost)) in stores.iter().enumerate() {
+        let Observation::SyncAcknowledged { fact, stores, is_removed } = seen else { return Ok(()) };
+        let (mut holders, mut restored) = (Vec::new(), 0);
+        for (cluster, (store, is_restored)) in stores.iter().enumerate() {
             match has(store, fact)? {
                 true => holders.push(name(cluster)),
-                false => former_holders += usize::from(*may_have_lost),
+                false => restored += usize::from(*is_restored),
             }
         }
         if 2 <= holders.len() {
@@ -39,7 +40,7 @@ impl Checker for SyncReplicaHasWrites {
         }
         let text = format!("only {holders:?} have {fact:?}");
         let finding = Finding { subject: Some(fact.workflow().workflow.clone()), text };
-        exemptions.excuse(Err(finding), 2 <= holders.len() + former_holders, Exemption::ConfirmedWriteRemoved)
+        exemptions.excuse(Err(finding), *is_removed || 2 <= holders.len() + restored, Exemption::ConfirmedWriteRemoved)
     }
 
     fn check_quiescent(&mut self, _: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
@@ -68,7 +69,14 @@ fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
         (Fact::Signaled { .. } | Fact::Updated { .. } | Fact::Terminated { .. }, _) => false,
     };
     for run in store.runs().filter(|run| run.workflow == *workflow) {
-        for history in state_of(store, run)?.histories.all() {
+        let state = state_of(store, run)?;
+        // A later run of the chain has the effect of the signal.
+        if let Fact::Signaled { request_id, .. } = fact
+            && state.chain.consumed_under(InputId::signal(request_id)).is_some()
+        {
+            return Ok(true);
+        }
+        for history in state.histories.all() {
             let end = history.versions.last().event_id.next();
             let mut events = store.events(&history.branch, EventId::FIRST, end).flat_map(|batch| batch.iter());
             if events.any(|event| is_match(run.run, event)) {

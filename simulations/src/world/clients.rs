@@ -13,7 +13,7 @@ use replicator::{
 };
 
 use super::{
-    Cluster, Event, World,
+    Event, World,
     calls::Purpose,
     requests::{request, request_id},
 };
@@ -106,12 +106,13 @@ impl World {
             return;
         }
         self.coverage.hit("path: write confirmed by another cluster");
-        let may_have_lost =
-            |any: &Cluster| any.removed.contains_key(fact.workflow()) || BEGIN < any.restarts_from_backup_at;
-        let stores = Vec::from_iter(self.clusters.iter().map(|any| (&any.store, may_have_lost(any))));
-        if let Err((invariant, finding)) =
-            self.checkers.observe(&Observation::SyncAcknowledged { fact, stores: &stores })
-        {
+        let workflow = fact.workflow();
+        let is_removed = self.clusters.iter().any(|any| {
+            any.removed.contains_key(workflow) || any.records.get(&workflow.namespace).is_some_and(|it| it.is_removed())
+        });
+        let stores = Vec::from_iter(self.clusters.iter().map(|any| (&any.store, BEGIN < any.restarts_from_backup_at)));
+        let observation = Observation::SyncAcknowledged { fact, stores: &stores, is_removed };
+        if let Err((invariant, finding)) = self.checkers.observe(&observation) {
             self.report_violation(invariant, finding);
         }
     }
