@@ -21,16 +21,16 @@ impl Shard {
         };
         let (here, is_global) = (self.topology.current_id(), namespace.is_global);
         let members: Vec<ClusterId> = namespace.peers(&self.topology).collect();
+        let is_new = |cluster: &ClusterId| !self.sender.memberships.all.contains_key(&(id, *cluster));
+        let mut joined: Vec<ClusterId> = members.iter().copied().filter(is_new).collect();
         for (cluster, membership) in Vec::from_iter(self.sender.memberships.of_namespace(id)) {
             if !members.contains(&cluster) {
                 self.record_departure(now, id, cluster);
-            } else if membership != Membership::Member {
-                self.sender.memberships.rejoined.insert((id, cluster));
+            } else if membership != Membership::Member && self.sender.memberships.rejoined.insert((id, cluster)) {
+                joined.push(cluster);
             }
         }
-        let is_member =
-            |cluster: &ClusterId| self.sender.memberships.all.get(&(id, *cluster)) == Some(&Membership::Member);
-        self.failover.add_recovery_sources(id, members.iter().copied().filter(|cluster| !is_member(cluster)));
+        self.failover.add_recovery_sources(id, joined.into_iter());
         let known = |cluster: &ClusterId| self.sender.memberships.all.contains_key(&(id, *cluster));
         // A cluster that joins while this one is not a member does not request a resync from it, and must be reminded
         // later.
