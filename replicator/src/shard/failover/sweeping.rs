@@ -156,8 +156,12 @@ impl Shard {
                 && self.is_member(peer.cluster, workflow.namespace)
         };
         // A run that this cluster started later came back from one peer, and the others may never have had it.
-        let is_own = starter == self.topology.current_id()
-            && (TaskId(1)..self.restore?.backup_end).contains(&state.local.first_write_task_id);
+        let is_in_backup = match state.local.first_write_task_id {
+            // A run that has won over another no longer records its first write.
+            TaskId(0) => state.execution.start.time < self.restore?.backup_time,
+            first_write => first_write < self.restore?.backup_end,
+        };
+        let is_own = starter == self.topology.current_id() && is_in_backup;
         let has_had =
             |peer: &StreamKey| peer.cluster == starter || is_own && self.has_applied_backup(*peer, workflow.namespace);
         let intact = self.failover.recoveries.running.get(&workflow.namespace)?.intact_peers.iter().copied();
