@@ -30,11 +30,17 @@ pub(crate) struct WorkflowStreams<'a> {
     streams: InboundStreams<'a>,
     sender: &'a Sender,
     is_quarantined: bool,
+    is_restored: bool,
 }
 
 impl<'a> WorkflowStreams<'a> {
-    pub(crate) fn new(streams: InboundStreams<'a>, sender: &'a Sender, is_quarantined: bool) -> Self {
-        Self { streams, sender, is_quarantined }
+    pub(crate) fn new(
+        streams: InboundStreams<'a>,
+        sender: &'a Sender,
+        is_quarantined: bool,
+        is_restored: bool,
+    ) -> Self {
+        Self { streams, sender, is_quarantined, is_restored }
     }
 }
 
@@ -48,6 +54,10 @@ impl Quiescence for WorkflowStreams<'_> {
 
     fn has_restored_peer(&self) -> bool {
         self.streams.receiver.has_restored_peer()
+    }
+
+    fn is_restored(&self) -> bool {
+        self.is_restored
     }
 
     fn are_former_members_quiesced(&self, namespace: &Namespace) -> bool {

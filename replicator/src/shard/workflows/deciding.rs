@@ -203,9 +203,8 @@ impl Turn {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound),
             is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
-            own_version: Some(draft.namespace.failover_version).filter(|_| {
-                draft.require_active().is_ok() && !draft.is_recovering && draft.namespace.resumed_in.is_none()
-            }),
+            own_version: Some(draft.namespace.failover_version)
+                .filter(|_| draft.require_active().is_ok() && !draft.peers.is_restored()),
             tombstones: context.tombstones,
             blocker: &|run| match blocking_fetch(fetching, run) {
                 Some(fetched) => Some(Blocker::Fetch(fetched)),

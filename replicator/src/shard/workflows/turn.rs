@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{RunId, RunKey, TaskId, WorkflowKey},
+    ids::{RunId, RunKey, StoreIncarnation, TaskId, WorkflowKey},
     io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
     routing::Routing,
     shard::{
@@ -94,6 +94,7 @@ impl Shard {
         let quarantined = self.quarantine.recent_runs(key);
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key));
         let mut directives = DirectiveSnapshot::capture(&runs);
+        let is_restored = self.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
         let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
         let mut draft = Draft {
             key,
@@ -101,7 +102,7 @@ impl Shard {
             namespaces: &self.namespaces,
             topology: &self.topology,
             peer_features: self.sender.peer_features(),
-            peers: &WorkflowStreams::new(streams, &self.sender, self.quarantine.contains_workflow(key)),
+            peers: &WorkflowStreams::new(streams, &self.sender, self.quarantine.contains_workflow(key), is_restored),
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),

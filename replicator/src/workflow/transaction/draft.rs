@@ -103,6 +103,11 @@ pub trait Quiescence: core::fmt::Debug {
     fn has_restored_peer(&self) -> bool {
         false
     }
+
+    /// Whether this cluster's store was ever restored from a backup.
+    fn is_restored(&self) -> bool {
+        false
+    }
 }
 
 /// Data that must be read before a decision can be made.
@@ -381,7 +386,7 @@ impl Draft<'_> {
     fn may_lack_writes_in(&self, namespace: &Namespace) -> bool {
         let active = self.topology.id_of(&namespace.active);
         let mut standbys = namespace.peers(self.topology).filter(|peer| Some(*peer) != active);
-        namespace.resumed_in.is_some()
+        self.peers.is_restored()
             || self.peers.has_restored_peer()
             || standbys.any(|peer| !self.peers.is_quiesced(peer, namespace))
             || !self.peers.are_former_members_quiesced(namespace)
