@@ -2,7 +2,7 @@
 //! that signal in the surviving history, across any failover. No order is guaranteed in a workflow to which both sides
 //! of a failover have written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::api::history::v1::history_event::Attributes;
 use replicator::ids::{RunId, WorkflowKey};
@@ -43,14 +43,19 @@ impl Checker for SignalsStayOrdered {
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         workflows.values().try_for_each(|workflow| {
-            let result = workflow.surviving().try_for_each(|history| self.check(workflow, history));
+            let result = workflow.chains().iter().try_for_each(|chain| {
+                // A signal that a chain has twice is judged by the checker for duplicates.
+                let mut seen = BTreeSet::new();
+                chain.iter().try_for_each(|history| self.check(workflow, *history, &mut seen))
+            });
             exemptions.excuse(result, workflow.has_conflict(), Exemption::SignalOrderInConflict)
         })
     }
 }
 
 impl SignalsStayOrdered {
-    fn check(&self, workflow: &Workflow<'_>, history: History<'_>) -> Result<(), Finding> {
+    /// `seen` has the request ids of the chain's earlier signals.
+    fn check(&self, workflow: &Workflow<'_>, history: History<'_>, seen: &mut BTreeSet<String>) -> Result<(), Finding> {
         let requests = history.events().filter_map(|event| match &event.attributes {
             Some(Attributes::WorkflowExecutionSignaledEventAttributes(signal)) => Some(&signal.request_id),
             _ => None,
@@ -59,7 +64,7 @@ impl SignalsStayOrdered {
         let is_of_chain = |run| workflow.runs.get(run).is_some_and(|it| it.first_run() == history.run.first_run());
         // Of the preceding signals, the one that was sent last.
         let mut latest: Option<(u64, &String)> = None;
-        for request in requests {
+        for request in requests.filter(|request| seen.insert((*request).clone())) {
             let key = (workflow.key.clone(), request.clone());
             if let (Some((acknowledged, run)), Some((sent, before))) = (self.acknowledged.get(&key), latest)
                 && *acknowledged < sent
