@@ -202,7 +202,9 @@ impl RunFootprint {
 
     /// The task id from which the cluster may have the run.
     pub(super) fn start_task_id_for(&self, cluster: ClusterId) -> TaskId {
-        if self.writers.contains(&cluster) { TaskId(0) } else { self.start_task_id }
+        // Another writer's part may reach it at any time, and only this cluster sends the close.
+        let is_sent_by_others = self.own_close.is_some() && self.has_several_writers();
+        if is_sent_by_others || self.writers.contains(&cluster) { TaskId(0) } else { self.start_task_id }
     }
 
     /// Whether this cluster closed the run before it was restored, so that acknowledgements do not prove that a peer has
