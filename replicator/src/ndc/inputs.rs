@@ -79,6 +79,12 @@ impl Loser<'_> {
         }
     }
 
+    /// Whether an input changes several settings, of which a newer change overrides only some.
+    pub(super) fn is_partly_overridden(&self, draft: &Draft<'_>, event: &HistoryEvent) -> bool {
+        let change = event.attributes.as_ref().filter(|attributes| settings::is_setting(attributes));
+        change.is_some_and(|change| self.judge(draft, event).is_ok_and(|rest| rest != *change))
+    }
+
     /// Reapply an input to the current run, if it is needed there.
     pub(super) fn reapply(&self, draft: &mut Draft<'_>, event: &HistoryEvent) -> InputOutcome {
         let attributes = match self.judge(draft, event) {

@@ -117,6 +117,7 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
     let (mut reapplied, mut duplicates, mut discarded) = (0, 0, 0);
     let mut lost_updates = Vec::new();
     for event in &inputs {
+        let is_partial = loser.is_partly_overridden(draft, event);
         let outcome = loser.reapply(draft, event);
         match outcome {
             InputOutcome::Reapplied => reapplied += 1,
@@ -127,7 +128,7 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
             | InputOutcome::Replaced => discarded += 1,
         }
         lost_updates.extend(effects::update_with_callbacks(event).filter(|_| outcome == InputOutcome::WorkflowClosed));
-        record_outcome(draft, source, event, outcome);
+        record_outcome(draft, source, event, if is_partial { InputOutcome::Overridden } else { outcome });
     }
     effects::compensate(draft, source, &events);
     let nexus_changed = current.is_some_and(|current| effects::reapply_nexus(draft, source, &events, current));
