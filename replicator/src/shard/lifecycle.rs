@@ -71,6 +71,10 @@ impl Shard {
         self.store_incarnation = Some(store_incarnation);
         self.failover.restore(&record);
         self.restore = Restore::from_record(&record);
+        self.existed_since = match record.existed_since {
+            0 => self.existed_since.min(now),
+            since => Timestamp(since),
+        };
         if let Some(written_in) = written_in.filter(|_| is_restored) {
             self.restore = Some(Restore::of_backup(now, &record, written_in, self.storage.next_task_id()));
             // The in-memory state belongs to the previous store incarnation.
@@ -210,6 +214,7 @@ impl Shard {
                 .map(|store_incarnation| Bytes::copy_from_slice(store_incarnation.as_bytes()))
                 .unwrap_or_default(),
             written_at: now.0,
+            existed_since: self.existed_since.0,
             restore: self.restore.map(Restore::to_stored),
             ..ShardRecord::default()
         };

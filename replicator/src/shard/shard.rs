@@ -92,6 +92,8 @@ pub struct Shard {
     pub(super) store_incarnation: Option<StoreIncarnation>,
     /// The last restore of the store, if this release has seen one.
     pub(super) restore: Option<Restore>,
+    /// The store has existed at least since this time. Older events may be those of a cluster that was rebuilt.
+    pub(super) existed_since: Timestamp,
     /// Whether other hosts may acquire the shard without notice.
     pub(super) is_multi_host: bool,
 }
@@ -122,6 +124,7 @@ impl Shard {
             is_record_loaded: false,
             store_incarnation: None,
             restore: None,
+            existed_since: Timestamp::MAX,
             is_multi_host: false,
         }
     }

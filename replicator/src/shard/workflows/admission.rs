@@ -37,8 +37,8 @@ pub(super) struct AdmissionFacts<'a> {
     pub(super) is_redelivered: bool,
     /// The task's run exists here.
     pub(super) is_loaded: bool,
-    /// The failover version under which this store is writing. It has had every event of that version, so a run that
-    /// ends with one and does not exist here was removed.
+    /// The failover version under which this store is writing, if the task is old. The store has had every event of that
+    /// version, so a run that ends with one and does not exist here has expired.
     pub(super) own_version: Option<FailoverVersion>,
     pub(super) tombstones: &'a Tombstones,
     /// Returns what blocks the earlier tasks of a run, if anything.

@@ -35,7 +35,8 @@ use crate::{
         whole_run::{self, WholeRunTasks},
     },
     task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
-    version::{Gap, VersionHistoryItem},
+    time::Timestamp,
+    version::{FailoverVersion, Gap, VersionHistoryItem},
     workflow::{
         conflicts::failover,
         external::{
@@ -109,6 +110,8 @@ pub(super) struct AdmissionContext<'a> {
     pub(super) receiver: &'a Receiver,
     pub(super) quarantine: &'a Quarantine,
     pub(super) tombstones: &'a Tombstones,
+    /// The store has existed at least since this time.
+    pub(super) existed_since: Timestamp,
 }
 
 /// What a turn produces besides the draft.
@@ -203,8 +206,7 @@ impl Turn {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound),
             is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
-            own_version: Some(draft.namespace.failover_version)
-                .filter(|_| draft.require_active().is_ok() && !draft.peers.is_restored()),
+            own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since),
             tombstones: context.tombstones,
             blocker: &|run| match blocking_fetch(fetching, run) {
                 Some(fetched) => Some(Blocker::Fetch(fetched)),
@@ -245,7 +247,8 @@ impl Turn {
         let (IncomingKind::History(history), run) = (&inbound.incoming.kind, &inbound.incoming.run) else { return };
         let last = history.versions.last();
         let is_known = facts.tombstones.removal(run).is_some_and(|removal| removal.covers(last));
-        if facts.own_version == Some(last.version) && !is_known {
+        let is_last_part = history.batches.last().is_some_and(|batch| batch.last() == last.event_id);
+        if facts.own_version == Some(last.version) && is_last_part && !is_known {
             let (removal, reason) =
                 (Removal::from_versions(history.versions.clone()), RemovalReason::StaleAt(inbound.stream.cluster));
             self.deletions.push(Deletion { run: run.run, completed_task: None, removal: Some(removal), reason });
@@ -574,6 +577,21 @@ fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) {
     }
     transition.version = buffered_under;
     failover::flush_on_demotion(&mut transition);
+}
+
+/// The version under which this cluster is active, if a task's events are old enough for their run to have expired, and
+/// the store can have lost nothing. A restored or rebuilt one needs its own runs back.
+fn version_of_expired_runs(
+    draft: &Draft<'_>,
+    incoming: &Incoming,
+    existed_since: Timestamp,
+) -> Option<FailoverVersion> {
+    let IncomingKind::History(history) = &incoming.kind else { return None };
+    let written = Timestamp::from(history.batches.last()?.events().last()?.event_time?);
+    // Half the period allows for clock skew.
+    let is_old = draft.now.since(written) >= draft.namespace.retention / 2;
+    let is_intact = !draft.peers.is_restored() && existed_since < written;
+    (is_old && is_intact && draft.require_active().is_ok()).then_some(draft.namespace.failover_version)
 }
 
 /// The run of the fetch that blocks a run's tasks, if any.
