@@ -160,8 +160,7 @@ pub(crate) struct RunFootprint {
     own_close: Option<TaskId>,
     /// The close, if a peer wrote it.
     pub(super) remote_close: Option<RemoteClose>,
-    /// Whether the close never arrived here.
-    pub(crate) is_open: bool,
+    is_open: bool,
 }
 
 /// A close that a peer wrote, with task ids of that peer's shard.
@@ -198,6 +197,11 @@ impl RunFootprint {
     /// `ended`.
     pub(crate) fn end_task_id(&self, ended: TaskId) -> TaskId {
         ended.max(self.close_task_id)
+    }
+
+    /// Whether the close never arrived here.
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open
     }
 
     /// The task id from which the cluster may have the run.

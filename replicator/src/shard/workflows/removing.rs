@@ -118,7 +118,7 @@ impl Shard {
         }
         let ended = if let RemovalReason::Retention(ended) = reason { ended } else { self.storage.next_task_id() };
         let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
-        let was_open = footprint.as_ref().is_some_and(|footprint| footprint.is_open);
+        let was_open = footprint.as_ref().is_some_and(RunFootprint::is_open);
         let awaits = footprint
             .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
             .unwrap_or_default();

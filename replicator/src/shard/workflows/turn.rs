@@ -122,12 +122,8 @@ impl Shard {
             replies: Vec::new(),
             reports: Vec::new(),
         };
-        let context = AdmissionContext {
-            receiver: &self.receiver,
-            quarantine: &self.quarantine,
-            tombstones: &self.tombstones,
-            existed_since: self.existed_since,
-        };
+        let (receiver, quarantine, tombstones) = (&self.receiver, &self.quarantine, &self.tombstones);
+        let context = AdmissionContext { receiver, quarantine, tombstones, existed_since: self.existed_since };
         turn.decide_parked(&mut draft, &mut slot.parked, &mut slot.fetching, &context, is_allowed);
         let stop = turn.stop.take();
         if let Some(StopReason::Rejected(inbound, reason)) = stop {
