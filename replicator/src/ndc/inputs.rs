@@ -165,7 +165,7 @@ fn has_input(state: &MutableState, origin: Origin, attributes: &Attributes) -> b
             state.execution.cancel_requested.is_some() || buffered.clone().any(is_stop_request)
         }
         Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options) => {
-            request::is_attached(state, &options.attached_request_id)
+            request::has_start_request(state, &options.attached_request_id)
         }
         other => event::delivered_update_id(other).is_some_and(|id| state.has_update(id)),
     };

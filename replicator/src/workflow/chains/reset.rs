@@ -250,7 +250,7 @@ fn reapply_message(draft: &mut Draft<'_>, id: RunId, origin: Origin, event: &His
             transition.run.state.has_signal_request(&signal.request_id)
         }
         Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options) => {
-            request::is_attached(&transition.run.state, &options.attached_request_id)
+            request::has_start_request(&transition.run.state, &options.attached_request_id)
         }
         attributes => event::delivered_update_id(attributes).is_some_and(|id| transition.run.state.has_update(id)),
     };

@@ -53,7 +53,7 @@ pub(super) use start::Timeouts;
 pub use start::check as check_start;
 pub(super) use start_workflow_task::start as start_pending;
 pub(super) use terminate::prepare_to_close;
-pub(crate) use update_options::is_attached;
+pub(crate) use update_options::has_start_request;
 pub(super) use updates::{
     closed_before_completion, has_callers_of_admitted, has_undecided_updates, has_unsent_updates,
     notify_callers as notify_update_callers, reject as reject_update,

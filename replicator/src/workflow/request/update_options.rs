@@ -139,9 +139,14 @@ pub(in crate::workflow) fn attach(
 }
 
 /// Whether a start request with this id was attached to the run instead of starting its own.
-pub(crate) fn is_attached(state: &MutableState, request_id: &str) -> bool {
+pub(in crate::workflow) fn is_attached(state: &MutableState, request_id: &str) -> bool {
     !planted(Defect::JoinIsForgotten)
         && !request_id.is_empty()
         && (state.execution.options.attached_requests.contains_key(request_id)
             || state.buffered_request_ids().any(|attached| attached == request_id))
+}
+
+/// Whether a start request with this id started the run, or was attached to it.
+pub(crate) fn has_start_request(state: &MutableState, request_id: &str) -> bool {
+    !request_id.is_empty() && state.execution.start.request_id == request_id || is_attached(state, request_id)
 }
