@@ -109,8 +109,13 @@ fn check_run(context: Context<'_>, run: &MutableState) -> Verdict {
                 .is_some_and(|ours| ours.failover_version == it.failover_version && ours.sync_replica.is_none())
         })
     });
-    let unanswered =
-        run.pending_externals.table.iter().find(|(_, external)| external.needs_call()).map(|(event, _)| event);
+    // For 30 seconds after a restore, a child that is not found may still arrive, and the question is repeated.
+    let may_arrive = context.past.had(&[Disturbance::Restore])
+        && !context.is_free_of(&[Disturbance::NamespaceChange], 30_000 + 10_500);
+    let is_asked_for =
+        |event: &_| run.is_open() && run.pending_externals.started_children().any(|(it, _)| it == *event);
+    let pending = run.pending_externals.table.iter().filter(|(event, _)| !may_arrive || !is_asked_for(event));
+    let unanswered = pending.filter(|(_, external)| external.needs_call()).map(|(event, _)| event).next();
     same("an external request that is not sent", unanswered.filter(|_| is_free && is_sole_writer), None)?;
     let (tasks, end) =
         (&run.local.outstanding, run.run_expiration().into_iter().chain(run.execution_expiration()).min());
