@@ -207,6 +207,7 @@ fn apply_limits(history: &History, dynamic: &Dynamic) {
     history.limit_runs(run_limits(dynamic));
     let bytes = dynamic.get(Setting::HistoryCacheBytes, "");
     history.limit_cache(bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX)));
+    history.limit_tasks(dynamic.get(Setting::HistoryTasks, "").and_then(|tasks| tasks.try_into().ok()));
 }
 
 #[cfg(test)]

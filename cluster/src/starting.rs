@@ -21,7 +21,7 @@ use replicator::{
     batch,
     entropy::Entropy,
     ids::{ClusterId, EventId, RunKey, WorkflowKey},
-    io::{Dispatch, DispatchQueue},
+    io::{Dispatch, DispatchQueue, StoredBacklog},
     stream::BacklogLimit,
     version::ClusterName,
 };
@@ -199,8 +199,7 @@ impl Engine {
     async fn new(base: &Base, config: &Config, ports: &Ports, entropy: &mut Entropy) -> Result<Self, StartError> {
         let Base { metadata, hosts, .. } = base;
         let matching = Matching::new(ports.now.clone());
-        let (queues, routings) = (matching.clone(), metadata.routings().clone());
-        routings.listen(Box::new(move |namespace, routing| queues.route(namespace, routing)));
+        let routings = metadata.routings().clone();
         if hosts.is_none() {
             // Another host may be handing a namespace over.
             pause_reaper::release_orphans(metadata.namespaces()).await;
@@ -246,6 +245,11 @@ impl Engine {
                 claim: multi_host.as_ref().map(|multi_host| multi_host.claims.claim()),
             },
         );
+        let (queues, shards) = (matching.clone(), history.clone());
+        metadata.routings().listen(Box::new(move |namespace, routing| {
+            queues.route(namespace, routing);
+            shards.on_routings_changed();
+        }));
         let (ways, handover_service) = (transport(base, config, ports), Arc::new(OnceLock::<Failovers>::new()));
         let member_parts = quorum_member::Parts {
             store: base.store.clone(),
@@ -430,6 +434,10 @@ impl TaskSink for Sink {
         self.0.offer(dispatch, ROOT);
     }
 
+    fn set_stored(&self, backlog: StoredBacklog) {
+        self.0.set_stored(backlog);
+    }
+
     fn withdraw(&self, run: RunKey, scheduled: EventId) {
         self.0.withdraw(run, scheduled);
     }
@@ -448,6 +456,10 @@ impl TaskSink for BatchJobRouter {
             DispatchQueue::Workflow(name) if name == batch::QUEUE => drop(self.offered.send(dispatch.run.workflow)),
             _ => self.workers.offer(dispatch),
         }
+    }
+
+    fn set_stored(&self, backlog: StoredBacklog) {
+        self.workers.set_stored(backlog);
     }
 
     fn withdraw(&self, run: RunKey, scheduled: EventId) {

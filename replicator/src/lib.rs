@@ -21,11 +21,11 @@ pub use replicator_types::{
     time, version,
 };
 
+pub mod queue;
+
 pub mod workflow;
 
 pub mod ndc;
-
-pub mod queue;
 
 pub mod stream;
 

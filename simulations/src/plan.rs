@@ -61,6 +61,9 @@ pub struct Plan {
     /// A shard's memory limit in bytes, for cached workflows and for replication tasks; `None` means enough for all.
     #[serde(default)]
     pub memory: Option<usize>,
+    /// How many tasks of each kind a shard holds in memory; `None` means enough for all.
+    #[serde(default)]
+    pub window: Option<usize>,
     /// How long faults and client requests continue. Afterwards all faults are healed, and the world must become
     /// quiescent.
     #[serde(with = "written::time")]

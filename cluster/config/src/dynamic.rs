@@ -78,6 +78,10 @@ pub enum Setting {
     MemoWarning,
     /// Bytes of workflow state that a host caches in memory.
     HistoryCacheBytes,
+    /// Tasks of each kind that a host holds in memory.
+    HistoryTasks,
+    /// Runs per second that a host scans for a resync, a verification or the deletion of a namespace.
+    ScanRps,
     /// Bytes of history beyond which a run is terminated.
     HistorySize,
     /// Bytes of history beyond which operators get a warning.
@@ -163,7 +167,7 @@ impl Setting {
             }
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
             Self::Forwarding | Self::LongPollTimeout => true,
-            Self::ConnectionAge | Self::DrainTime => false,
+            Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::InFlightUpdates | Self::Updates => true,
@@ -180,6 +184,7 @@ impl Setting {
     fn range(self) -> RangeInclusive<i64> {
         match self {
             Self::HistoryCacheBytes => 0..=1 << 40,
+            Self::HistoryTasks | Self::ScanRps => 1..=1_000_000_000,
             Self::PendingActivities | Self::PendingChildren | Self::PendingSignals | Self::PendingCancels => {
                 0..=1_000_000_000
             }
@@ -417,7 +422,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 47] = [
+const SETTINGS: [(&str, Setting); 49] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -428,6 +433,8 @@ const SETTINGS: [(&str, Setting); 47] = [
     ("limit.memoSize.error", Setting::MemoSize),
     ("limit.memoSize.warn", Setting::MemoWarning),
     ("history.hostLevelCacheMaxSizeBytes", Setting::HistoryCacheBytes),
+    ("history.hostLevelTaskWindowSize", Setting::HistoryTasks),
+    ("history.scanRunsPerSecond", Setting::ScanRps),
     ("limit.historySize.error", Setting::HistorySize),
     ("limit.historySize.warn", Setting::HistorySizeWarning),
     ("limit.historySize.suggestContinueAsNew", Setting::HistorySizeSuggestion),

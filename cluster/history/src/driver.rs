@@ -121,6 +121,8 @@ impl Driver {
                 event => self.handle(event),
             }
         }
+        self.apply_memory_limits();
+        self.shard.set_routings((self.ports.routings)());
         self.shard.acquire();
         self.drain();
         loop {
@@ -178,6 +180,7 @@ impl Driver {
         let limit = self.share.set((self.ports.clock)(), self.shard.cache_stats());
         self.shard.set_cache_limit(limit);
         self.shard.set_tail_limit(self.share.batch_limit());
+        self.shard.set_queue_limits(self.share.queue_limits());
     }
 
     fn release(&mut self) {
@@ -245,6 +248,7 @@ impl Driver {
                 self.shard.handle_request(now, id, *request);
             }
             Event::Namespace(namespace) => self.shard.handle_namespace(now, *namespace),
+            Event::Routings => self.shard.handle_routings(now, (self.ports.routings)()),
             Event::Limits(limits) => self.shard.set_run_limits(limits),
             Event::StreamOpened(key, number, frames) => {
                 self.streams.insert(key, (number, frames));
@@ -342,6 +346,7 @@ impl Driver {
                     }));
                 }
                 Output::Dispatch(dispatch) => self.ports.sink.offer(dispatch),
+                Output::StoredBacklog(backlog) => self.ports.sink.set_stored(*backlog),
                 Output::Withdraw(run, scheduled) => self.ports.sink.withdraw(run, scheduled),
                 Output::Frame(key, frame) => {
                     // A stream that has just closed is reported by a separate event.
@@ -377,7 +382,9 @@ impl Driver {
             return;
         }
         let view = self.ports.clusters.borrow().clone();
+        let turn = self.shard.is_background_read(id).then(|| self.share.background_read());
         self.in_flight.push(Box::pin(async move {
+            let _turn = OptionFuture::from(turn).await;
             let loaded = match load {
                 Load::PeerHistory { from, run, after, before } => peer_history(&view, from, &run, after, before).await,
                 load => store.load(shard, load).await,

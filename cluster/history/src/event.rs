@@ -23,6 +23,8 @@ pub(crate) enum Event {
     Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<oneshot::Receiver<()>>),
     /// A namespace is new or has changed.
     Namespace(Box<Namespace>),
+    /// The worker deployments have changed.
+    Routings,
     /// The run limits have changed.
     Limits(Arc<Limits>),
     /// A stream opened; frames for the other end go to the channel. The number distinguishes it from later streams of

@@ -278,6 +278,16 @@ impl History {
         self.shards.budget().limit_cache(bytes);
     }
 
+    /// Limits the tasks of each kind that all shards together hold in memory; `None`: the default.
+    pub fn limit_tasks(&self, tasks: Option<usize>) {
+        self.shards.budget().limit_tasks(tasks);
+    }
+
+    /// Has every shard read [`Ports::routings`] again.
+    pub fn on_routings_changed(&self) {
+        self.shards.broadcast(|| Event::Routings);
+    }
+
     /// Limits how large runs may grow while this cluster is active.
     pub fn limit_runs(&self, limits: Limits) {
         self.shards.put_limits(Arc::new(limits));

@@ -9,12 +9,15 @@ use std::sync::{
     atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
-use replicator::{shard::CacheStats, time::Timestamp};
+use replicator::{queue::QueueLimits, shard::CacheStats, time::Timestamp};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The limits for all shards of a host, and their current use.
 pub(crate) struct MemoryBudget {
     /// Bytes that workflows may take.
     limit: AtomicUsize,
+    /// Tasks of each kind that the shards may hold.
+    task_limit: AtomicUsize,
     /// The number of shards on this host.
     shards: AtomicUsize,
     /// How many workflows they have in memory.
@@ -29,6 +32,8 @@ pub(crate) struct MemoryBudget {
     pressure: watch::Sender<()>,
     /// When `pressure` was last signalled.
     last_pressure: AtomicI64,
+    /// Limits the reads that nobody waits for, so that they leave the store's connections to callers.
+    background_reads: Arc<Semaphore>,
 }
 
 /// The memory use of a host's shards.
@@ -52,6 +57,7 @@ impl MemoryBudget {
     pub(crate) fn new() -> Self {
         Self {
             limit: AtomicUsize::new(DEFAULT_CACHE_LIMIT),
+            task_limit: AtomicUsize::new(DEFAULT_TASK_LIMIT),
             shards: AtomicUsize::default(),
             workflows: AtomicUsize::default(),
             cached: AtomicUsize::default(),
@@ -60,6 +66,7 @@ impl MemoryBudget {
             refused: AtomicU64::default(),
             pressure: watch::Sender::new(()),
             last_pressure: AtomicI64::new(i64::MIN),
+            background_reads: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -67,6 +74,11 @@ impl MemoryBudget {
     pub(crate) fn limit_cache(&self, limit: Option<usize>) {
         self.limit.store(limit.unwrap_or(DEFAULT_CACHE_LIMIT), Relaxed);
         self.pressure.send_replace(());
+    }
+
+    /// Limit the tasks of each kind; `None`: the default.
+    pub(crate) fn limit_tasks(&self, limit: Option<usize>) {
+        self.task_limit.store(limit.unwrap_or(DEFAULT_TASK_LIMIT), Relaxed);
     }
 
     /// The current use.
@@ -146,6 +158,18 @@ impl MemoryShare {
         self.budget.equal_share(RECENT_BATCH_BYTES)
     }
 
+    /// Waits until the shard may perform a background read. The shards take turns.
+    pub(crate) fn background_read(&self) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        let turns = Arc::clone(&self.budget.background_reads);
+        async move { turns.acquire_owned().await.ok() }
+    }
+
+    /// How much of its queues the shard may hold.
+    pub(crate) fn queue_limits(&self) -> QueueLimits {
+        let limit = self.budget.task_limit.load(Relaxed);
+        QueueLimits::new(self.budget.equal_share(limit).max(MIN_SHARD_TASKS.min(limit)))
+    }
+
     /// Completes when the shard is above its share and others need theirs.
     pub(crate) async fn under_pressure(&mut self) {
         if !self.is_above_share() || self.pressure.changed().await.is_err() {
@@ -176,6 +200,12 @@ impl Drop for MemoryShare {
 
 /// Default limit of the bytes that workflows take in memory.
 const DEFAULT_CACHE_LIMIT: usize = 256 << 20;
+
+/// The default number of tasks of each kind that the shards of a host hold in memory.
+const DEFAULT_TASK_LIMIT: usize = 100_000;
+
+/// However many shards there are, each may hold this many, so that it does not read for every task.
+const MIN_SHARD_TASKS: usize = 32;
 /// Maximum bytes of pending requests. A host with more is too slow for its callers, and rejects requests.
 const MAX_PENDING_BYTES: usize = 64 << 20;
 /// Bytes of recent batches kept for readers. The same amount is kept for replication.

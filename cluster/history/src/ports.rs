@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use metadata::clusters::View;
 use replicator::{
     ids::{EventId, NamespaceId, RunKey, ShardId},
-    io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request},
+    io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request, StoredBacklog},
     nexus::Endpoints,
     routing::Routings,
     stream::BacklogLimit,
@@ -20,6 +20,8 @@ use store::{Spawner, Store};
 pub trait TaskSink: Send + Sync + 'static {
     /// Offers a task to workers. Offers may repeat.
     fn offer(&self, dispatch: Dispatch);
+    /// Reports how many tasks wait in the store behind one that was offered.
+    fn set_stored(&self, backlog: StoredBacklog);
     /// Withdraws a task that is no longer needed.
     fn withdraw(&self, run: RunKey, scheduled: EventId);
 }

@@ -243,6 +243,8 @@ impl TaskSink for Worker {
         self.0.notify_one();
     }
 
+    fn set_stored(&self, _: replicator::io::StoredBacklog) {}
+
     fn withdraw(&self, _: RunKey, _: EventId) {}
 }
 

@@ -3,7 +3,7 @@
 use proto::meridian::internal::v1::{self as wire, Kind, change};
 use replicator_types::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
-    io::{Dispatch, DispatchQueue},
+    io::{Dispatch, DispatchQueue, StoredBacklog},
     routing::{Affinity, DispatchDirective, Version},
     time::Timestamp,
 };
@@ -43,12 +43,23 @@ pub fn read_run(run: Option<wire::Run>) -> Result<RunKey, Malformed> {
 /// The message that offers a task to a partition of its queue.
 #[must_use]
 pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
+    wire::Change { change: Some(change::Change::Offered(task(dispatch, partition))) }
+}
+
+/// The message that reports the tasks behind one that was offered to a partition.
+#[must_use]
+pub fn stored_backlog(backlog: &StoredBacklog, partition: u32) -> wire::Change {
+    let (task, count, change) = (Some(task(&backlog.task, partition)), backlog.count, backlog.change);
+    wire::Change { change: Some(change::Change::StoredBacklog(wire::StoredBacklog { task, count, change })) }
+}
+
+fn task(dispatch: &Dispatch, partition: u32) -> wire::Task {
     let (kind, queue, normal) = match &dispatch.queue {
         DispatchQueue::Workflow(name) => (Kind::Workflow, name.clone(), String::new()),
         DispatchQueue::Sticky(name, normal) => (Kind::Sticky, name.clone(), normal.clone()),
         DispatchQueue::Activity(name) => (Kind::Activity, name.clone(), String::new()),
     };
-    let task = wire::Task {
+    wire::Task {
         run: Some(run(&dispatch.run)),
         scheduled_event_id: dispatch.scheduled.0,
         attempt: dispatch.attempt,
@@ -67,8 +78,7 @@ pub fn offered(dispatch: &Dispatch, partition: u32) -> wire::Change {
             _ => None,
         },
         prefers_ramp: dispatch.directive.affinity == Affinity::Ramp,
-    };
-    wire::Change { change: Some(change::Change::Offered(task)) }
+    }
 }
 
 /// The message that withdraws a task.
@@ -83,6 +93,8 @@ pub fn withdrawn(of: &RunKey, scheduled: EventId) -> wire::Change {
 pub enum Change {
     /// The task waits for a worker in this partition of its queue.
     Offered(Dispatch, u32),
+    /// More tasks wait behind one that was offered to this partition.
+    Stored(StoredBacklog, u32),
     /// The task was withdrawn.
     Withdrawn(RunKey, EventId),
 }
@@ -95,27 +107,36 @@ pub enum Change {
 pub fn read_change(change: wire::Change) -> Result<Change, Malformed> {
     match change.change.ok_or(Malformed("change"))? {
         change::Change::Offered(task) => {
-            let queue = match task.kind() {
-                Kind::Workflow => DispatchQueue::Workflow(task.queue),
-                Kind::Sticky => DispatchQueue::Sticky(task.queue, task.normal_queue),
-                Kind::Activity => DispatchQueue::Activity(task.queue),
-                Kind::Nexus | Kind::Unspecified => return Err(Malformed("kind")),
-            };
-            let free = if task.prefers_ramp { Affinity::Ramp } else { Affinity::Target };
-            let free = task.build_id.map_or(free, |build| Affinity::Build(Version::from_build_id(&build)));
-            let affinity = Version::parse(&task.pinned).map_or(free, Affinity::Pinned);
-            let dispatch = Dispatch {
-                run: read_run(task.run)?,
-                scheduled: EventId(task.scheduled_event_id),
-                attempt: task.attempt,
-                queue,
-                scheduled_time: task.scheduled_time.map(Timestamp::from).ok_or(Malformed("scheduled_time"))?,
-                directive: DispatchDirective { priority: task.priority, affinity },
-            };
-            Ok(Change::Offered(dispatch, task.partition))
+            let partition = task.partition;
+            Ok(Change::Offered(read_task(task)?, partition))
+        }
+        change::Change::StoredBacklog(wire::StoredBacklog { task, count, change }) => {
+            let task = task.ok_or(Malformed("task"))?;
+            let partition = task.partition;
+            Ok(Change::Stored(StoredBacklog { task: read_task(task)?, count, change }, partition))
         }
         change::Change::Withdrawn(task) => Ok(Change::Withdrawn(read_run(task.run)?, EventId(task.scheduled_event_id))),
     }
+}
+
+fn read_task(task: wire::Task) -> Result<Dispatch, Malformed> {
+    let queue = match task.kind() {
+        Kind::Workflow => DispatchQueue::Workflow(task.queue),
+        Kind::Sticky => DispatchQueue::Sticky(task.queue, task.normal_queue),
+        Kind::Activity => DispatchQueue::Activity(task.queue),
+        Kind::Nexus | Kind::Unspecified => return Err(Malformed("kind")),
+    };
+    let free = if task.prefers_ramp { Affinity::Ramp } else { Affinity::Target };
+    let free = task.build_id.map_or(free, |build| Affinity::Build(Version::from_build_id(&build)));
+    let affinity = Version::parse(&task.pinned).map_or(free, Affinity::Pinned);
+    Ok(Dispatch {
+        run: read_run(task.run)?,
+        scheduled: EventId(task.scheduled_event_id),
+        attempt: task.attempt,
+        queue,
+        scheduled_time: task.scheduled_time.map(Timestamp::from).ok_or(Malformed("scheduled_time"))?,
+        directive: DispatchDirective { priority: task.priority, affinity },
+    })
 }
 
 /// The demand for pollers at one host's partitions of a queue.
@@ -191,6 +212,8 @@ mod tests {
                     affinity: Affinity::Pinned(Version::new("shop", "1.0:a")),
                 },
             };
+            let backlog = StoredBacklog { task: dispatch.clone(), count: 7, change: -2 };
+            assert_eq!(read_change(stored_backlog(&backlog, 3)), Ok(Change::Stored(backlog, 3)));
             assert_eq!(read_change(offered(&dispatch, 3)), Ok(Change::Offered(dispatch, 3)));
         }
         let change = withdrawn(&example(), EventId(5));

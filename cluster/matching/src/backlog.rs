@@ -10,7 +10,10 @@ use std::{
 };
 
 use proto::temporal::api::{common::v1::Priority, taskqueue::v1::TaskQueueConfig};
-use replicator_types::time::Timestamp;
+use replicator_types::{
+    routing::{fairness_weight, priority_level},
+    time::Timestamp,
+};
 
 use crate::{
     limiter::Permit,
@@ -29,14 +32,7 @@ pub(crate) struct Rank {
 impl Rank {
     pub(crate) fn new(priority: Option<&Priority>, config: Option<&TaskQueueConfig>) -> Self {
         let key: Arc<str> = priority.map(|priority| priority.fairness_key.as_str().into()).unwrap_or_default();
-        let set = config.and_then(|config| config.fairness_weight_overrides.get(&*key)).copied();
-        let weight = set.or(priority.map(|priority| priority.fairness_weight)).filter(|weight| 0.0 < *weight);
-        let level = priority.map(|priority| priority.priority_key).filter(|level| 0 < *level);
-        Self {
-            level: level.unwrap_or(DEFAULT_PRIORITY).min(5),
-            key,
-            weight: weight.unwrap_or(1.0).clamp(0.001, 1000.0),
-        }
+        Self { level: priority_level(priority), key, weight: fairness_weight(priority, config) }
     }
 }
 
@@ -215,9 +211,6 @@ impl Level {
         }
     }
 }
-
-/// The priority of tasks that specify none.
-pub const DEFAULT_PRIORITY: i32 = 3;
 
 /// After this many higher-priority tasks, one task of a lower priority is dispatched.
 const MAX_SKIPPED: u32 = 100;

@@ -1,6 +1,7 @@
 //! Matches tasks with waiting workers. This crate stores nothing, sends nothing over the network, and decides nothing
 //! about workflows. Its state can be discarded without losing work: a task's row stays in the store until a worker's
-//! start of it is durable, and a restarted shard offers its tasks again.
+//! start of it is durable, and a restarted shard offers its tasks again. Of a long backlog, shards offer only the
+//! first tasks, and report how many more there are.
 //!
 //! [`TaskQueues`] does the matching. It is a plain struct: no runtime, no lock, and time is an argument. [`Matching`]
 //! is the handle for the rest of a cluster. It keeps the struct behind a lock, completes a poll when there is a match,
@@ -21,8 +22,9 @@ mod rate;
 mod task_queues;
 mod throttle;
 
+pub use replicator_types::routing::DEFAULT_PRIORITY;
+
 pub use crate::{
-    backlog::DEFAULT_PRIORITY,
     demand::HostId,
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
     matching::{Clock, Match, MatchedTask, Matching, QueryError, QueryTask, QueryTaskResponse, WorkerQuery},

@@ -17,7 +17,7 @@ use proto::{
 };
 use replicator_types::{
     ids::{EventId, NamespaceId, RunKey},
-    io::{DirectQuery, Dispatch},
+    io::{DirectQuery, Dispatch, StoredBacklog},
     routing::Routing,
     time::Timestamp,
 };
@@ -167,6 +167,11 @@ impl Matching {
     /// Offers a shard's task to a partition of its queue. Offers may be repeated.
     pub fn offer(&self, dispatch: Dispatch, partition: u32) {
         self.change(|state, now| state.queues.offer(now, dispatch, partition));
+    }
+
+    /// Records how many tasks wait in a shard's store behind one that it has offered.
+    pub fn set_stored(&self, backlog: StoredBacklog) {
+        self.change(|state, now| state.queues.set_stored(now, backlog));
     }
 
     /// Withdraws a shard's task.

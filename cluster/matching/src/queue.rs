@@ -198,9 +198,9 @@ impl Queue {
         self.backlog.insert(rank, age, name);
     }
 
-    /// Counts an offered task of this priority.
-    pub(crate) fn count(&mut self, now: Timestamp, level: i32) {
-        self.added.entry(level).or_insert_with(Rate::new).count(now);
+    /// Counts new tasks of this priority. A negative number takes back offers of tasks that were counted in the store.
+    pub(crate) fn count(&mut self, now: Timestamp, level: i32, tasks: i64) {
+        self.added.entry(level).or_insert_with(Rate::new).add(now, tasks);
     }
 
     /// Removes and returns all waiting tasks.

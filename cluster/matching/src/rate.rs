@@ -8,7 +8,7 @@ use replicator_types::time::Timestamp;
 /// `(newest - WINDOW, newest]` are current.
 #[derive(Clone, Debug)]
 pub(crate) struct Rate {
-    counts: [u32; WINDOW],
+    counts: [i32; WINDOW],
     newest: i64,
 }
 
@@ -19,16 +19,21 @@ impl Rate {
 
     /// Counts one event.
     pub(crate) fn count(&mut self, now: Timestamp) {
+        self.add(now, 1);
+    }
+
+    /// Counts events, or takes some back.
+    pub(crate) fn add(&mut self, now: Timestamp, events: i64) {
         let second = self.advance(now);
         let slot = &mut self.counts[slot(second)];
-        *slot = slot.saturating_add(1);
+        *slot = slot.saturating_add(events.clamp(i32::MIN.into(), i32::MAX.into()) as i32);
     }
 
     /// Events per second, averaged over the window.
     pub(crate) fn per_second(&mut self, now: Timestamp) -> f32 {
         self.advance(now);
-        let total: u64 = self.counts.iter().map(|count| u64::from(*count)).sum();
-        total as f32 / WINDOW as f32
+        let total: i64 = self.counts.iter().map(|count| i64::from(*count)).sum();
+        total.max(0) as f32 / WINDOW as f32
     }
 
     /// Clears the slots of elapsed seconds. If time goes backwards, the newest second is used.

@@ -15,7 +15,10 @@ use proto::meridian::internal::v1::{
     RefreshResponse, StartTaskRequest, StartTaskResponse, WantRequest, WantResponse, YieldRequest, YieldResponse,
     host_service_server::HostService,
 };
-use replicator::{ids::ShardId, io::Dispatch};
+use replicator::{
+    ids::ShardId,
+    io::{Dispatch, StoredBacklog},
+};
 use tonic::{Request, Response, Status, async_trait};
 use uuid::Uuid;
 
@@ -54,10 +57,14 @@ impl HostService for HostHandler {
         for (number, change) in (0..).zip(changes) {
             match wire::read_change(change) {
                 // This host would silently drop the task along with the partition.
-                Ok(Change::Offered(dispatch, partition)) if !self.is_mine(&dispatch, partition) => {
+                Ok(
+                    Change::Offered(dispatch, partition)
+                    | Change::Stored(StoredBacklog { task: dispatch, .. }, partition),
+                ) if !self.is_mine(&dispatch, partition) => {
                     elsewhere.push(number);
                 }
                 Ok(Change::Offered(dispatch, partition)) => self.matching.offer(dispatch, partition),
+                Ok(Change::Stored(backlog, _)) => self.matching.set_stored(backlog),
                 Ok(Change::Withdrawn(run, scheduled)) => self.matching.withdraw(run, scheduled),
                 // A malformed entry does not affect the others.
                 Err(Malformed(field)) => tracing::warn!(field, "ignoring a malformed task offer from another host"),

@@ -20,7 +20,7 @@ use matching::Matching;
 use proto::meridian::internal::v1::{Change, OfferRequest, host_service_client::HostServiceClient};
 use replicator::{
     ids::{EventId, RunKey},
-    io::{Dispatch, DispatchQueue},
+    io::{Dispatch, DispatchQueue, StoredBacklog},
 };
 use tokio::{
     sync::{Notify, mpsc},
@@ -60,6 +60,16 @@ impl Offers {
         self.overflowed.notified().await;
     }
 
+    /// The partition that gets a task, and its owner.
+    fn destination(&self, dispatch: &Dispatch) -> (u32, Owner) {
+        let queue = normal_queue(dispatch);
+        let partition = match &dispatch.queue {
+            DispatchQueue::Sticky(..) => ROOT,
+            _ => self.hosts.write_partition(queue, &dispatch.run, dispatch.scheduled),
+        };
+        (partition, self.hosts.partition_owner(dispatch.run.workflow.namespace, queue, partition))
+    }
+
     fn send(&self, host: &Host, change: Change) {
         let mut send_queues = self.send_queues.lock().unwrap_or_else(PoisonError::into_inner);
         if send_queues.get(&host.member().id).is_none_or(|send_queue| send_queue.changes.is_closed()) {
@@ -79,16 +89,20 @@ impl Offers {
 
 impl TaskSink for Offers {
     fn offer(&self, dispatch: Dispatch) {
-        let (namespace, queue) = (dispatch.run.workflow.namespace, normal_queue(&dispatch));
-        let partition = match &dispatch.queue {
-            DispatchQueue::Sticky(..) => ROOT,
-            _ => self.hosts.write_partition(queue, &dispatch.run, dispatch.scheduled),
-        };
-        match self.hosts.partition_owner(namespace, queue, partition) {
+        let (partition, owner) = self.destination(&dispatch);
+        match owner {
             Owner::Local => self.local.offer(dispatch, partition),
             Owner::Remote(host) => self.send(&host, wire::offered(&dispatch, partition)),
             // The task is offered again as soon as a host runs matching.
             Owner::Unassigned => {}
+        }
+    }
+
+    fn set_stored(&self, backlog: StoredBacklog) {
+        match self.destination(&backlog.task) {
+            (_, Owner::Local) => self.local.set_stored(backlog),
+            (partition, Owner::Remote(host)) => self.send(&host, wire::stored_backlog(&backlog, partition)),
+            (_, Owner::Unassigned) => {}
         }
     }
 
@@ -102,9 +116,7 @@ impl TaskSink for Offers {
 
 /// The non-sticky queue, which determines the hosts that own the task.
 pub(super) fn normal_queue(dispatch: &Dispatch) -> &str {
-    match &dispatch.queue {
-        DispatchQueue::Workflow(name) | DispatchQueue::Activity(name) | DispatchQueue::Sticky(_, name) => name,
-    }
+    dispatch.queue.normal().1
 }
 
 /// Sends queued offers to one host until that host is gone.
@@ -151,19 +163,20 @@ impl OfferSender {
     fn redirect(&self, request: OfferRequest, elsewhere: &[u32]) {
         let refused = |number: u32| elsewhere.contains(&number);
         let changes = (0..).zip(request.changes).filter(|(number, _)| refused(*number));
-        let dispatches: Vec<_> = changes
-            .filter_map(|(_, change)| match wire::read_change(change) {
-                Ok(wire::Change::Offered(dispatch, _)) => Some(dispatch),
-                _ => None,
-            })
-            .collect();
-        if dispatches.is_empty() {
+        let changes: Vec<_> = changes.filter_map(|(_, change)| wire::read_change(change).ok()).collect();
+        if changes.is_empty() {
             return;
         }
         let offers = self.offers.clone();
         (self.offers.spawn)(Box::pin(async move {
             sleep(RETRY_INTERVAL).await;
-            dispatches.into_iter().for_each(|dispatch| offers.offer(dispatch));
+            for change in changes {
+                match change {
+                    wire::Change::Offered(dispatch, _) => offers.offer(dispatch),
+                    wire::Change::Stored(backlog, _) => offers.set_stored(backlog),
+                    wire::Change::Withdrawn(..) => {}
+                }
+            }
         }));
     }
 }

@@ -1,224 +1,309 @@
-//! The in-memory transfer and timer queues of a shard.
-//!
-//! Every task here is also in the store. The transaction that generates a task writes it, and the one that makes it
-//! obsolete deletes it. The queues therefore need no ack levels, and are reloaded after a restart. A standby holds
-//! exactly the tasks that it must execute when it is promoted; it never drops a task because of its age.
-//!
-//! The only exception is the tasks of a speculative workflow task, which exist only while their run is in memory.
+//! The transfer and timer queues of a shard, as one.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     vec::Vec,
 };
 
+use super::{
+    backlogs::Backlogs,
+    lane::LaneId,
+    limits::QueueLimits,
+    reader::Reader,
+    sweep::{Selection, SweptQueue},
+    timers::{TimerGroup, TimerQueue},
+};
 use crate::{
+    defects::{Defect, planted},
     ids::{NamespaceId, RunKey, WorkflowKey},
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    io::{Load, Output},
+    routing::Routings,
+    task::{Category, HistoryTask, TaskKey, TaskKind},
     time::Timestamp,
 };
 
+/// The position in the transfer queue of the tasks that cover calls to other workflows. Every parent of a running child
+/// has one, so they are kept apart from the reapplications and deletions at position zero.
+pub const CALLS: Timestamp = Timestamp(1);
+
 /// A shard's pending transfer and timer tasks.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Queues {
-    /// Tasks for matching. Each stays until a worker has started it.
-    transfer: BTreeMap<TaskKey, HistoryTask>,
-    /// Timers that are not due, or have not been popped yet.
-    timers: BTreeMap<TaskKey, HistoryTask>,
-    /// Timers that have been popped and are not completed.
-    fired: BTreeMap<TaskKey, HistoryTask>,
-    /// The tasks in the three maps above that are not persisted.
+    bounds: QueueLimits,
+    timers: TimerQueue,
+    /// Reapplications and deletions, and whatever an earlier release wrote.
+    immediate: SweptQueue,
+    calls: SweptQueue,
+    backlogs: Backlogs,
+    transfer_reader: Reader<()>,
+    /// The tasks that are not persisted.
     speculative: BTreeMap<WorkflowKey, Vec<HistoryTask>>,
-    /// The reapplication tasks among the transfer tasks.
-    reapplications: BTreeMap<WorkflowKey, BTreeSet<TaskKey>>,
+}
+
+/// A read that the queues need.
+#[derive(Debug)]
+pub struct QueueRead {
+    /// The queue.
+    pub category: Category,
+    /// The read.
+    pub load: Load,
+    /// Whether due timers or workers wait for it.
+    pub is_urgent: bool,
+}
+
+impl Default for Queues {
+    fn default() -> Self {
+        let first_call = TaskKey::last_at(Timestamp::ZERO);
+        Self {
+            bounds: QueueLimits::default(),
+            timers: TimerQueue::default(),
+            immediate: SweptQueue::new(TaskKey::MIN, first_call),
+            calls: SweptQueue::new(first_call, LaneId::LOCAL.end()),
+            backlogs: Backlogs::default(),
+            transfer_reader: Reader::default(),
+            speculative: BTreeMap::new(),
+        }
+    }
 }
 
 impl Queues {
-    /// Adds a task that a transaction wrote or that was loaded from the store. Other kinds are ignored: `stream` holds
-    /// replication tasks, `quarantine` holds peers' tasks, and diverged runs are looked up in the store.
+    /// The limits.
+    #[must_use]
+    pub fn limits(&self) -> QueueLimits {
+        self.bounds
+    }
+
+    /// Sets the limits. Windows that exceed them shrink as their tasks are completed.
+    pub fn set_limits(&mut self, limits: QueueLimits) {
+        self.bounds = limits;
+    }
+
+    /// Sets the worker deployments and the settings of task queues.
+    pub fn set_routings(&mut self, routings: Arc<Routings>) {
+        self.backlogs.set_routings(routings);
+    }
+
+    /// The tasks that wait for workers.
+    #[must_use]
+    pub fn backlogs(&self) -> &Backlogs {
+        &self.backlogs
+    }
+
+    /// The number of tasks in memory.
+    #[must_use]
+    pub fn held(&self) -> usize {
+        self.timers.len() + self.immediate.len() + self.calls.len() + self.backlogs.len()
+    }
+
+    // -----------------------------------------------------------------------------------------------------------------
+    // Writes
+
+    /// Adds a task that a committed write has stored. Tasks of other queues are ignored.
     pub fn add(&mut self, task: HistoryTask) {
-        if task.kind == TaskKind::Transfer(TransferTask::Reapply) {
-            self.reapplications.entry(task.run.workflow.clone()).or_default().insert(task.key);
+        let limits = self.bounds;
+        match task.kind.category() {
+            Category::Timer => self.timers.add(task, limits),
+            Category::Transfer => {
+                self.transfer_reader.on_added(&task);
+                match self.swept_queue(task.key) {
+                    Some(queue) => queue.add(task, limits),
+                    None => self.backlogs.add(task, limits),
+                }
+            }
+            _ => {}
         }
-        match task.kind {
-            TaskKind::Transfer(_) => self.transfer.insert(task.key, task),
-            TaskKind::Timer(_) => self.timers.insert(task.key, task),
-            TaskKind::Replication(_)
-            | TaskKind::Quarantined(_)
-            | TaskKind::Diverged
-            | TaskKind::Tombstone(_)
-            | TaskKind::ExpiredBranch(_)
-            | TaskKind::Visibility(_) => None,
-        };
     }
 
-    /// Removes a task that a transaction made obsolete.
-    pub fn remove(&mut self, category: Category, key: TaskKey) -> Option<HistoryTask> {
+    /// Removes a task that a committed write of a workflow has deleted.
+    pub fn remove(&mut self, category: Category, key: TaskKey, workflow: Option<&WorkflowKey>) {
         match category {
-            Category::Transfer => self.remove_transfer(key),
-            Category::Timer => self.fired.remove(&key).or_else(|| self.timers.remove(&key)),
-            Category::Replication
-            | Category::Visibility
-            | Category::Quarantine
-            | Category::Divergence
-            | Category::Tombstone => None,
+            Category::Timer => self.timers.remove(key),
+            Category::Transfer => {
+                self.transfer_reader.on_removed(key);
+                match self.swept_queue(key) {
+                    Some(queue) => queue.remove(key),
+                    None => self.backlogs.remove(key, workflow),
+                }
+            }
+            _ => {}
         }
     }
 
-    fn remove_transfer(&mut self, key: TaskKey) -> Option<HistoryTask> {
-        let task = self.transfer.remove(&key)?;
-        let workflow = &task.run.workflow;
-        if self.reapplications.get_mut(workflow).is_some_and(|keys| keys.remove(&key) && keys.is_empty()) {
-            self.reapplications.remove(workflow);
-        }
-        Some(task)
-    }
-
-    /// The reapplication tasks of all workflows.
-    #[must_use]
-    pub fn reapplications(&self) -> Vec<HistoryTask> {
-        self.reapplications.keys().flat_map(|workflow| self.reapplications_of(workflow)).collect()
-    }
-
-    /// The reapplication tasks of a workflow, oldest first.
-    #[must_use]
-    pub fn reapplications_of(&self, workflow: &WorkflowKey) -> Vec<HistoryTask> {
-        let keys = self.reapplications.get(workflow).into_iter().flatten();
-        keys.filter_map(|key| self.transfer.get(key).cloned()).collect()
+    fn swept_queue(&mut self, key: TaskKey) -> Option<&mut SweptQueue> {
+        [&mut self.immediate, &mut self.calls].into_iter().find(|queue| queue.contains(key))
     }
 
     /// Replaces the set of a workflow's tasks that exist only in memory.
     pub fn set_speculative(&mut self, workflow: &WorkflowKey, tasks: Vec<HistoryTask>) {
         let previous = self.speculative.remove(workflow).unwrap_or_default();
-        for task in previous.iter().filter(|task| !tasks.contains(task)) {
-            self.remove(task.kind.category(), task.key);
+        let is_timer = |task: &&HistoryTask| matches!(task.kind, TaskKind::Timer(_));
+        for task in previous.iter().filter(is_timer).filter(|task| !tasks.contains(task)) {
+            self.timers.remove(task.key);
         }
-        for task in tasks.iter().filter(|task| !previous.contains(task)) {
-            self.add(task.clone());
+        for task in tasks.iter().filter(is_timer).filter(|task| !previous.contains(task)) {
+            self.timers.add_unstored(task.clone());
         }
         if !tasks.is_empty() {
             self.speculative.insert(workflow.clone(), tasks);
         }
     }
 
-    /// When the next timer is due.
-    #[must_use]
-    pub fn next_due(&self) -> Option<Timestamp> {
-        self.timers.first_key_value().map(|(key, _)| key.fire_time)
+    // -----------------------------------------------------------------------------------------------------------------
+    // Reads
+
+    /// Begins the read of the transfer queue's first page.
+    pub fn read_first_transfer_page(&mut self) -> Load {
+        self.transfer_reader.begin((), Category::Transfer, TaskKey::MIN, self.bounds.page)
     }
 
-    /// Pops a timer that is due. The timer is retained until it is removed, or until [`Queues::requeue_timer`] makes it due
-    /// again.
-    pub fn pop_due(&mut self, now: Timestamp) -> Option<HistoryTask> {
-        let (key, task) = self.timers.first_entry().filter(|due| due.key().fire_time <= now)?.remove_entry();
-        self.fired.insert(key, task.clone());
-        Some(task)
+    /// Begins the read of the timer queue's first page. No stored workflow task times out after `last_timeout`.
+    pub fn read_first_timer_page(&mut self, last_timeout: Timestamp) -> Load {
+        self.timers.set_scan_end(last_timeout);
+        self.timers.reader().begin(None, Category::Timer, TaskKey::MIN, self.bounds.page)
     }
 
-    /// Returns a timer that is not completed, whether or not it has been popped.
-    #[must_use]
-    pub fn timer(&self, key: TaskKey) -> Option<&HistoryTask> {
-        self.fired.get(&key).or_else(|| self.timers.get(&key))
+    /// Begins a read that is needed. Each queue has one in flight at most.
+    pub fn next_read(&mut self, now: Timestamp, can_resume: impl Fn(TimerGroup) -> bool) -> Option<QueueRead> {
+        if let Some((load, is_urgent)) = self.timers.next_read(now, self.bounds, can_resume) {
+            return Some(QueueRead { category: Category::Timer, load, is_urgent });
+        }
+        if self.transfer_reader.is_reading() {
+            return None;
+        }
+        let for_workers = self.backlogs.needs_page(self.bounds).map(|after| (after, true));
+        let for_sweep = || self.immediate.needs_page().or(self.calls.needs_page()).map(|after| (after, false));
+        let (after, is_urgent) = for_workers.or_else(for_sweep).or_else(|| self.backlogs.needs_count())?;
+        let load = self.transfer_reader.begin((), Category::Transfer, after, self.bounds.page);
+        Some(QueueRead { category: Category::Transfer, load, is_urgent })
     }
 
-    /// Makes a popped timer due again, because a write failed or the namespace was not active here.
-    pub fn requeue_timer(&mut self, key: TaskKey) {
-        if let Some(task) = self.fired.remove(&key) {
-            self.timers.insert(key, task);
+    /// Takes the result of a read. `uncommitted` are the tasks that the writes in flight add.
+    pub fn on_read(&mut self, category: Category, tasks: Vec<HistoryTask>, uncommitted: &BTreeSet<TaskKey>) {
+        if category == Category::Timer {
+            if let Some((group, page)) = self.timers.reader().finish(tasks, uncommitted) {
+                self.timers.on_page(group, &page, self.bounds);
+            }
+        } else if let Some(((), page)) = self.transfer_reader.finish(tasks, uncommitted) {
+            self.immediate.on_page(&page, self.bounds);
+            self.calls.on_page(&page, self.bounds);
+            self.backlogs.on_page(&page, self.bounds);
         }
     }
 
-    /// Returns the namespace's transfer tasks and its popped, uncompleted timers, which a promoted cluster reprocesses.
-    /// Timers that are not due yet fire on their own.
-    #[must_use]
-    pub fn tasks_to_reprocess(&self, namespace: NamespaceId) -> Vec<HistoryTask> {
-        let all = self.transfer.values().chain(self.fired.values());
-        all.filter(|task| task.run.workflow.namespace == namespace).cloned().collect()
+    /// Forgets a read that failed, or whose result will not be delivered.
+    pub fn abandon_read(&mut self, category: Category) {
+        match category {
+            Category::Timer => self.timers.reader().abandon(),
+            _ => self.transfer_reader.abandon(),
+        }
     }
 
-    /// Returns the namespace's tasks that cover calls to other workflows.
-    #[must_use]
-    pub fn calls_of(&self, namespace: NamespaceId) -> Vec<HistoryTask> {
-        let calls = self.transfer.values().filter(|task| task.kind == TaskKind::Transfer(TransferTask::Call));
-        calls.filter(|task| task.run.workflow.namespace == namespace).cloned().collect()
-    }
-
-    /// Returns the namespace's runs that have a started workflow task, found by its start-to-close timer.
-    pub fn runs_with_started_task(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
-        let is_timeout = move |task: &&HistoryTask| {
-            task.run.workflow.namespace == namespace
-                && matches!(task.kind, TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { .. }))
-        };
-        self.fired.values().chain(self.timers.values()).filter(is_timeout).map(|task| &task.run)
-    }
-
-    /// The number of pending tasks.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.transfer.len() + self.timers.len() + self.fired.len()
-    }
-
-    /// Whether no task is pending.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Drops the persisted tasks, which are about to be reloaded.
+    /// Drops the persisted tasks, which are about to be read again.
     pub fn clear_stored(&mut self) {
-        for (workflow, tasks) in core::mem::take(self).speculative {
+        let speculative = core::mem::take(&mut self.speculative);
+        self.clear();
+        for (workflow, tasks) in speculative {
             self.set_speculative(&workflow, tasks);
         }
     }
 
     /// Drops all tasks, because every workflow is being unloaded.
     pub fn clear(&mut self) {
-        *self = Self::default();
+        self.backlogs.clear();
+        *self = Self { bounds: self.bounds, backlogs: core::mem::take(&mut self.backlogs), ..Self::default() };
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        ids::{RunId, TaskId, WorkflowKey},
-        version::FailoverVersion,
-    };
-    use std::vec;
+    // -----------------------------------------------------------------------------------------------------------------
+    // Timers
 
-    #[test]
-    fn timers_come_out_once_and_in_order() {
-        let mut queues = Queues::default();
-        for (time, id) in [(30, 1), (10, 3), (10, 2)] {
-            queues.add(timer(time, id));
+    /// When the next timer is due.
+    #[must_use]
+    pub fn next_due(&self) -> Option<Timestamp> {
+        self.timers.next_due()
+    }
+
+    /// Pops a timer that is due. It is retained until it is removed, or until [`Self::reprocess`] makes it due again.
+    /// If there is no room for that, timers that cannot run are deferred instead.
+    pub fn pop_due(&mut self, now: Timestamp, can_run: impl Fn(TimerGroup) -> bool) -> Option<HistoryTask> {
+        self.timers.pop_due(now, self.bounds, can_run)
+    }
+
+    /// Returns a timer that is in memory, whether or not it has been popped.
+    #[must_use]
+    pub fn timer(&self, key: TaskKey) -> Option<&HistoryTask> {
+        self.timers.get(key)
+    }
+
+    /// For each group with due timers that are not in memory: about how many, and when the first became due.
+    pub fn deferred_timers(&self) -> impl Iterator<Item = (TimerGroup, usize, Timestamp)> {
+        self.timers.deferred()
+    }
+
+    /// Returns the namespace's runs that have a started workflow task, found by its start-to-close timer.
+    pub fn runs_with_started_task(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
+        self.timers.runs_with_started_task().filter(move |run| run.workflow.namespace == namespace)
+    }
+
+    /// Whether [`Self::runs_with_started_task`] is complete.
+    #[must_use]
+    pub fn knows_started_tasks(&self) -> bool {
+        self.timers.knows_started_tasks()
+    }
+
+    // -----------------------------------------------------------------------------------------------------------------
+    // Transfer tasks
+
+    /// Makes all pending tasks of a namespace due again. Returns its speculative offers, which only their runs can
+    /// confirm.
+    pub fn reprocess(&mut self, namespace: NamespaceId) -> Vec<HistoryTask> {
+        if !planted(Defect::MissedTimersAreForgotten) {
+            self.timers.requeue(namespace);
         }
-        assert_eq!(queues.next_due(), Some(Timestamp(10)));
-        assert_eq!(due(&mut queues, 20), vec![2, 3]);
-        assert_eq!(due(&mut queues, 20), vec![]);
-        assert_eq!(queues.next_due(), Some(Timestamp(30)));
+        self.backlogs.offer_again(namespace);
+        self.sweep(Selection::Namespace(namespace));
+        let first = WorkflowKey { namespace, workflow: "".into() };
+        let workflows = self.speculative.range(first..).take_while(|(workflow, _)| workflow.namespace == namespace);
+        workflows.flat_map(|(_, tasks)| tasks).filter(|task| task.offer().is_some()).cloned().collect()
     }
 
-    #[test]
-    fn a_requeued_timer_is_due_again() {
-        let mut queues = Queues::default();
-        queues.add(timer(10, 1));
-        assert_eq!(due(&mut queues, 20), vec![1]);
-        queues.requeue_timer(timer(10, 1).key);
-        assert_eq!(due(&mut queues, 20), vec![1]);
-        queues.remove(Category::Timer, timer(10, 1).key);
-        assert!(queues.is_empty());
-    }
-
-    fn due(queues: &mut Queues, now: i64) -> Vec<i64> {
-        core::iter::from_fn(|| queues.pop_due(Timestamp(now))).map(|task| task.key.id.0).collect()
-    }
-
-    fn timer(time: i64, id: i64) -> HistoryTask {
-        let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([1; 16]), workflow: "w".into() };
-        HistoryTask {
-            key: TaskKey { fire_time: Timestamp(time), id: TaskId(id) },
-            run: RunKey { workflow, run: RunId::from_bytes([2; 16]) },
-            version: FailoverVersion(1),
-            kind: TaskKind::Timer(TimerTask::UserTimer),
+    /// Requests a sweep over tasks that the shard executes itself.
+    pub fn sweep(&mut self, selection: Selection) {
+        self.immediate.request(selection);
+        if selection != Selection::Reapplications {
+            self.calls.request(selection);
         }
+    }
+
+    /// The next task of the sweeps.
+    pub fn next_swept(&mut self) -> Option<HistoryTask> {
+        self.immediate.next().or_else(|| self.calls.next())
+    }
+
+    /// The reapplication tasks of a workflow that are in memory, oldest first.
+    pub fn reapplications_of(&self, workflow: &WorkflowKey) -> impl Iterator<Item = &HistoryTask> {
+        self.immediate.reapplications_of(workflow)
+    }
+
+    /// Whether all reapplication tasks are in memory.
+    #[must_use]
+    pub fn holds_all_reapplications(&self) -> bool {
+        self.immediate.is_complete()
+    }
+
+    /// Whether [`Self::take_offers`] may return anything.
+    #[must_use]
+    pub fn has_offers(&self) -> bool {
+        self.backlogs.has_outputs()
+    }
+
+    /// Takes what matching has yet to get. A task that it may not get now waits for [`Self::reprocess`], and one that
+    /// is being deleted for the next call.
+    pub fn take_offers(
+        &mut self,
+        may_offer: impl Fn(&HistoryTask) -> bool,
+        is_being_deleted: impl Fn(&HistoryTask) -> bool,
+    ) -> Vec<Output> {
+        self.backlogs.take_outputs(may_offer, is_being_deleted)
     }
 }

@@ -21,7 +21,7 @@ impl Shard {
     pub(super) fn on_committed(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
         self.postpone_ownership_check(now);
         for (category, key) in &in_flight.completed {
-            self.queues.remove(*category, *key);
+            self.queues.remove(*category, *key, in_flight.workflow.as_ref());
         }
         let mut immediate = Vec::new();
         for task in in_flight.tasks {
@@ -32,7 +32,7 @@ impl Shard {
                     self.send_late_removal(&task.run);
                 }
                 TaskKind::ExpiredBranch(_) => self.tombstones.add(&task),
-                TaskKind::Transfer(_) => {
+                TaskKind::Transfer(_) if task.offer().is_none() => {
                     // The namespace may have become active here while the write was in flight.
                     if is_local(&task.kind) || in_flight.is_undispatched {
                         immediate.push(task.clone());
@@ -59,6 +59,7 @@ impl Shard {
         }
         if let Some(key) = in_flight.workflow {
             self.workflows.on_committed(&key, id);
+            self.offer_tasks();
             self.check_buffer_flushed(&key);
             let is_active = self.is_active(key.namespace);
             let is_due = |task: &HistoryTask| is_active || is_local(&task.kind);
@@ -100,6 +101,7 @@ impl Shard {
 
     /// Handles an unavailable store. Requests fail with a retryable error; all other work is retried internally.
     pub(super) fn on_store_unavailable(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
+        self.storage.on_unavailable();
         let key = in_flight.workflow.clone();
         if key.is_none() {
             self.timers.set_if_unset(Timer::Record, now + RETRY_DELAY);

@@ -13,10 +13,11 @@ use super::{
     restore::Restore,
     storage::ReadPurpose,
     timers::{RETRY_DELAY, Timer},
+    work::Work,
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{StoreIncarnation, TaskId},
+    ids::{NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     namespace::Namespace,
     task::{Category, HistoryTask, TaskKey},
@@ -91,7 +92,15 @@ impl Shard {
         if is_restored {
             self.begin_recovery(now);
         }
-        self.load_queue(Category::Transfer, None);
+        // If no other owner came between two ranges, the queues are as this one left them.
+        if self.exhausted_range.take().is_some_and(|before| before.next(false) == range) && !is_restored {
+            return self.become_ready(now, false);
+        }
+        self.queues.clear_stored();
+        self.quarantine.clear();
+        self.tombstones.clear();
+        let load = self.queues.read_first_transfer_page();
+        self.storage.begin_read(ReadPurpose::Queue(Category::Transfer), load);
     }
 
     fn load_queue(&mut self, category: Category, after: Option<TaskKey>) {
@@ -106,29 +115,40 @@ impl Shard {
             self.storage.disown();
             return;
         };
-        let last = tasks.last().map(|task: &HistoryTask| task.key).filter(|_| tasks.len() >= PAGE_SIZE);
+        match category {
+            Category::Transfer => {
+                self.queues.on_read(category, tasks, &self.uncommitted_tasks());
+                let load = self.queues.read_first_timer_page(now + STARTED_TASK_HORIZON);
+                self.storage.begin_read(ReadPurpose::Queue(Category::Timer), load);
+            }
+            Category::Timer => {
+                self.queues.on_read(category, tasks, &self.uncommitted_tasks());
+                self.load_queue(Category::Quarantine, None);
+            }
+            _ => self.on_whole_queue_loaded(now, category, tasks),
+        }
+    }
+
+    fn on_whole_queue_loaded(&mut self, now: Timestamp, category: Category, tasks: Vec<HistoryTask>) {
+        let last = tasks.last().map(|task| task.key).filter(|_| tasks.len() >= PAGE_SIZE);
         for task in tasks {
             match category {
                 Category::Quarantine => self.restore_quarantined(now, task),
-                Category::Timer if planted(Defect::TimersAreNotReadBack) => {}
-                Category::Tombstone => self.tombstones.add(&task),
-                _ => self.queues.add(task),
+                _ => self.tombstones.add(&task),
             }
         }
         match (last, category) {
             (Some(last), _) => self.load_queue(category, Some(last)),
-            (None, Category::Transfer) => self.load_queue(Category::Timer, None),
-            (None, Category::Timer) => self.load_queue(Category::Quarantine, None),
             (None, Category::Quarantine) => self.load_queue(Category::Tombstone, None),
-            (None, _) => self.become_ready(now),
+            (None, _) => self.become_ready(now, true),
         }
     }
 
-    fn become_ready(&mut self, now: Timestamp) {
+    fn become_ready(&mut self, now: Timestamp, are_queues_new: bool) {
         self.queues_loaded = true;
         self.postpone_ownership_check(now);
         if let Some(range) = self.storage.range() {
-            self.report(Report::Ready { range, tasks: self.queues.len() });
+            self.report(Report::Ready { range, tasks: self.queues.held() });
         }
         // Peers' tasks that could not be written to quarantine yet must precede the tasks that arrive from here on.
         self.retry_due_quarantined(now);
@@ -142,8 +162,9 @@ impl Shard {
                 // workflow task.
                 self.flush_buffers(now, namespace.id);
             }
-            self.reprocess_tasks(now, namespace.id);
         }
+        let ids: Vec<_> = self.namespaces.keys().copied().filter(|_| are_queues_new).collect();
+        self.reprocess_tasks(now, ids);
         // A stream may have opened before the record showed which clusters had left.
         self.remind_rejoined_peers();
         for key in self.workflows.with_parked_work() {
@@ -153,6 +174,19 @@ impl Shard {
         self.schedule_frontier(now);
         self.request_resyncs(now);
         self.advance_resyncs();
+    }
+
+    /// Catches up on what needed the runs with a started workflow task, if the first page of timers did not have them all.
+    pub(super) fn on_started_tasks_known(&mut self, now: Timestamp) {
+        let needs_flush = |id: &NamespaceId| self.failover.is_quiescing(*id) || self.failover.is_paused(*id);
+        for id in Vec::from_iter(self.namespaces.keys().copied().filter(needs_flush)) {
+            self.flush_buffers(now, id);
+        }
+        for key in self.failover.workflows_awaiting_flush() {
+            self.park_and_advance(now, key, Work::CheckBuffer);
+        }
+        self.announce_quiesced();
+        self.send_to_all_peers(now);
     }
 
     /// Postpones the next ownership check, because a write has just proved ownership.
@@ -178,6 +212,7 @@ impl Shard {
         self.quarantine.clear();
         self.tombstones.clear();
         self.outbound.clear();
+        self.exhausted_range = None;
         self.queues_loaded = false;
         self.failover.reset_watermarks();
         self.sender.rewind();
@@ -191,9 +226,9 @@ impl Shard {
         self.workflows.abandon_reads();
         self.sender.abandon_reads();
         assert!(self.storage.range().is_some(), "only the shard's owner renews its range");
-        self.queues.clear_stored();
-        self.quarantine.clear();
-        self.tombstones.clear();
+        self.queues.abandon_read(Category::Transfer);
+        self.queues.abandon_read(Category::Timer);
+        self.exhausted_range = self.storage.range().filter(|_| self.queues_loaded);
         self.queues_loaded = false;
         self.acquire();
     }
@@ -245,6 +280,10 @@ fn store_incarnation_of(record: &ShardRecord) -> Option<StoreIncarnation> {
 
 /// Tasks per read of a queue.
 const PAGE_SIZE: usize = 1000;
+
+/// A stored workflow task times out within this time: its timeout is two minutes at most, or ten after failed attempts,
+/// and the clock that started it may have been ahead.
+const STARTED_TASK_HORIZON: Duration = Duration::from_secs(20 * 60);
 
 /// A shard that has written nothing for this long writes its record, to check that it is still the owner.
 const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);

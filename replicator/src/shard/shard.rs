@@ -21,14 +21,14 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation, WorkflowKey},
+    ids::{ClusterId, NamespaceId, RangeId, ShardId, StoreIncarnation, WorkflowKey},
     io::{
         CommitOutcome, Failure, LoadId, Loaded, Output, Report, Request, RequestId, StreamEvent, StreamKey, StreamRole,
         TransactionId,
     },
     namespace::Namespace,
     nexus::Endpoints,
-    queue::Queues,
+    queue::{QueueLimits, Queues},
     routing::Routings,
     stream::BacklogLimit,
     time::Timestamp,
@@ -70,8 +70,10 @@ pub struct Shard {
     pub(super) workflows: Workflows,
     /// Transfer and timer tasks.
     pub(super) queues: Queues,
-    /// Whether the queues have been fully loaded from the store.
+    /// Whether the first page of each queue has been loaded from the store.
     pub(super) queues_loaded: bool,
+    /// The range that has run out of task ids, while the next one is being acquired.
+    pub(super) exhausted_range: Option<RangeId>,
     /// Requests of runs to other workflows, to Nexus handlers and to the archives.
     pub(super) outbound: Outbound,
     /// Replication to peers.
@@ -114,6 +116,7 @@ impl Shard {
             workflows: Workflows::new(),
             queues: Queues::default(),
             queues_loaded: false,
+            exhausted_range: None,
             outbound: Outbound::default(),
             sender: Sender::default(),
             receiver: Receiver::default(),
@@ -166,7 +169,31 @@ impl Shard {
 
     /// Sets the worker deployments of the namespaces.
     pub fn set_routings(&mut self, routings: Arc<Routings>) {
+        self.queues.set_routings(routings.clone());
         self.routings = routings;
+    }
+
+    /// Handles a change of the worker deployments, which may split a backlog between versions.
+    pub fn handle_routings(&mut self, now: Timestamp, routings: Arc<Routings>) {
+        self.set_routings(routings);
+        self.advance_queues(now);
+    }
+
+    /// Limits how much of its queues the shard holds in memory.
+    pub fn set_queue_limits(&mut self, limits: QueueLimits) {
+        self.queues.set_limits(limits);
+    }
+
+    /// The number of timers and transfer tasks in memory.
+    #[must_use]
+    pub fn held_tasks(&self) -> usize {
+        self.queues.held()
+    }
+
+    /// Whether no caller, worker or due timer waits for a read that the shard has issued.
+    #[must_use]
+    pub fn is_background_read(&self, id: LoadId) -> bool {
+        self.storage.is_background_read(id)
     }
 
     /// Evicts workflows until the cache is within its limit. A turn evicts only a few.
@@ -188,7 +215,7 @@ impl Shard {
     pub fn redispatch_tasks(&mut self, now: Timestamp) {
         if self.is_ready() {
             let namespaces: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
-            namespaces.into_iter().for_each(|id| self.reprocess_tasks(now, id));
+            self.reprocess_tasks(now, namespaces);
         }
     }
 
@@ -248,11 +275,13 @@ impl Shard {
                 }
             }
             Some(ReadPurpose::Queue(category)) => self.on_queue_loaded(now, category, loaded),
+            Some(ReadPurpose::Window { category, .. }) => self.on_window_loaded(now, category, loaded),
             Some(ReadPurpose::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
             Some(ReadPurpose::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
             Some(ReadPurpose::Sweep(namespace, run)) => self.on_sweep_read(now, namespace, id, run.as_deref(), loaded),
             Some(ReadPurpose::PeerHistory(key, run)) => self.on_fetched(now, &key, run, loaded),
         }
+        self.advance_queues(now);
     }
 
     /// Handles the outcome of a write.
@@ -272,6 +301,7 @@ impl Shard {
             }
         }
         self.check_handovers();
+        self.advance_queues(now);
     }
 
     /// Handles an event of a replication stream.
@@ -309,6 +339,7 @@ impl Shard {
         self.send_to_all_peers(now);
         self.request_resyncs(now);
         self.advance_resyncs();
+        self.advance_queues(now);
     }
 
     /// Returns the next output. The driver drains all outputs after every input.
@@ -327,7 +358,7 @@ impl Shard {
         self.id
     }
 
-    /// Whether the shard can make decisions: it is owned, and its queues are loaded.
+    /// Whether the shard can make decisions: it is owned, and has the first page of each queue.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.storage.is_owned() && self.queues_loaded

@@ -1,63 +1,153 @@
-//! Routes transfer and timer tasks to their workflows.
+//! Works off the queues: reads their windows, offers tasks to matching, and routes the others to their workflows.
 
-use alloc::boxed::Box;
+use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 
-use super::{Shard, work::Work};
+use super::{
+    Shard,
+    failover::Failover,
+    storage::ReadPurpose,
+    timers::{RETRY_DELAY, Timer},
+    work::Work,
+};
 use crate::{
-    defects::{Defect, planted},
     ids::NamespaceId,
-    task::{HistoryTask, TaskKind, TimerTask, TransferTask},
+    io::Loaded,
+    namespace::Namespace,
+    queue::{TimerClass, TimerGroup},
+    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
+    version::ClusterName,
 };
 
 impl Shard {
-    /// Routes due timers to their workflows. Timers of a namespace that is active elsewhere wait until it is active
-    /// here.
+    /// Routes due timers to their workflows, as many as the pace allows. Timers of a namespace that is active elsewhere
+    /// wait until it is active here.
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
-        while let Some(task) = self.queues.pop_due(now) {
+        let limit = self.queues.limits().window;
+        while self.is_ready() && self.has_capacity() {
+            let can_run = |group: TimerGroup| match group.class {
+                TimerClass::Archival => self.outbound.archival_due(group.namespace) < limit,
+                _ => can_run(group, self.namespaces.get(&group.namespace), self.topology.current(), &self.failover),
+            };
+            let Some(task) = self.queues.pop_due(now, can_run) else { break };
             if task.kind == TaskKind::Timer(TimerTask::Archive) {
                 self.on_archival_due(now, task.run.workflow.namespace, task.key);
-            } else if self.is_active(task.run.workflow.namespace) || is_local(&task.kind) {
-                self.park_and_advance(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+            } else {
+                self.execute_task(now, task);
             }
         }
     }
 
-    /// Reprocesses every pending task of a namespace. Tasks for workers are dispatched to matching, and timers fire
-    /// that became due while the namespace was active elsewhere.
-    pub(super) fn reprocess_tasks(&mut self, now: Timestamp, id: NamespaceId) {
-        for task in self.queues.tasks_to_reprocess(id) {
-            self.reprocess_task(now, task);
-        }
+    /// Reprocesses every pending task of these namespaces. Tasks for workers are offered to matching, and timers fire
+    /// that became due while the namespace was active elsewhere. No run is loaded beyond the pace.
+    pub(super) fn reprocess_tasks(&mut self, now: Timestamp, ids: impl IntoIterator<Item = NamespaceId>) {
+        let speculative: Vec<HistoryTask> = ids.into_iter().flat_map(|id| self.queues.reprocess(id)).collect();
+        speculative.into_iter().for_each(|task| self.execute_task(now, task));
+        self.advance_queues(now);
         self.fire_timers(now);
+        self.advance_queues(now);
     }
 
-    /// Reprocesses one pending task.
-    pub(super) fn reprocess_task(&mut self, now: Timestamp, task: HistoryTask) {
-        let namespace = task.run.workflow.namespace;
-        match task.kind {
-            TaskKind::Transfer(_) if self.defer_reapplication(now, &task) => {}
-            TaskKind::Transfer(_) => {
-                if is_local(&task.kind) || self.is_active(namespace) {
-                    self.park_and_advance(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
-                }
-            }
-            TaskKind::Timer(_) if planted(Defect::MissedTimersAreForgotten) => {}
-            TaskKind::Timer(_) => self.queues.requeue_timer(task.key),
-            TaskKind::Replication(_)
-            | TaskKind::Quarantined(_)
-            | TaskKind::Diverged
-            | TaskKind::Tombstone(_)
-            | TaskKind::ExpiredBranch(_)
-            | TaskKind::Visibility(_) => {}
+    /// Routes a task to its workflow, if this cluster executes it now.
+    pub(super) fn execute_task(&mut self, now: Timestamp, task: HistoryTask) {
+        if self.defer_reapplication(now, &task) || !is_local(&task.kind) && !self.is_active(task.run.workflow.namespace)
+        {
+            return;
+        }
+        let workflow = task.run.workflow.clone();
+        self.park_and_advance(now, workflow.clone(), Work::Task(Box::new(task)));
+        self.workflows.count_as_background(workflow);
+    }
+
+    /// Whether another workflow may be read or written for a task.
+    pub(super) fn has_capacity(&self) -> bool {
+        self.workflows.background_count() < self.queues.limits().concurrency
+    }
+
+    /// Does what the queues need, apart from firing timers. Called after every input that may have changed them.
+    pub(super) fn advance_queues(&mut self, now: Timestamp) {
+        if !self.has_capacity() || !self.storage.has_io_in_flight() {
+            self.workflows.release_background(self.storage.is_failing());
+        }
+        if !self.is_ready() {
+            return;
+        }
+        self.offer_tasks();
+        while self.is_ready()
+            && self.has_capacity()
+            && let Some(task) = self.queues.next_swept()
+        {
+            self.execute_task(now, task);
+        }
+        self.read_queues(now);
+    }
+
+    /// Offers the tasks in the windows that matching lacks.
+    pub(super) fn offer_tasks(&mut self) {
+        if !self.queues.has_offers() || !self.is_ready() {
+            return;
+        }
+        // Nothing is offered for a run that has seen a later failover than this cluster.
+        let may_offer = |task: &HistoryTask| {
+            self.namespaces.get(&task.run.workflow.namespace).is_some_and(|namespace| {
+                namespace.is_active_in(self.topology.current())
+                    && task.version <= namespace.failover_version
+                    && !namespace.is_removed()
+                    && !self.failover.is_recovering(namespace.id)
+            })
+        };
+        let is_being_deleted = |task: &HistoryTask| {
+            let write = self.workflows.write_in_flight(&task.run.workflow).and_then(|id| self.storage.write(id));
+            write.is_some_and(|write| write.completed.contains(&(Category::Transfer, task.key)))
+        };
+        for output in self.queues.take_offers(may_offer, is_being_deleted) {
+            self.storage.emit(output);
         }
     }
+
+    fn read_queues(&mut self, now: Timestamp) {
+        let limit = self.queues.limits().window;
+        while self.is_ready() && self.timers.get(Timer::QueueRead).is_none() {
+            let can_resume = |group: TimerGroup| match group.class {
+                TimerClass::Archival => self.outbound.archival_due(group.namespace) <= limit / 2,
+                _ => can_run(group, self.namespaces.get(&group.namespace), self.topology.current(), &self.failover),
+            };
+            let Some(read) = self.queues.next_read(now, can_resume) else { return };
+            self.storage
+                .begin_read(ReadPurpose::Window { category: read.category, is_urgent: read.is_urgent }, read.load);
+        }
+    }
+
+    /// Handles a page that was read for a window.
+    pub(super) fn on_window_loaded(&mut self, now: Timestamp, category: Category, loaded: Loaded) {
+        let Loaded::Tasks(tasks) = loaded else {
+            self.queues.abandon_read(category);
+            return self.timers.set_if_unset(Timer::QueueRead, now + RETRY_DELAY);
+        };
+        let knew_started_tasks = self.queues.knows_started_tasks();
+        self.queues.on_read(category, tasks, &self.uncommitted_tasks());
+        if !knew_started_tasks && self.queues.knows_started_tasks() {
+            self.on_started_tasks_known(now);
+        }
+    }
+
+    /// The tasks that the writes in flight add.
+    pub(super) fn uncommitted_tasks(&self) -> BTreeSet<TaskKey> {
+        self.storage.writes_in_flight().flat_map(|write| &write.tasks).map(|task| task.key).collect()
+    }
+}
+
+/// Whether a group's timers would be decided without delay.
+fn can_run(group: TimerGroup, namespace: Option<&Namespace>, here: &ClusterName, failover: &Failover) -> bool {
+    namespace.is_some_and(|it| group.class != TimerClass::Decision || it.is_active_in(here) && !it.is_removed())
+        && !failover.holds_tasks(group.namespace)
 }
 
 /// Whether every cluster executes the task itself, active or not.
 pub(super) fn is_local(kind: &TaskKind) -> bool {
-    matches!(
-        kind,
-        TaskKind::Timer(TimerTask::Retention) | TaskKind::Transfer(TransferTask::Delete | TransferTask::Reapply)
-    )
+    kind.needs_migration()
+        || matches!(
+            kind,
+            TaskKind::Timer(TimerTask::Retention) | TaskKind::Transfer(TransferTask::Delete | TransferTask::Reapply)
+        )
 }

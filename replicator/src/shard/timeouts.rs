@@ -29,12 +29,13 @@ impl Shard {
                 return;
             }
         }
+        self.advance_queues(now);
     }
 
     /// A component's deadline is derived from its state, so the two cannot disagree.
     fn deadline(&self, timer: Timer) -> Option<Timestamp> {
         match timer {
-            Timer::Tasks => self.queues.next_due(),
+            Timer::Tasks => self.queues.next_due().filter(|_| self.queues_loaded && self.has_capacity()),
             Timer::Failover => self.failover.next_due(),
             Timer::Quarantine => self.quarantine.next_due(),
             Timer::Outbound => self.outbound.next_due(),
@@ -44,6 +45,7 @@ impl Shard {
             Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded),
             Timer::Frontier | Timer::LostTargets => self.timers.get(timer).filter(|_| self.queues_loaded),
             Timer::Acquire
+            | Timer::QueueRead
             | Timer::Reapply
             | Timer::Recovery
             | Timer::ResyncRetry
@@ -63,6 +65,7 @@ impl Shard {
         match timer {
             Timer::Acquire => self.acquire(),
             Timer::Tasks => self.fire_timers(now),
+            Timer::QueueRead => self.advance_queues(now),
             Timer::Failover => {
                 self.open_expired_gates(now);
                 self.expire_pauses(now);

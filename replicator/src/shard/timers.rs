@@ -24,6 +24,8 @@ timers! {
     Acquire,
     /// The next task of the timer queue.
     Tasks,
+    /// Read the windows of the queues again, because a read failed.
+    QueueRead,
     /// A failover gate, a handover pause or a held reply times out.
     Failover,
     /// Retry tasks in quarantine.

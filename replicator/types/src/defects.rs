@@ -50,6 +50,12 @@ defects! {
     TasksOutliveTheirReason,
     /// Timers are not loaded when a shard starts.
     TimersAreNotReadBack,
+    /// A shard forgets the timer that a new one pushes over the edge of its window.
+    EvictedTimerIsSkipped,
+    /// A shard never reads the first task that did not fit into the window of a task queue.
+    FirstStoredTaskIsSkipped,
+    /// A shard takes a page of a queue as it was read, without the writes that committed meanwhile.
+    PageMissesWrites,
     /// A timer fires after half its duration.
     TimerIsEarly,
     /// A retried signal is applied twice.

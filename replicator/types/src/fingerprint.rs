@@ -34,6 +34,13 @@ pub(crate) fn fingerprint32(bytes: &[u8]) -> u32 {
     h
 }
 
+/// The fingerprint of any number of bytes, which are padded.
+#[must_use]
+pub(crate) fn fingerprint_of_any(mut bytes: alloc::vec::Vec<u8>) -> u32 {
+    bytes.resize(bytes.len().max(25), 0);
+    fingerprint32(&bytes)
+}
+
 const C1: u32 = 0xcc9e_2d51;
 const C2: u32 = 0x1b87_3593;
 const STEP: u32 = 0xe654_6b64;

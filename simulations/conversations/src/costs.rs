@@ -56,7 +56,7 @@ impl Costs {
                 self.add(Cost::Frames, 1);
                 self.add(Cost::BytesSent, bytes);
             }
-            Output::Dispatch(_) | Output::Withdraw(..) => self.add(Cost::Offers, 1),
+            Output::Dispatch(_) | Output::StoredBacklog(..) | Output::Withdraw(..) => self.add(Cost::Offers, 1),
             Output::Call(..) | Output::Outbound(..) | Output::Archive(..) | Output::RefreshNamespace { .. } => {
                 self.add(Cost::Calls, 1);
             }

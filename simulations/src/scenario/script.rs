@@ -87,6 +87,7 @@ impl Script {
             has_rule: false,
             is_varied: false,
             memory: None,
+            window: None,
             archives: false,
             duration: Duration::from_secs(1),
             steps: vec![Step { at: Duration::ZERO, what: StepKind::Register(0) }],

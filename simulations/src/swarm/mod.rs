@@ -71,9 +71,15 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         archives: false,
         is_varied: false,
         memory: None,
+        window: generate_window(seed),
         duration: DURATION,
         steps: Vec::new(),
     }
+}
+
+/// Most worlds hold so few tasks that they cross the edges of their windows all the time.
+fn generate_window(seed: u64) -> Option<usize> {
+    pick(&mut Random::of(seed, "window", 0), [Some(1), Some(2), Some(3), Some(16), None])
 }
 
 /// Scales a number to the duration of a world. A large world gets the full number.

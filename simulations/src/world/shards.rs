@@ -9,6 +9,7 @@ use replicator::{
     ids::{ClusterId, NamespaceId, RangeId, ShardId, WorkflowId},
     io::{Dispatch, HandoverProgress, Output, Report, RequestId, StreamKey},
     namespace::Namespace,
+    queue::QueueLimits,
     shard::Shard,
     stream::BacklogLimit,
     time::Timestamp,
@@ -70,6 +71,9 @@ impl World {
         if let Some(bytes) = self.plan.memory {
             core.set_cache_limit(bytes);
             core.set_tail_limit(bytes);
+        }
+        if let Some(tasks) = self.plan.window {
+            core.set_queue_limits(QueueLimits::new(tasks));
         }
         if self.has_shard_moves {
             core = core.with_multiple_hosts();
@@ -189,6 +193,7 @@ impl World {
                 Output::Outbound(sent, request) => self.send_outbound(id, cluster, sent, *request),
                 Output::Archive(key, run) => self.archive(id, cluster, key, &run),
                 Output::Dispatch(dispatch) => self.dispatch(id, cluster, dispatch),
+                Output::StoredBacklog(..) => self.coverage.hit("path: backlog beyond the window"),
                 Output::Withdraw(run, scheduled) => self.clusters[cluster].matching.withdraw(&run, scheduled),
                 Output::Frame(key, frame) => self.send_frame(id, key, *frame),
                 Output::Notify(notification) => self.check_notification(id, cluster, &notification),

@@ -1,6 +1,7 @@
 //! All task queues of a cluster, and the work and polls that wait in them.
 
 mod rerouting;
+mod stored;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -42,6 +43,8 @@ pub struct TaskQueues {
     queues: BTreeMap<Arc<QueueKey>, Queue>,
     /// Every task that was offered and neither taken nor withdrawn.
     tasks: BTreeMap<TaskName, Task>,
+    /// For some of them, how many tasks wait behind them in their shard's store.
+    stored: BTreeMap<TaskName, usize>,
     /// The queue of every waiting poll.
     polls: BTreeMap<PollerId, Arc<QueueKey>>,
     /// The number of waiting polls per namespace and kind of call.
@@ -204,6 +207,7 @@ impl TaskQueues {
         let attempt = dispatch.attempt;
         let name = TaskName { run: dispatch.run, scheduled: dispatch.scheduled };
         let directions = dispatch.directive;
+        self.stored.remove(&name);
         let (version, rank) = rerouting::version_and_rank(
             Routing::of(&self.routings, origin.namespace),
             &name,
@@ -238,7 +242,7 @@ impl TaskQueues {
         };
         self.tasks.insert(name.clone(), task);
         let key = self.place(now, name);
-        self.queue(&key).count(now, level);
+        self.queue(&key).count(now, level, 1);
     }
 
     /// Withdraws a shard's task. If it was already dispatched, the worker's start will find it stale.
@@ -256,7 +260,7 @@ impl TaskQueues {
             Some(Task { place: Place::Reoffered, .. }) if !was_started => {
                 drop(self.place(now, dispatched.name.clone()))
             }
-            Some(_) => drop(self.tasks.remove(&dispatched.name)),
+            Some(_) => self.remove(&dispatched.name),
             None => {}
         }
     }
@@ -493,7 +497,9 @@ impl TaskQueues {
 
     /// Describes a queue for operators, without loading it.
     pub fn describe(&mut self, now: Timestamp, key: &QueueKey) -> Description {
-        self.queues.get_mut(key).map(|queue| queue.describe(now)).unwrap_or_default()
+        let mut description = self.queues.get_mut(key).map(|queue| queue.describe(now)).unwrap_or_default();
+        self.add_stored(key, &mut description);
+        description
     }
 
     /// How many queues are loaded.
@@ -508,10 +514,10 @@ impl TaskQueues {
         self.polls.len()
     }
 
-    /// How many tasks were offered and neither taken nor withdrawn.
+    /// How many tasks were offered and neither taken nor withdrawn, or wait behind those.
     #[must_use]
     pub fn pending_tasks(&self) -> usize {
-        self.tasks.len()
+        self.stored.values().fold(self.tasks.len(), |sum, count| sum.saturating_add(*count))
     }
 
     /// Fires the timers that are due.
@@ -583,6 +589,7 @@ impl TaskQueues {
     /// Remove a task, wherever it is.
     fn remove(&mut self, name: &TaskName) {
         let Some(task) = self.tasks.remove(name) else { return };
+        self.stored.remove(name);
         match task.place {
             Place::Backlog(key) => {
                 self.queue(&key).backlog.remove(&task.rank, (task.scheduled_time, task.serial));

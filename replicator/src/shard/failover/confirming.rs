@@ -120,6 +120,7 @@ impl Shard {
     fn has_buffered_events(&self, workflow: &WorkflowKey) -> bool {
         match self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()) {
             Some(slot) => slot.runs().any(|run| !run.state.local.buffered.is_empty()),
+            None if !self.queues.knows_started_tasks() => true,
             None => self.queues.runs_with_started_task(workflow.namespace).any(|run| run.workflow == *workflow),
         }
     }
@@ -151,7 +152,7 @@ impl Shard {
 
     /// Returns the namespace's synchronous replication status, or `None` if it is not known yet.
     pub fn poll_confirmation(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<ConfirmationStatus> {
-        if !self.queues_loaded {
+        if !self.queues_loaded || !self.queues.knows_started_tasks() {
             return None;
         }
         let end = self.storage.next_task_id();

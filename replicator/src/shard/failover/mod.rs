@@ -19,7 +19,7 @@ mod recovering;
 mod sweeping;
 mod sweeps;
 
-use alloc::collections::BTreeSet;
+use alloc::{collections::BTreeSet, vec::Vec};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
@@ -70,6 +70,11 @@ impl Failover {
         }
     }
 
+    /// Whether the namespace's tasks wait at their workflows.
+    pub(crate) fn holds_tasks(&self, namespace: NamespaceId) -> bool {
+        self.is_recovering(namespace) || self.gates.is_closed(namespace) || self.is_paused(namespace)
+    }
+
     /// Whether the namespace's decisions are suspended because the store was restored.
     pub(crate) fn is_recovering(&self, namespace: NamespaceId) -> bool {
         self.recoveries.is_recovering(namespace)
@@ -118,6 +123,11 @@ impl Failover {
     /// Whether replies are waiting until the workflow's event buffer is known to be empty.
     pub(crate) fn has_replies_awaiting_flush(&self, workflow: &WorkflowKey) -> bool {
         self.confirmations.is_awaiting_flush(workflow)
+    }
+
+    /// The workflows for which that holds.
+    pub(crate) fn workflows_awaiting_flush(&self) -> Vec<WorkflowKey> {
+        self.confirmations.awaiting_flush.keys().cloned().collect()
     }
 
     /// Whether a workflow must not be evicted.

@@ -98,7 +98,7 @@ impl Shard {
             self.failover.handovers.catching_up.remove(&id);
             self.storage.emit(Output::Handover(id, HandoverProgress::NearlyCaughtUp));
         }
-        if !self.is_ready() {
+        if !self.is_ready() || !self.queues.knows_started_tasks() {
             return;
         }
         // A resync writes tasks above any watermark that was recorded earlier.

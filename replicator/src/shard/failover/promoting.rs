@@ -15,6 +15,7 @@ use crate::{
     ids::{ClusterId, NamespaceId},
     io::{Failure, Output, Report, StreamKey},
     namespace::Namespace,
+    queue::Selection,
     shard::{Shard, in_flight::InFlightWrite, timers::Timer},
     stream::Target,
     time::Timestamp,
@@ -44,14 +45,14 @@ impl Shard {
                 if !is_active && self.is_ready() {
                     self.begin_quiescing(now, namespace);
                 }
-                self.reprocess_tasks(now, id);
+                self.reprocess_tasks(now, [id]);
                 self.on_namespace_known(now, id);
             }
             (Some(previous), false, true) => self.promote(now, namespace, &previous.active),
             (Some(_), true, false) => self.demote(now, namespace),
             // Runs whose last event had a higher version than the namespace were not writable. They may be now.
             (Some(previous), true, true) if previous.failover_version < namespace.failover_version => {
-                self.reprocess_tasks(now, id);
+                self.reprocess_tasks(now, [id]);
             }
             // The new active cluster is waiting for this one to announce the namespace as quiesced.
             (Some(previous), false, false)
@@ -125,9 +126,9 @@ impl Shard {
     /// Announces to peers the namespaces that have quiesced: they are active elsewhere, and have no write in flight
     /// here.
     pub(in crate::shard) fn announce_quiesced(&mut self) {
-        // Until its queues are loaded, a shard does not know which runs have buffered events.
+        // Until it has read the timeouts of workflow tasks, a shard does not know which runs have buffered events.
         self.failover.gates.ownership_proof.take_if(|write| self.storage.has_committed_since(*write));
-        if !self.is_ready() || self.failover.gates.ownership_proof.is_some() {
+        if !self.is_ready() || !self.queues.knows_started_tasks() || self.failover.gates.ownership_proof.is_some() {
             return;
         }
         let quiesced: Vec<_> =
@@ -180,10 +181,9 @@ impl Shard {
         self.failover.failed_over.clear();
         let callers = self.namespaces.keys().copied().filter(|id| lacking.iter().any(|other| other != id));
         for id in callers.filter(|id| self.is_active(*id)).collect::<Vec<_>>() {
-            for task in self.queues.calls_of(id) {
-                self.reprocess_task(now, task);
-            }
+            self.queues.sweep(Selection::Calls(id));
         }
+        self.advance_queues(now);
     }
 
     fn promote(&mut self, now: Timestamp, namespace: &Namespace, from: &ClusterName) {
@@ -205,7 +205,7 @@ impl Shard {
         let Some(gate) = self.failover.gates.open(id) else { return };
         self.report(Report::Promoted { namespace: id, version: gate.version, unheard: gate.awaited_streams.len() });
         if !planted(Defect::PromotionOffersNothing) {
-            self.reprocess_tasks(now, id);
+            self.reprocess_tasks(now, [id]);
         }
         self.advance_namespace(now, id);
     }

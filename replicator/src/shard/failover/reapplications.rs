@@ -1,6 +1,6 @@
 //! How long the reapplication of losing branches' inputs is deferred.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::{
@@ -52,12 +52,10 @@ impl Reapplications {
         false
     }
 
-    /// Ends the wait of each workflow that has none of these tasks: its run was removed with its pending
-    /// reapplications.
-    pub(super) fn retain_pending(&mut self, pending: &[HistoryTask]) {
-        let workflows: BTreeSet<&WorkflowKey> = pending.iter().map(|task| &task.run.workflow).collect();
-        self.blocked_by_quarantine.retain(|workflow, _| workflows.contains(workflow));
-        self.writer_deadlines.retain(|workflow, _| workflows.contains(workflow));
+    /// Ends the wait of each workflow that has no reapplications: its run was removed with them.
+    pub(super) fn retain_pending(&mut self, is_pending: impl Fn(&WorkflowKey) -> bool) {
+        self.blocked_by_quarantine.retain(|workflow, _| is_pending(workflow));
+        self.writer_deadlines.retain(|workflow, _| is_pending(workflow));
     }
 
     /// Records that the resync has ended. Returns whether a reapplication may have been waiting for it.
@@ -98,7 +96,7 @@ mod tests {
         let (mut waits, later) = (Reapplications::default(), Timestamp::ZERO + MAX_REAPPLY_DELAY);
         assert!(waits.defer_for_quarantine(Timestamp::ZERO, &task, true));
         assert!(!waits.defer_for_quarantine(later, &task, true));
-        waits.retain_pending(&[]);
+        waits.retain_pending(|_| false);
         assert!(waits.defer_for_quarantine(later, &task, true));
     }
 }

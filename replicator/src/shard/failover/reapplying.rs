@@ -1,10 +1,11 @@
 //! Schedules the reapplication of losing branches' inputs to the winner.
 
-use alloc::boxed::Box;
+use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
 
 use crate::{
     ids::{NamespaceId, WorkflowKey},
+    queue::Selection,
     shard::{
         Shard,
         timers::{REAPPLY_RETRY_DELAY, Timer},
@@ -38,7 +39,7 @@ impl Shard {
         if !self.quarantine.contains_workflow(workflow)
             && let Some(blocked) = self.failover.reapplications.blocked_by_quarantine.remove(workflow)
         {
-            blocked.tasks.into_values().for_each(|task| self.reprocess_task(now, task));
+            blocked.tasks.into_values().for_each(|task| self.execute_task(now, task));
         }
     }
 
@@ -68,7 +69,10 @@ impl Shard {
     /// Parks the workflow's pending reapplication tasks. A standby checks them whenever the workflow gets a new run,
     /// while the run that may have the inputs is still among the latest.
     pub(in crate::shard) fn recheck_reapplications(&mut self, now: Timestamp, workflow: &WorkflowKey) {
-        for task in self.queues.reapplications_of(workflow) {
+        if !self.queues.holds_all_reapplications() {
+            self.queues.sweep(Selection::Reapplications);
+        }
+        for task in Vec::from_iter(self.queues.reapplications_of(workflow).cloned()) {
             if !self.defer_reapplication(now, &task) {
                 self.park_work(workflow, Work::Task(Box::new(task)));
             }
@@ -77,11 +81,12 @@ impl Shard {
 
     /// Reprocesses all pending reapplication tasks.
     pub(in crate::shard) fn retry_reapplications(&mut self, now: Timestamp) {
-        let pending = self.queues.reapplications();
-        self.failover.reapplications.retain_pending(&pending);
-        for task in pending {
-            self.reprocess_task(now, task);
-        }
+        let may_be_pending = |key: &WorkflowKey| {
+            !self.queues.holds_all_reapplications() || self.queues.reapplications_of(key).next().is_some()
+        };
+        self.failover.reapplications.retain_pending(may_be_pending);
+        self.queues.sweep(Selection::Reapplications);
+        self.advance_queues(now);
     }
 }
 

@@ -162,7 +162,7 @@ impl Shard {
                 self.failover.recoveries.interrupted.insert(id);
             }
             self.report(Report::Recovered { namespace: id });
-            self.reprocess_tasks(now, id);
+            self.reprocess_tasks(now, [id]);
             self.advance_namespace(now, id);
         }
     }

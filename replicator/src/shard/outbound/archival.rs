@@ -65,6 +65,10 @@ impl Archiving {
         self.due.iter().filter_map(|(namespace, due)| Some((*namespace, due.len(), due.keys().next()?.fire_time)))
     }
 
+    pub(super) fn due_in(&self, namespace: NamespaceId) -> usize {
+        self.due.get(&namespace).map_or(0, BTreeMap::len)
+    }
+
     /// When [`Self::take_due`] has to be called next.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         self.dispatcher.next_due()

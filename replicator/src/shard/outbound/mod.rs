@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 
 use self::{archival::Archiving, calls::Calls, nexus::NexusRequests};
 use crate::{
+    ids::NamespaceId,
     io::{CallId, OutboundId, Output},
     namespace::Namespace,
     time::Timestamp,
@@ -47,6 +48,11 @@ impl Outbound {
     /// Ends a request to a Nexus handler or callback receiver that has completed or was never sent.
     pub(crate) fn end_request(&mut self, id: &OutboundId) {
         self.nexus.end(id);
+    }
+
+    /// The number of a namespace's runs that wait for the archives, as far as they are in memory.
+    pub(crate) fn archival_due(&self, namespace: NamespaceId) -> usize {
+        self.archiving.due_in(namespace)
     }
 
     /// When the next retry is due.

@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 use crate::{
     ids::NamespaceId,
     io::{CallId, CallOutcome, Delivery, OutboundId},
+    queue::TimerClass,
     shard::{Shard, work::Work},
     task::TaskKey,
     time::Timestamp,
@@ -42,12 +43,14 @@ impl Shard {
         for attempt in self.outbound.archiving.resume(now, namespace, &self.queues) {
             self.storage.emit(attempt);
         }
+        self.advance_queues(now);
     }
 
     /// For each namespace, the number of runs that are due for archival but not archived yet, and when the oldest
-    /// became due.
+    /// became due. A namespace may be listed twice.
     pub fn archival_backlog(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
-        self.outbound.archiving.backlog()
+        let deferred = self.queues.deferred_timers().filter(|(group, ..)| group.class == TimerClass::Archival);
+        self.outbound.archiving.backlog().chain(deferred.map(|(group, count, since)| (group.namespace, count, since)))
     }
 
     /// Handles an archival timer that is due.

@@ -28,6 +28,8 @@ pub(crate) struct Storage {
     last_id: u64,
     /// The newest write that has committed. The shard had no other owner when that write began.
     last_committed: TransactionId,
+    /// Whether the store has refused a write, and taken none since.
+    is_failing: bool,
 }
 
 impl Storage {
@@ -41,6 +43,7 @@ impl Storage {
             outbox: Outbox::default(),
             last_id: 1,
             last_committed: TransactionId(0),
+            is_failing: false,
         }
     }
 
@@ -157,6 +160,16 @@ impl Storage {
         self.reads.remove(&id)
     }
 
+    /// Whether nothing but a background activity waits for a read.
+    pub(crate) fn is_background_read(&self, id: LoadId) -> bool {
+        matches!(self.reads.get(&id), Some(ReadPurpose::Window { is_urgent: false, .. }))
+    }
+
+    /// Whether any read or write is in flight.
+    pub(crate) fn has_io_in_flight(&self) -> bool {
+        !self.reads.is_empty() || !self.writes.is_empty()
+    }
+
     /// Abandons the reads in flight.
     pub(crate) fn abandon_reads(&mut self) {
         self.reads.clear();
@@ -185,6 +198,21 @@ impl Storage {
         self.writes.values()
     }
 
+    /// A write in flight.
+    pub(crate) fn write(&self, id: TransactionId) -> Option<&InFlightWrite> {
+        self.writes.get(&id)
+    }
+
+    /// Records that the store has refused a write.
+    pub(crate) fn on_unavailable(&mut self) {
+        self.is_failing = true;
+    }
+
+    /// Whether the store has refused a write, and taken none since.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_failing
+    }
+
     /// Takes a write whose outcome has arrived. Returns `None` if it was abandoned earlier.
     pub(crate) fn take_write(&mut self, id: TransactionId) -> Option<InFlightWrite> {
         self.writes.remove(&id)
@@ -203,6 +231,7 @@ impl Storage {
     /// Releases the outputs that waited for a write that is durable.
     pub(crate) fn on_committed(&mut self, id: TransactionId) {
         self.last_committed = self.last_committed.max(id);
+        self.is_failing = false;
         self.outbox.on_committed(id);
     }
 
@@ -246,8 +275,10 @@ impl Storage {
 pub(crate) enum ReadPurpose {
     /// The workflow of a slot.
     Slot(WorkflowKey),
-    /// A queue, read in pages after a restart.
+    /// What the shard needs of a queue before it is ready.
     Queue(Category),
+    /// A page for the window of a queue. It is urgent if due timers or workers wait for it.
+    Window { category: Category, is_urgent: bool },
     /// Replication tasks that a peer lacks and memory does not hold.
     Backlog(StreamKey),
     /// A page of runs for a resync to a peer.

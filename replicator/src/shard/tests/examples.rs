@@ -6,7 +6,7 @@ use std::vec::Vec;
 use super::world::{A, B, C, World, permutations};
 use crate::{
     ids::{EventId, RunId},
-    task::{HistoryTask, TaskKind, TransferTask},
+    task::HistoryTask,
     version::FailoverVersion,
     workflow::tasks::dispatch::dispatch,
 };
@@ -144,13 +144,13 @@ fn a_task_that_a_conflict_made_stale() {
     let (mut world, run) = scenario();
     let transfer = |world: &World, cluster: usize| -> Vec<HistoryTask> {
         let tasks = world.clusters[cluster].store.tasks.values();
-        let is_dispatch = |task: &&HistoryTask| matches!(task.kind, TaskKind::Transfer(TransferTask::Workflow { .. }));
+        let is_dispatch = |task: &&HistoryTask| task.offer().is_some();
         tasks.filter(is_dispatch).cloned().collect()
     };
     // Step 0: T names (4, 2).
     let stale = transfer(&world, B);
     assert_eq!(stale.len(), 1);
-    assert_eq!(stale[0].kind, TaskKind::Transfer(TransferTask::Workflow { scheduled: EventId(4), attempt: 1 }));
+    assert_eq!(stale[0].offer().map(|offer| (offer.scheduled, offer.attempt)), Some((EventId(4), 1)));
     assert_eq!(stale[0].version, FailoverVersion(2));
     // Step 1: 4@3 arrives and wins.
     world.deliver_to(B);

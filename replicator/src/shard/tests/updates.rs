@@ -244,10 +244,10 @@ fn a_speculative_task_is_dequeued_when_its_workflow_is_evicted() {
     let (mut world, _) = idle(2);
     let asked = update(&mut world, A, "u");
     let shard = &mut world.clusters[A].shard;
-    assert_eq!(shard.queues.len(), 1);
+    assert_eq!(shard.queues.reprocess(workflow().namespace).len(), 1);
     shard.set_cache_limit(0);
     shard.handle_caller_gone(&workflow(), asked);
-    assert!(shard.queues.is_empty());
+    assert_eq!(shard.queues.reprocess(workflow().namespace), []);
 }
 
 #[test]

@@ -288,7 +288,7 @@ impl World {
                 Output::Outbound(id, request) => cluster.outbound.push((id, *request)),
                 Output::Archive(key, _) => cluster.archiving.push(key),
                 Output::RefreshNamespace { from, .. } => cluster.refreshed_from.push(from),
-                Output::Withdraw(..) | Output::Notify(_) => {}
+                Output::StoredBacklog(..) | Output::Withdraw(..) | Output::Notify(_) => {}
             }
         }
         panic!("the shard never rests");

@@ -296,7 +296,11 @@ impl Turn {
 
     /// Decides one item of work, or records what must happen first.
     fn decide(&mut self, draft: &mut Draft<'_>, work: Work) {
-        let mode = if matches!(work, Work::Incoming(_)) { Mode::Passive } else { Mode::Active };
+        let mode = match &work {
+            Work::Incoming(_) => Mode::Passive,
+            Work::Task(task) if task.kind.needs_migration() => Mode::Passive,
+            _ => Mode::Active,
+        };
         if self.mode != Mode::Unset && self.mode != mode {
             self.stop = Some(StopReason::NeedsWrite(work));
             return;
@@ -401,7 +405,7 @@ impl Turn {
         let may_decide = draft.require_active_for(task.run.run).is_ok() && !draft.namespace.is_removed();
         // A standby settles what needs no decision.
         let is_settled_here = task.kind == TaskKind::Transfer(TransferTask::Reapply) && !draft.namespace.is_removed();
-        if !may_decide && !is_local && !is_settled_here {
+        if !may_decide && !is_local && !is_settled_here && !task.kind.needs_migration() {
             return;
         }
         match task.kind {
@@ -424,7 +428,14 @@ impl Turn {
                 lost_handlers::recheck(draft, task.run.run);
                 self.work_to_retry.push(Work::Task(task));
             }
-            TaskKind::Transfer(_) => {
+            TaskKind::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. }) => {
+                if let Some(run) = draft.runs.get_mut(&task.run.run) {
+                    run.changes.is_bookkeeping |= !run.changes.is_touched();
+                    (run.changes.passive, run.changes.regenerate_tasks) = (true, true);
+                }
+                self.work_to_retry.push(Work::Task(task));
+            }
+            TaskKind::Transfer(TransferTask::Dispatch(_)) => {
                 let run = draft.runs.get(&task.run.run);
                 self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
                 // If this turn's write fails, the task must be dispatched again.

@@ -143,7 +143,7 @@ impl Shard {
             Some((inbound, reason)) => self.reject_inbound(now, inbound, reason),
             None => {}
         }
-        reapplications.into_iter().for_each(|task| self.reprocess_task(now, task));
+        reapplications.into_iter().for_each(|task| self.execute_task(now, task));
         self.advance(now, workflow);
     }
 

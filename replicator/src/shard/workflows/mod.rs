@@ -8,8 +8,8 @@ mod admission;
 mod deciding;
 mod fetching;
 mod loading;
+mod pacing;
 mod parking;
-mod redirections;
 mod removing;
 mod slot;
 mod turn;
@@ -45,6 +45,8 @@ pub(crate) struct Workflows {
     evicted: u64,
     /// Workflows whose read or write failed, ordered by retry time.
     retries: BTreeSet<(Timestamp, WorkflowKey)>,
+    /// Workflows that are being read or written for tasks of the queues.
+    background: BTreeSet<WorkflowKey>,
 }
 
 impl Workflows {
@@ -59,6 +61,7 @@ impl Workflows {
             limit: DEFAULT_SIZE_LIMIT,
             evicted: 0,
             retries: BTreeSet::new(),
+            background: BTreeSet::new(),
         }
     }
 

@@ -9,7 +9,6 @@ use alloc::{
 
 use super::{
     deciding::{AdmissionContext, StopReason, Turn},
-    redirections::DirectiveSnapshot,
     slot::Phase,
 };
 use crate::{
@@ -93,7 +92,6 @@ impl Shard {
         slot.needed_run = None;
         let quarantined = self.quarantine.recent_runs(key);
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key));
-        let mut directives = DirectiveSnapshot::capture(&runs);
         let is_restored = self.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
         let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
         let mut draft = Draft {
@@ -106,6 +104,7 @@ impl Shard {
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),
+            backlogs: self.queues.backlogs(),
             loaded_ranges: &loaded_ranges,
             absent: &absent,
             is_recovering: self.failover.may_lack_own_events(key.namespace),
@@ -132,19 +131,17 @@ impl Shard {
             return self.reject_inbound(now, *inbound, reason);
         }
         turn.resync_tasks.extend(survivor::forward_backfills(&mut draft));
-        directives.invalidate_misdirected(draft.runs);
+        turn.dispatches.extend(misdirected_offers(draft.runs));
         let closed = draft.close();
         // Later work in the turn may have made an earlier dispatch obsolete.
         let is_still_needed = |dispatched: &Dispatch| {
             runs.get(&dispatched.run.run).is_some_and(|run| dispatch::is_needed(&run.state, dispatched))
         };
         turn.dispatches.retain(is_still_needed);
-        let dispatches = new_dispatches(&closed, &runs, namespace.is_active_in(self.topology.current()));
-        turn.dispatches.extend(dispatches);
         turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
         if namespace.is_active_in(self.topology.current()) {
-            directives.redispatch_changed(&runs, &mut turn.dispatches);
+            turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
             turn.outbound = self.outbound.begin(now, runs.values().map(|run| &run.state), namespace);
         }
         slot.runs = runs;
@@ -307,10 +304,10 @@ impl Shard {
     }
 }
 
-/// The dispatches for the tasks that a turn added.
-fn new_dispatches(closed: &ClosedDraft, runs: &BTreeMap<RunId, Box<Run>>, active: bool) -> Vec<Dispatch> {
-    let added = closed.tasks.iter().chain(&closed.speculative_tasks).filter(|_| active);
-    added.filter_map(|task| dispatch::dispatch(&runs.get(&task.run.run)?.state, task)).collect()
+/// The offers that matching has dropped, because it gave them to a worker of the wrong version.
+fn misdirected_offers(runs: &BTreeMap<RunId, Box<Run>>) -> impl Iterator<Item = Dispatch> {
+    let misdirected = runs.values().filter(|run| run.changes.needs_redispatch);
+    misdirected.filter_map(|run| Some(Dispatch::new(run.state.run.clone(), dispatch::workflow_task_offer(&run.state)?)))
 }
 
 fn replication_tasks(transaction: &Transaction, resync_tasks: Vec<BacklogTask>) -> Vec<BacklogTask> {

@@ -38,6 +38,11 @@ impl Workflows {
         self.of_namespace(namespace).all(|(_, slot)| planted(Defect::SettledTooEarly) || !is_busy(slot))
     }
 
+    /// The write of a workflow that is in flight.
+    pub(crate) fn write_in_flight(&self, key: &WorkflowKey) -> Option<TransactionId> {
+        if let Phase::Committing(id) = self.get(key)?.phase { Some(id) } else { None }
+    }
+
     /// When the next workflow is retried.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         self.retries.first().map(|(due, _)| *due)

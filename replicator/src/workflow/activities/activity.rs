@@ -114,6 +114,8 @@ pub struct ActivityTaskRef {
     pub version: FailoverVersion,
     /// The activity's count of operator changes when the task was created. The task is stale if the count differs.
     pub changes: i32,
+    /// The fingerprint of the task's offer; zero if it has none. The task is replaced when the offer changes.
+    pub offer: u32,
     /// The task's key in its queue.
     pub key: TaskKey,
 }
@@ -360,6 +362,7 @@ impl ItemCollection for Activities {
                 attempt: task.attempt,
                 version: task.version.0,
                 changes: task.changes,
+                offer: task.offer,
                 key: Some(encoding::key_to_wire(task.key)),
             }),
             told_event: activity.changed_at.map_or(0, |item| item.event_id.0),
@@ -400,6 +403,7 @@ impl ItemCollection for Activities {
                 attempt: task.attempt,
                 version: FailoverVersion(task.version),
                 changes: task.changes,
+                offer: task.offer,
                 key: encoding::key_from_wire(task.key.unwrap_or_default()),
             }),
             changed_at: encoding::optional_event(activity.told_event)

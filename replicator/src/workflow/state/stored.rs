@@ -384,6 +384,7 @@ fn outstanding_to_wire(outstanding: &OutstandingTasks) -> wire::Outstanding {
             key: Some(key_to_wire(task.key)),
             sticky: task.sticky,
             version: task.version.0,
+            offer: task.offer,
         })
     };
     wire::Outstanding {
@@ -401,6 +402,7 @@ fn outstanding_to_wire(outstanding: &OutstandingTasks) -> wire::Outstanding {
         diverged: outstanding.diverged.map(key_to_wire),
         deletion: outstanding.deletion.map(key_to_wire),
         call: outstanding.call.map(key_to_wire),
+        directive: outstanding.directive,
     }
 }
 
@@ -411,6 +413,7 @@ fn outstanding_from_wire(outstanding: wire::Outstanding) -> OutstandingTasks {
             attempt: task.attempt,
             sticky: task.sticky,
             version: FailoverVersion(task.version),
+            offer: task.offer,
             key: key_from_wire(task.key.unwrap_or_default()),
         })
     };
@@ -429,6 +432,7 @@ fn outstanding_from_wire(outstanding: wire::Outstanding) -> OutstandingTasks {
         diverged: outstanding.diverged.map(key_from_wire),
         deletion: outstanding.deletion.map(key_from_wire),
         call: outstanding.call.map(key_from_wire),
+        directive: outstanding.directive,
     }
 }
 

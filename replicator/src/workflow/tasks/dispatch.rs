@@ -3,66 +3,50 @@
 use crate::{
     io::{Dispatch, DispatchQueue},
     routing::{DispatchDirective, inherit_priority},
-    task::{HistoryTask, TaskKind, TransferTask},
+    task::{HistoryTask, Offer},
     workflow::{MutableState, activities::activity::Activity, workflow_tasks::workflow_task::WorkflowTask},
 };
 
-/// The offer, or `None` if the task is stale: its workflow task or activity has started or ended, or is at a different
-/// attempt.
+/// The offer of a transfer task, or `None` if the task is stale: the run has another in its place, or none.
 #[must_use]
 pub fn dispatch(state: &MutableState, task: &HistoryTask) -> Option<Dispatch> {
-    let TaskKind::Transfer(transfer) = task.kind else { return None };
-    if !state.execution.is_running() || state.is_paused() {
-        return None;
-    }
-    let (scheduled, attempt, version) = match transfer {
-        TransferTask::Workflow { scheduled, attempt } | TransferTask::Activity { scheduled, attempt } => {
-            (scheduled, attempt, task.version)
-        }
-        TransferTask::Reapply | TransferTask::Delete | TransferTask::Call => return None,
+    let offer = task.offer()?;
+    let outstanding = match offer.queue {
+        DispatchQueue::Activity(_) => state.activities.table.get(&offer.scheduled)?.task?.key,
+        DispatchQueue::Workflow(_) | DispatchQueue::Sticky(..) => state.local.outstanding.workflow_task?.key,
     };
-    if matches!(transfer, TransferTask::Workflow { .. }) {
-        let is_match =
-            |task: &&WorkflowTask| (task.scheduled, task.attempt, task.version) == (scheduled, attempt, version);
-        workflow_task_offer(state, state.workflow_task.pending.as_ref().filter(is_match)?)
-    } else {
-        let is_match = |activity: &&Activity| activity.attempt == attempt && activity.version == version;
-        activity_offer(state, state.activities.table.get(&scheduled).filter(is_match)?)
-    }
+    Dispatch::of(task).filter(|dispatch| outstanding == task.key && is_needed(state, dispatch))
 }
 
-/// The offers for all of a run's tasks that are waiting for a worker.
-pub fn pending_offers(state: &MutableState) -> impl Iterator<Item = Dispatch> {
-    let task = state.workflow_task.pending.as_ref().and_then(|task| workflow_task_offer(state, task));
-    let due = state.activities.table.iter().filter(|(_, activity)| activity.task.is_some_and(|task| !task.is_retry));
-    let all = task.into_iter().chain(due.filter_map(|(_, activity)| activity_offer(state, activity)));
-    all.filter(|offer| is_needed(state, offer))
-}
-
-fn workflow_task_offer(state: &MutableState, task: &WorkflowTask) -> Option<Dispatch> {
-    task.started.is_none().then(|| Dispatch {
-        run: state.run.clone(),
+/// The offer of a run's workflow task, if that waits for a worker.
+#[must_use]
+pub fn workflow_task_offer(state: &MutableState) -> Option<Offer> {
+    let task = state.workflow_task.pending.as_ref().filter(|task| task.started.is_none() && !state.is_paused())?;
+    Some(Offer {
         scheduled: task.scheduled,
         attempt: task.attempt,
         queue: workflow_queue(state, task),
         scheduled_time: task.scheduled_time,
-        directive: DispatchDirective { affinity: state.affinity_of_task(), ..state.directive() },
+        directive: inherited_directive(state),
     })
 }
 
-fn activity_offer(state: &MutableState, activity: &Activity) -> Option<Dispatch> {
-    let attributes = &activity.attributes;
-    activity.waits_for_worker().then(|| Dispatch {
-        run: state.run.clone(),
+/// The directive of a run's workflow task, from which those of its activities are derived.
+pub(super) fn inherited_directive(state: &MutableState) -> DispatchDirective {
+    DispatchDirective { priority: state.execution.priority().cloned(), affinity: state.affinity_of_task() }
+}
+
+pub(super) fn activity_offer(state: &MutableState, activity: &Activity) -> Offer {
+    Offer {
         scheduled: activity.scheduled,
         attempt: activity.attempt,
         queue: DispatchQueue::Activity(activity.task_queue().into()),
         scheduled_time: activity.scheduled_time,
         directive: DispatchDirective {
-            priority: inherit_priority(attributes.priority.as_ref(), state.execution.priority()),
+            priority: inherit_priority(activity.attributes.priority.as_ref(), state.execution.priority()),
             affinity: state.affinity_of_activity(activity),
         },
-    })
+    }
 }
 
 /// Whether the run still needs an offer to be dispatched.

@@ -41,6 +41,8 @@ pub struct OutstandingTasks {
     pub deletion: Option<TaskKey>,
     /// Marks that the run has pending calls to other workflows.
     pub call: Option<TaskKey>,
+    /// The fingerprint of the directive that the offers of the run's activities were derived from.
+    pub directive: u32,
 }
 
 /// An outstanding task for one attempt of the workflow task.
@@ -54,6 +56,8 @@ pub struct WorkflowTaskRef {
     pub sticky: bool,
     /// Version of the workflow task. The task is stale if the pending workflow task has a different version.
     pub version: FailoverVersion,
+    /// The fingerprint of the task's offer; zero if it has none. The task is replaced when the offer changes.
+    pub offer: u32,
     /// The task's key in its queue.
     pub key: TaskKey,
 }

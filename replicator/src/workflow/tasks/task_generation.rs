@@ -4,13 +4,14 @@
 //! deadline among timers and Nexus operations. An existing task that fires earlier is kept: it finds nothing due, and
 //! is then replaced.
 
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 
-use super::outstanding::WorkflowTaskRef;
+use super::{dispatch, outstanding::WorkflowTaskRef};
 use crate::{
     defects::{Defect, planted},
     ids::{EventId, RunKey},
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    queue::{Backlogs, CALLS, Placement},
+    task::{Category, HistoryTask, Offer, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
     version::FailoverVersion,
     workflow::{
@@ -52,8 +53,9 @@ pub enum Scope {
 
 impl MutableState {
     /// Reconcile the outstanding tasks with those that the state needs.
-    pub fn generate_tasks(&mut self, now: Timestamp, scope: Scope, ids: &mut TaskIds) -> TaskDiff {
-        let mut generator = TaskGenerator { run: self.run.clone(), ids, diff: TaskDiff::default() };
+    pub fn generate_tasks(&mut self, now: Timestamp, scope: Scope, ids: &mut TaskIds, backlogs: &Backlogs) -> TaskDiff {
+        let placement = backlogs.placement();
+        let mut generator = TaskGenerator { run: self.run.clone(), ids, placement, diff: TaskDiff::default() };
         generator.activities(self, now, scope);
         generator.workflow_task(self);
         generator.timers(self);
@@ -67,7 +69,7 @@ impl MutableState {
     /// Add every task that the run needs but lacks, for whatever reason. The cost depends on how much is pending. A run
     /// with no missing tasks is unchanged.
     pub fn regenerate(&mut self, now: Timestamp, ids: &mut TaskIds) -> TaskDiff {
-        self.generate_tasks(now, Scope::All, ids)
+        self.generate_tasks(now, Scope::All, ids, &Backlogs::default())
     }
 
     /// Schedule archival of the closed run. A task for a close on a losing branch is replaced, even if it is in
@@ -76,9 +78,10 @@ impl MutableState {
         &mut self,
         time: Timestamp,
         ids: &mut TaskIds,
+        backlogs: &Backlogs,
         diff: TaskDiff,
     ) -> TaskDiff {
-        let mut generator = TaskGenerator { run: self.run.clone(), ids, diff };
+        let mut generator = TaskGenerator { run: self.run.clone(), ids, placement: backlogs.placement(), diff };
         let desired = DesiredTask::timer(time, self.last_write_version(), TimerTask::Archive);
         generator.reconcile_timer(&mut self.local.outstanding.archive, None, false);
         generator.reconcile_timer(&mut self.local.outstanding.archive, desired, false);
@@ -109,17 +112,38 @@ impl DesiredTask {
         // A task with the maximum timestamp would never fire.
         (fire_time < Timestamp::MAX).then_some(Self { fire_time, version, kind: TaskKind::Timer(timer) })
     }
+
+    /// Its position is chosen when it is added.
+    fn dispatch(version: FailoverVersion, offer: Offer) -> Self {
+        Self { fire_time: Timestamp::ZERO, version, kind: TaskKind::Transfer(TransferTask::Dispatch(Box::new(offer))) }
+    }
+
+    fn offer(&self) -> Option<&Offer> {
+        if let TaskKind::Transfer(TransferTask::Dispatch(offer)) = &self.kind { Some(offer) } else { None }
+    }
+
+    /// The fingerprint of its offer; zero for a timer.
+    fn fingerprint(&self) -> u32 {
+        self.offer().map_or(0, Offer::fingerprint)
+    }
+
+    /// Whether an existing task with this key and fingerprint serves as well.
+    fn matches(&self, key: TaskKey, fingerprint: u32) -> bool {
+        self.offer().map_or(key.fire_time == self.fire_time, |offer| offer.fingerprint() == fingerprint)
+    }
 }
 
 struct TaskGenerator<'i> {
     run: RunKey,
     ids: &'i mut TaskIds,
+    placement: Placement<'i>,
     diff: TaskDiff,
 }
 
 impl TaskGenerator<'_> {
     fn add(&mut self, desired: DesiredTask) -> TaskKey {
-        let key = TaskKey { fire_time: desired.fire_time, id: self.ids.next() };
+        let position = desired.offer().map(|offer| self.placement.place(self.run.workflow.namespace, offer));
+        let key = TaskKey { fire_time: position.unwrap_or(desired.fire_time), id: self.ids.next() };
         self.diff.added.push(HistoryTask { key, run: self.run.clone(), version: desired.version, kind: desired.kind });
         key
     }
@@ -155,8 +179,9 @@ impl TaskGenerator<'_> {
     ) -> bool {
         let fits = |known: &WorkflowTaskRef| {
             desired.as_ref().is_some_and(|(scheduled, attempt, sticky, desired)| {
-                (known.scheduled, known.attempt, known.sticky, known.version, known.key.fire_time)
-                    == (*scheduled, *attempt, *sticky, desired.version, desired.fire_time)
+                (known.scheduled, known.attempt, known.sticky, known.version)
+                    == (*scheduled, *attempt, *sticky, desired.version)
+                    && desired.matches(known.key, known.offer)
             })
         };
         if slot.as_ref().is_some_and(fits) {
@@ -164,9 +189,8 @@ impl TaskGenerator<'_> {
         }
         let old = slot.take();
         *slot = desired.map(|(scheduled, attempt, sticky, desired)| {
-            let version = desired.version;
-            let key = self.add(desired);
-            WorkflowTaskRef { scheduled, attempt, sticky, version, key }
+            let (version, offer) = (desired.version, desired.fingerprint());
+            WorkflowTaskRef { scheduled, attempt, sticky, version, offer, key: self.add(desired) }
         });
         if let Some(old) = &old {
             self.complete(category, old.key);
@@ -187,8 +211,8 @@ impl TaskGenerator<'_> {
                 let kind = TimerTask::WorkflowTaskStartToClose { scheduled, attempt };
                 start_to_close = DesiredTask::timer(start.time + task.timeout, version, kind).map(for_attempt);
             } else {
-                let kind = TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt });
-                transfer = Some(for_attempt(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
+                let offer = dispatch::workflow_task_offer(state);
+                transfer = offer.map(|offer| for_attempt(DesiredTask::dispatch(version, offer)));
                 let kind = TimerTask::WorkflowTaskScheduleToStart { scheduled, attempt };
                 schedule_to_start = sticky_timeout
                     .and_then(|timeout| DesiredTask::timer(task.scheduled_time + timeout, version, kind))
@@ -299,7 +323,7 @@ impl TaskGenerator<'_> {
         if needs_call && slot.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Call);
             let version = state.histories.current().versions.last().version;
-            *slot = Some(self.add(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
+            *slot = Some(self.add(DesiredTask { fire_time: CALLS, version, kind }));
         } else if !needs_call && let Some(key) = slot.take() {
             self.complete(Category::Transfer, key);
         }
@@ -310,14 +334,16 @@ impl TaskGenerator<'_> {
             self.complete_activity(scheduled, task, false);
         }
         let running = state.has_own_tasks() && !state.is_paused();
-        let table = &mut state.activities.table;
+        let has_activities = state.activities.table.keys().next().is_some();
+        let directive = if has_activities { dispatch::inherited_directive(state).fingerprint() } else { 0 };
+        let is_redirected = core::mem::replace(&mut state.local.outstanding.directive, directive) != directive;
         let keys: Vec<EventId> = match scope {
-            Scope::Changed => table.changed().copied().collect(),
-            Scope::All => table.keys().copied().collect(),
+            Scope::Changed if !is_redirected => state.activities.table.changed().copied().collect(),
+            Scope::Changed | Scope::All => state.activities.table.keys().copied().collect(),
         };
         for scheduled in keys {
-            let Some(activity) = table.get(&scheduled) else { continue };
-            let desired = desired_activity_task(activity, now).filter(|_| running);
+            let Some(activity) = state.activities.table.get(&scheduled) else { continue };
+            let desired = desired_activity_task(state, activity, now).filter(|_| running);
             let (existing, is_started) = (activity.task, activity.started.is_some());
             let changes = activity.control.changes;
             let fits = match (&existing, &desired) {
@@ -326,7 +352,8 @@ impl TaskGenerator<'_> {
                         == (*attempt, desired.version, activity.control.changes);
                     // A retry timer that is due fires shortly, so the dispatch waits for it.
                     let is_timely = task.key.fire_time == activity.scheduled_time;
-                    is_same_attempt && if task.is_retry { is_timely } else { !is_retry }
+                    is_same_attempt
+                        && if task.is_retry { is_timely } else { !is_retry && desired.matches(task.key, task.offer) }
                 }
                 (existing, desired) => existing.is_none() && desired.is_none(),
             };
@@ -337,10 +364,10 @@ impl TaskGenerator<'_> {
                 self.complete_activity(scheduled, task, is_started);
             }
             let task = desired.map(|(is_retry, attempt, desired)| {
-                let version = desired.version;
-                ActivityTaskRef { is_retry, attempt, version, changes, key: self.add(desired) }
+                let (version, offer) = (desired.version, desired.fingerprint());
+                ActivityTaskRef { is_retry, attempt, version, changes, offer, key: self.add(desired) }
             });
-            if let Some(activity) = table.get_mut(&scheduled) {
+            if let Some(activity) = state.activities.table.get_mut(&scheduled) {
                 activity.task = task;
             }
         }
@@ -356,7 +383,11 @@ impl TaskGenerator<'_> {
 }
 
 /// The task that dispatches an activity to a worker: immediately, or when its next attempt is due.
-fn desired_activity_task(activity: &Activity, now: Timestamp) -> Option<(bool, i32, DesiredTask)> {
+fn desired_activity_task(
+    state: &MutableState,
+    activity: &Activity,
+    now: Timestamp,
+) -> Option<(bool, i32, DesiredTask)> {
     if !activity.waits_for_worker() {
         return None;
     }
@@ -365,6 +396,5 @@ fn desired_activity_task(activity: &Activity, now: Timestamp) -> Option<(bool, i
         let timer = TimerTask::ActivityRetry { scheduled, attempt };
         return DesiredTask::timer(activity.scheduled_time, version, timer).map(|desired| (true, attempt, desired));
     }
-    let kind = TaskKind::Transfer(TransferTask::Activity { scheduled, attempt });
-    Some((false, attempt, DesiredTask { fire_time: Timestamp::ZERO, version, kind }))
+    Some((false, attempt, DesiredTask::dispatch(version, dispatch::activity_offer(state, activity))))
 }

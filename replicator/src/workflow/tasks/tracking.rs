@@ -19,6 +19,10 @@ impl MutableState {
     pub fn forget_task(&mut self, task: &HistoryTask) -> bool {
         let outstanding = &mut self.local.outstanding;
         match &task.kind {
+            TaskKind::Transfer(TransferTask::Dispatch(offer)) => {
+                forget_ref(&mut outstanding.workflow_task, task.key)
+                    || self.activities.forget_task(offer.scheduled, task.key)
+            }
             TaskKind::Transfer(TransferTask::Workflow { .. }) => forget_ref(&mut outstanding.workflow_task, task.key),
             TaskKind::Transfer(TransferTask::Reapply) => forget(&mut outstanding.reapply, task.key),
             TaskKind::Transfer(TransferTask::Delete) => forget(&mut outstanding.deletion, task.key),

@@ -32,7 +32,7 @@ use crate::{
     ids::{ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, WorkflowKey},
     io::{ItemKey, RunChange, StoredRun},
     namespace::Namespace,
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
     time::{Timestamp, proto_duration},
     version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
     workflow::{
@@ -106,6 +106,7 @@ impl Cluster {
             limits: &self.limits,
             endpoints: &BTreeMap::new(),
             routing: crate::routing::Routing::NONE,
+            backlogs: &crate::queue::Backlogs::default(),
             loaded_ranges: &self.read,
             absent: &BTreeSet::new(),
             is_recovering: false,
@@ -232,15 +233,16 @@ impl Cluster {
         let state = &self.runs[&task.run.run].state;
         let pending = state.workflow_task.pending.as_ref();
         let pending = pending.map(|pending| (pending.scheduled, pending.attempt, pending.version));
+        if task.offer().is_some() {
+            assert!(crate::workflow::tasks::dispatch::dispatch(state, task).is_some(), "{task:?} is stale");
+        }
         let about = match task.kind {
-            TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt })
-            | TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled, attempt })
+            TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled, attempt })
             | TaskKind::Timer(TimerTask::WorkflowTaskScheduleToStart { scheduled, attempt }) => {
                 assert_eq!(pending, Some((scheduled, attempt, task.version)));
                 return;
             }
-            TaskKind::Transfer(TransferTask::Activity { scheduled, attempt })
-            | TaskKind::Timer(TimerTask::ActivityRetry { scheduled, attempt }) => (scheduled, attempt),
+            TaskKind::Timer(TimerTask::ActivityRetry { scheduled, attempt }) => (scheduled, attempt),
             _ => return,
         };
         let activity = state.activities.table.get(&about.0).expect("its activity is pending");

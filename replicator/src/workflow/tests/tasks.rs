@@ -221,11 +221,9 @@ fn task_summary(cluster: &Cluster) -> String {
         .map(|task| {
             let at = seconds(task.key.fire_time);
             match &task.kind {
-                TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt }) => {
-                    format!("wft{scheduled}#{attempt}")
-                }
-                TaskKind::Transfer(TransferTask::Activity { scheduled, attempt }) => {
-                    format!("act{scheduled}#{attempt}")
+                TaskKind::Transfer(TransferTask::Dispatch(offer)) => {
+                    let kind = if matches!(offer.queue, crate::io::DispatchQueue::Activity(_)) { "act" } else { "wft" };
+                    format!("{kind}{}#{}", offer.scheduled, offer.attempt)
                 }
                 TaskKind::Timer(timer) => match timer {
                     TimerTask::WorkflowTaskStartToClose { scheduled, attempt } => {
@@ -248,7 +246,8 @@ fn task_summary(cluster: &Cluster) -> String {
                 TaskKind::Visibility(_) => "visibility".to_string(),
                 TaskKind::Transfer(TransferTask::Delete) => "delete".to_string(),
                 TaskKind::Transfer(TransferTask::Call) => "call".to_string(),
-                TaskKind::Replication(_)
+                TaskKind::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. })
+                | TaskKind::Replication(_)
                 | TaskKind::Quarantined(_)
                 | TaskKind::Tombstone(_)
                 | TaskKind::ExpiredBranch(_) => {

@@ -14,6 +14,7 @@ use crate::{
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     io::{CurrentWrite, HistoryWrite, Notification, Reply, Report, RequestId, RunChange, RunWrite, VisibilityWrite},
     namespace::archival,
+    queue::Backlogs,
     task::{Category, HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
     version::FailoverVersion,
@@ -83,7 +84,7 @@ impl Draft<'_> {
             let run = self.runs.get_mut(id).expect("a key of the map");
             let replicates = !run.changes.passive && self.namespace.has_members_other_than(self.topology.current());
             let before = (!run.changes.passive).then(|| HistoryStats::stored(run));
-            closed.write_run(run, self.now, self.task_ids, replicates.then_some(&piggybacked));
+            closed.write_run(run, self.now, self.task_ids, self.backlogs, replicates.then_some(&piggybacked));
             closed.reports.extend(before.into_iter().flat_map(|before| self.limits.warnings(run, before)));
         }
         if *self.current != self.stored_current && !planted(Defect::PointerStays) {
@@ -211,6 +212,7 @@ impl ClosedDraft {
         run: &mut Run,
         now: Timestamp,
         ids: &mut TaskIds,
+        backlogs: &Backlogs,
         piggybacked: Option<&BTreeMap<RunId, WrittenBatch>>,
     ) {
         let changes = core::mem::take(&mut run.changes);
@@ -224,11 +226,11 @@ impl ClosedDraft {
         }
         let scope = if changes.regenerate_tasks { Scope::All } else { Scope::Changed };
         let mut diff = match changes.passive && planted(Defect::StandbyKeepsNoTasks) {
-            false => state.generate_tasks(now, scope, ids),
+            false => state.generate_tasks(now, scope, ids, backlogs),
             true => TaskDiff::default(),
         };
         if let Some(time) = changes.archive_at {
-            diff = state.schedule_archival(time, ids, diff);
+            diff = state.schedule_archival(time, ids, backlogs, diff);
         }
         diff.withdrawn.extend(withdrawn);
         // A shard renews its task id range only after a write, so it must write before the ids run out.

@@ -24,6 +24,7 @@ use crate::{
     io::{Failure, Reply, Report, RequestId},
     namespace::Namespace,
     nexus::Endpoints,
+    queue::Backlogs,
     routing::Routing,
     task::HistoryTask,
     time::Timestamp,
@@ -54,6 +55,8 @@ pub struct Draft<'a> {
     pub endpoints: &'a Endpoints,
     /// The worker deployments of the namespace.
     pub routing: &'a Routing,
+    /// The tasks that wait for workers, behind which new ones are placed.
+    pub backlogs: &'a Backlogs,
     /// The time of everything that happens in this transaction.
     pub now: Timestamp,
     /// Source of ids.

@@ -31,7 +31,7 @@ use crate::{
     defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
-    routing::{Affinity, DispatchDirective, Routing, Version},
+    routing::{Affinity, Routing, Version},
     search::value::{keyword, keywords},
     workflow::{
         MutableState,
@@ -219,12 +219,6 @@ impl MutableState {
             Affinity::Build(_) if !activity.attributes.use_workflow_build_id => Affinity::Target,
             affinity => affinity,
         }
-    }
-
-    /// The directive that determines how the run's tasks are dispatched.
-    #[must_use]
-    pub fn directive(&self) -> DispatchDirective {
-        DispatchDirective { priority: self.execution.priority().cloned(), affinity: self.affinity() }
     }
 
     /// The run's override, including one in a buffered event.

@@ -13,10 +13,11 @@ mod request_properties;
 mod storage;
 mod stream;
 
+pub use crate::task::DispatchQueue;
 pub use call::{CallId, CallOutcome, RefusalReason};
 pub use not_active::active_cluster_in;
 pub use outbound::{Delivery, Outbound, OutboundId, Purpose};
-pub use output::{Dispatch, DispatchQueue, HandoverProgress, Lag, Limit, Notification, Output, QuarantinedTask};
+pub use output::{Dispatch, HandoverProgress, Lag, Limit, Notification, Output, QuarantinedTask, StoredBacklog};
 pub use report::{Measure, Report};
 pub use request::{
     ActivityClaim, Call, DirectQuery, Failure, QueryResults, Reply, Request, RequestId, Response, RunView,

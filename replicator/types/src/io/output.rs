@@ -10,7 +10,7 @@ use super::{
 use crate::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
     routing::DispatchDirective,
-    task::TaskKey,
+    task::{DispatchQueue, HistoryTask, Offer, TaskKey},
     time::Timestamp,
 };
 
@@ -25,6 +25,8 @@ pub enum Output {
     Reply(RequestId, Box<Reply>),
     /// Offer a task to matching. Offers may repeat; matching drops what it already has.
     Dispatch(Dispatch),
+    /// Report to matching how many tasks have not been offered yet.
+    StoredBacklog(Box<StoredBacklog>),
     /// A dispatched task is obsolete; matching may drop it.
     Withdraw(RunKey, EventId),
     /// A request from one workflow to another of its namespace: forward it to the target's shard, and pass the result
@@ -125,15 +127,31 @@ pub struct Dispatch {
     pub directive: DispatchDirective,
 }
 
-/// The task queue a task waits in.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum DispatchQueue {
-    /// Workflow tasks; any worker of the queue.
-    Workflow(String),
-    /// Workflow tasks; the one worker that has the run cached. The second name is the queue to fall back to.
-    Sticky(String, String),
-    /// Activity tasks.
-    Activity(String),
+impl Dispatch {
+    /// The offer of a transfer task, if it has one.
+    #[must_use]
+    pub fn of(task: &HistoryTask) -> Option<Self> {
+        task.offer().map(|offer| Self::new(task.run.clone(), offer.clone()))
+    }
+
+    /// The offer of a task of this run.
+    #[must_use]
+    pub fn new(run: RunKey, offer: Offer) -> Self {
+        let Offer { scheduled, attempt, queue, scheduled_time, directive } = offer;
+        Self { run, scheduled, attempt, queue, scheduled_time, directive }
+    }
+}
+
+/// The tasks that wait in the store behind a task that was offered. Matching counts them for as long as it has that task,
+/// or until the task is offered again.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StoredBacklog {
+    /// The task that was offered.
+    pub task: Dispatch,
+    /// How many wait behind it.
+    pub count: u64,
+    /// By how much that has changed since the last report. Together with the offers, it gives the rate of new tasks.
+    pub change: i64,
 }
 
 /// A durable change of a run.

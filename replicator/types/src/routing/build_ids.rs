@@ -33,6 +33,11 @@ pub fn assigned(ids: &BuildIds, percentile: f64) -> &str {
     successor(ids, build.map_or("", String::as_str))
 }
 
+/// The percentage of each assignment rule.
+pub(super) fn percentages(ids: &BuildIds) -> impl Iterator<Item = f32> {
+    assignments(ids).map(percentage)
+}
+
 /// The builds that get new runs.
 #[must_use]
 pub fn active(ids: &BuildIds) -> Vec<&str> {

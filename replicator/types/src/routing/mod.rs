@@ -8,14 +8,16 @@
 pub mod build_ids;
 mod directive;
 mod fields;
+mod rank;
 mod record;
 mod table;
 
 pub use self::{
     directive::{Affinity, DispatchDirective, Version, inherit_priority},
     fields::{Overridden, merge, stamp_changes, without_stamps},
+    rank::{DEFAULT_PRIORITY, fairness_weight, priority_level},
     record::{Entry, next_change_time, queues_of},
-    table::{Routing, Routings, Split, is_in_force},
+    table::{Routing, Routings, Split, is_in_force, percentile},
 };
 
 #[cfg(test)]

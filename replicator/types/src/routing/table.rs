@@ -156,9 +156,7 @@ impl Routing {
         if let Affinity::Build(Some(own)) = affinity {
             return Version::from_build_id(ids.map_or(own.build(), |ids| build_ids::successor(ids, own.build())));
         }
-        // The fingerprint supports only keys that are at least as long as an id.
-        let key = || format!("{workflow:40}");
-        let percentile = || f64::from(fingerprint32(key().as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0);
+        let percentile = || percentile(workflow);
         let deployed = self.split(kind, queue).and_then(|split| match &split.ramp {
             Some((version, percentage)) if *affinity == Affinity::Ramp || percentile() < f64::from(*percentage) => {
                 version.clone()
@@ -168,6 +166,22 @@ impl Routing {
         let ids = ids.filter(|_| *affinity != Affinity::Build(None));
         deployed.or_else(|| Version::from_build_id(build_ids::assigned(ids?, percentile())))
     }
+
+    /// The percentages at which ramps split the workflows of a task queue. Tasks with the same affinity go to the same
+    /// version, unless one of these lies between the [`percentile`]s of their workflows.
+    #[must_use]
+    pub fn ramp_percentages(&self, kind: TaskQueueType, queue: &str) -> Vec<f32> {
+        let deployed = self.split(kind, queue).and_then(|split| split.ramp.as_ref()).map(|(_, percentage)| *percentage);
+        let assigned = self.build_ids(queue).into_iter().flat_map(build_ids::percentages);
+        deployed.into_iter().chain(assigned).filter(|percentage| 0.0 < *percentage && *percentage < 100.0).collect()
+    }
+}
+
+/// The position of a workflow among all workflows, from 0 to below 100, with which ramps are compared.
+#[must_use]
+pub fn percentile(workflow: &str) -> f64 {
+    // The fingerprint supports only keys that are at least as long as an id.
+    f64::from(fingerprint32(format!("{workflow:40}").as_bytes())) * 100.0 / (f64::from(u32::MAX) + 1.0)
 }
 
 /// Whether a workflow rule is neither deleted nor expired.

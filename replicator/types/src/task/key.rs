@@ -24,8 +24,28 @@ pub enum Category {
 /// Position of a task in its queue.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct TaskKey {
-    /// When the task is due; [`Timestamp::ZERO`] in immediate queues.
+    /// When the task is due. In the transfer queue it is a position instead, and in other immediate queues
+    /// [`Timestamp::ZERO`].
     pub fire_time: Timestamp,
     /// Number from the shard's sequence.
     pub id: TaskId,
+}
+
+impl TaskKey {
+    /// Precedes the key of every task.
+    pub const MIN: Self = Self { fire_time: Timestamp(i64::MIN), id: TaskId(0) };
+    /// Follows the key of every task.
+    pub const MAX: Self = Self::last_at(Timestamp::MAX);
+
+    /// Follows the keys of all tasks with this time.
+    #[must_use]
+    pub const fn last_at(fire_time: Timestamp) -> Self {
+        Self { fire_time, id: TaskId(i64::MAX) }
+    }
+
+    /// The key just before that of a task.
+    #[must_use]
+    pub fn previous(self) -> Self {
+        Self { id: TaskId(self.id.0.saturating_sub(1)), ..self }
+    }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::{
     history::Branch,
     ids::{ClusterId, EventId, RunId, RunKey},
-    task::{Category, ExpiredBranch, Quarantined, Removal, TaskKey, Tombstone},
+    task::{Category, ExpiredBranch, Offer, Quarantined, Removal, TaskKey, Tombstone},
     time::Timestamp,
     version::{Base, FailoverVersion, VersionHistory},
 };
@@ -27,6 +27,12 @@ pub struct HistoryTask {
 }
 
 impl HistoryTask {
+    /// What the task offers to workers, if anything.
+    #[must_use]
+    pub fn offer(&self) -> Option<&Offer> {
+        if let TaskKind::Transfer(TransferTask::Dispatch(offer)) = &self.kind { Some(offer) } else { None }
+    }
+
     /// Whether the task is replicated to `cluster`, given that the cluster has the namespace.
     #[must_use]
     pub fn is_for(&self, cluster: ClusterId) -> bool {
@@ -58,6 +64,12 @@ pub enum TaskKind {
 }
 
 impl TaskKind {
+    /// Whether an earlier release wrote the task in a form that the shard must replace.
+    #[must_use]
+    pub fn needs_migration(&self) -> bool {
+        matches!(self, Self::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. }))
+    }
+
     /// The queue that holds tasks of this kind.
     #[must_use]
     pub fn category(&self) -> Category {
@@ -74,16 +86,18 @@ impl TaskKind {
 }
 
 /// A task for matching. It stays in its queue until the worker's start is durable, so matching needs no storage.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum TransferTask {
-    /// A workflow task waits for a worker.
+    /// A workflow task or an activity waits for a worker.
+    Dispatch(Box<Offer>),
+    /// A workflow task waits for a worker. Earlier releases wrote these; the shard replaces them with [`Self::Dispatch`].
     Workflow {
         /// Its scheduled event.
         scheduled: EventId,
         /// Its attempt.
         attempt: i32,
     },
-    /// An activity waits for a worker.
+    /// The same for an activity.
     Activity {
         /// Its scheduled event.
         scheduled: EventId,

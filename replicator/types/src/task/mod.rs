@@ -2,11 +2,13 @@
 
 pub mod key;
 pub mod kind;
+mod offer;
 pub mod quarantined;
 pub mod removal;
 mod stored;
 
 pub use key::{Category, TaskKey};
 pub use kind::{HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch};
+pub use offer::{DispatchQueue, Offer};
 pub use quarantined::Quarantined;
 pub use removal::{ExpiredBranch, Removal, Tombstone};

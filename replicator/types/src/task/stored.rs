@@ -11,8 +11,8 @@ use proto::{
 };
 
 use super::{
-    ExpiredBranch, HistoryReplicationTask, HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind,
-    TimerTask, Tombstone, TransferTask, WrittenBatch,
+    ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, Quarantined, Removal, ReplicationTask, TaskKey,
+    TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
     removal::{items, versions},
 };
 use crate::{
@@ -34,6 +34,7 @@ impl HistoryTask {
             TaskKind::Transfer(TransferTask::Activity { scheduled, attempt: n }) => {
                 Kind::TransferActivity(attempt(*scheduled, *n))
             }
+            TaskKind::Transfer(TransferTask::Dispatch(offer)) => Kind::TransferDispatch(offer.to_wire()),
             TaskKind::Transfer(TransferTask::Reapply) => Kind::TransferReapply(nothing),
             TaskKind::Transfer(TransferTask::Delete) => Kind::TransferDelete(nothing),
             TaskKind::Transfer(TransferTask::Call) => Kind::TransferCall(nothing),
@@ -145,6 +146,7 @@ impl HistoryTask {
             Kind::TransferActivity(t) => {
                 TaskKind::Transfer(TransferTask::Activity { scheduled: EventId(t.scheduled), attempt: t.attempt })
             }
+            Kind::TransferDispatch(t) => TaskKind::Transfer(TransferTask::Dispatch(Box::new(Offer::from_wire(t)))),
             Kind::TransferReapply(_) => TaskKind::Transfer(TransferTask::Reapply),
             Kind::Diverged(_) => TaskKind::Diverged,
             Kind::ExpiredBranch(t) => TaskKind::ExpiredBranch(expired_branch(&t)?),
@@ -350,7 +352,10 @@ mod tests {
         };
         let base = Base { run: entropy.run_id(), last: item, request_id: "reset".into() };
         let shares = HistoryReplicationTask { base: Some(base), is_past: true, ..history_task(None) };
+        let queue = crate::task::DispatchQueue::Activity("orders".into());
+        let offer = Offer { scheduled, attempt, queue, scheduled_time: written, directive: Default::default() };
         let mut kinds: Vec<_> = [
+            TransferTask::Dispatch(Box::new(offer)),
             TransferTask::Workflow { scheduled, attempt },
             TransferTask::Activity { scheduled, attempt },
             TransferTask::Reapply,

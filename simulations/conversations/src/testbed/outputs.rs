@@ -101,6 +101,7 @@ impl Testbed {
             Output::Reply(id, reply) => self.deliver_reply(id, *reply),
             Output::Frame(key, frame) => self.send(at, key, frame, fault.as_deref()),
             Output::Dispatch(offer) => drop(here.offers.insert((offer.run.clone(), offer.scheduled), offer)),
+            Output::StoredBacklog(..) => {}
             Output::Withdraw(run, scheduled) => drop(here.offers.remove(&(run, scheduled))),
             Output::Outbound(id, request) => drop(here.outbound.insert(id, *request)),
             Output::Archive(key, run) => here.shard.handle_archived(now, run.workflow.namespace, key, fault.is_none()),

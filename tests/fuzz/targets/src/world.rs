@@ -287,6 +287,7 @@ impl World {
                     }
                 }
                 Output::Reply(..)
+                | Output::StoredBacklog(..)
                 | Output::Withdraw(..)
                 | Output::Frame(..)
                 | Output::Notify(_)

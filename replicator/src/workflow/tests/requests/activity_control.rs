@@ -124,7 +124,7 @@ fn scheduled() -> World {
 
 /// The number of transfer tasks that dispatch activities to workers.
 fn offers(world: &World) -> usize {
-    let is_offer = |kind: &TaskKind| matches!(kind, TaskKind::Transfer(TransferTask::Activity { .. }));
+    let is_offer = |kind: &TaskKind| matches!(kind, TaskKind::Transfer(TransferTask::Dispatch(offer)) if matches!(offer.queue, crate::io::DispatchQueue::Activity(_)));
     world.cluster.tasks.values().filter(|task| is_offer(&task.kind)).count()
 }
 
