@@ -21,6 +21,8 @@ pub use replicator_types::{
     time, version,
 };
 
+mod sorted_map;
+
 pub mod queue;
 
 pub mod workflow;

@@ -247,7 +247,10 @@ impl Driver {
                 self.shard.set_routings((self.ports.routings)());
                 self.shard.handle_request(now, id, *request);
             }
-            Event::Namespace(namespace) => self.shard.handle_namespace(now, *namespace),
+            Event::Namespaces(snapshot, Some(id)) => self.shard.handle_namespaces(now, &snapshot, &[id]),
+            Event::Namespaces(snapshot, None) => {
+                self.shard.handle_namespaces(now, &snapshot, &Vec::from_iter(snapshot.keys().copied()));
+            }
             Event::Routings => self.shard.handle_routings(now, (self.ports.routings)()),
             Event::Limits(limits) => self.shard.set_run_limits(limits),
             Event::StreamOpened(key, number, frames) => {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use replicator::{
     ids::{NamespaceId, TaskId},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
-    namespace::Namespace,
+    namespace::NamespaceSnapshot,
     shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
     time::Timestamp,
     version::ClusterName,
@@ -21,8 +21,8 @@ pub(crate) enum Event {
     /// A caller's request, with its memory reservation. The span is the caller's, if calls are traced. A query also has
     /// a channel that closes when its caller stops waiting.
     Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<oneshot::Receiver<()>>),
-    /// A namespace is new or has changed.
-    Namespace(Box<Namespace>),
+    /// A namespace is new or has changed; `None`: all are new.
+    Namespaces(NamespaceSnapshot, Option<NamespaceId>),
     /// The worker deployments have changed.
     Routings,
     /// The run limits have changed.

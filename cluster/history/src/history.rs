@@ -255,14 +255,13 @@ impl History {
 
     /// Sends a request to every shard of this host. Stopped shards do not reply.
     pub(crate) async fn query_shards<T>(&self, event: impl Fn(oneshot::Sender<T>) -> Event) -> BTreeMap<ShardId, T> {
-        let mut replies = BTreeMap::new();
-        for (shard, handle) in self.shards.all() {
+        let ask = |(shard, handle): (ShardId, Arc<Handle>)| {
             let (reply_to, reply) = oneshot::channel();
-            if handle.events.send(event(reply_to)).is_ok()
-                && let Ok(reply) = reply.await
-            {
-                replies.insert(shard, reply);
-            }
+            handle.events.send(event(reply_to)).ok().map(|()| (shard, reply))
+        };
+        let mut replies = BTreeMap::new();
+        for (shard, reply) in Vec::from_iter(self.shards.all().into_iter().filter_map(ask)) {
+            replies.extend(reply.await.ok().map(|reply| (shard, reply)));
         }
         replies
     }

@@ -9,9 +9,9 @@ use std::{
 use futures_util::FutureExt as _;
 use proto::temporal::api::enums::v1::ResourceExhaustedCause;
 use replicator::{
-    ids::{NamespaceId, ShardId, shard_of},
+    ids::{ShardId, shard_of},
     io::{Failure, Reply, Request},
-    namespace::Namespace,
+    namespace::{Namespace, NamespaceSnapshot},
     shard::Shard,
     workflow::transaction::limits::Limits,
 };
@@ -51,7 +51,7 @@ struct State {
     /// For each shard that is leaving, a channel that closes when its last write is finished.
     leaving: BTreeMap<ShardId, watch::Receiver<()>>,
     /// Kept for shards that start later.
-    namespaces: BTreeMap<NamespaceId, Namespace>,
+    namespaces: NamespaceSnapshot,
     /// Also kept for shards that start later.
     limits: Arc<Limits>,
     /// How often each shard has started on this host. No two starts may generate the same ids.
@@ -198,10 +198,8 @@ impl Shards {
         let (watches, share) = (Arc::clone(&self.watches), MemoryShare::new(Arc::clone(&self.budget)));
         let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
         let driver = Driver::new(shard, self.ports.clone(), Arc::clone(&recent), watches, share, router);
-        for namespace in state.namespaces.values() {
-            // The shard's task has not started, so this cannot fail.
-            let _ = events.send(Event::Namespace(Box::new(namespace.clone())));
-        }
+        // The shard's task has not started, so this cannot fail.
+        let _ = events.send(Event::Namespaces(state.namespaces.clone(), None));
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));
         let (before, myself) = (state.leaving.remove(&id), self.myself.clone());
         (self.ports.spawn)(Box::pin(async move {
@@ -253,10 +251,10 @@ impl Shards {
     /// Gives the current record of a namespace to every shard, including those that start later.
     pub(crate) fn put_namespace(&self, namespace: &Namespace) {
         let mut state = self.write();
-        state.namespaces.insert(namespace.id, namespace.clone());
+        state.namespaces = state.namespaces.with(namespace.clone());
         for handle in state.held.values() {
             // The shard may have stopped.
-            let _ = handle.events.send(Event::Namespace(Box::new(namespace.clone())));
+            let _ = handle.events.send(Event::Namespaces(state.namespaces.clone(), Some(namespace.id)));
         }
     }
 

@@ -30,7 +30,8 @@ impl Failovers {
         if namespace.replication_state.pause().is_some() {
             blockers.push("a handover is already in progress".to_owned());
         }
-        let lags = self.driver.shards.lags(MAX_COUNTED_TASKS).await;
+        let per_shard = MAX_COUNTED_TASKS / self.driver.shards.local.shard_count() as usize;
+        let lags = self.driver.shards.lags(per_shard.max(MIN_COUNTED_PER_SHARD)).await;
         let peer = view.federation.topology.id_of(to);
         let of_peer = |all: &Vec<PeerReplicationStatus>| all.iter().find(|lag| Some(lag.peer) == peer).cloned();
         let shards: Vec<_> = lags.iter().map(|(shard, all)| (*shard, of_peer(all))).collect();
@@ -106,8 +107,9 @@ fn stream_blockers(shards: &[(ShardId, Option<PeerReplicationStatus>)], to: &Clu
     blockers
 }
 
-/// The maximum number of tasks per shard that are read from the store to be counted.
+/// The maximum number of tasks that all shards together read from the store to count them.
 const MAX_COUNTED_TASKS: usize = 200_000;
+const MIN_COUNTED_PER_SHARD: usize = 64;
 /// If a shard has more tasks to send than this, the peer is far behind, and a handover would have to wait for it.
 const MAX_LAG_TASKS: u64 = 1024;
 

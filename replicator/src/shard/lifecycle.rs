@@ -19,7 +19,6 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
-    namespace::Namespace,
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
 };
@@ -152,11 +151,10 @@ impl Shard {
         }
         // Peers' tasks that could not be written to quarantine yet must precede the tasks that arrive from here on.
         self.retry_due_quarantined(now);
-        let namespaces: Vec<Namespace> = self.namespaces.values().cloned().collect();
-        for namespace in namespaces {
+        for namespace in self.namespaces.clone().values() {
             self.update_memberships(now, namespace.id);
             if !namespace.is_active_in(self.topology.current()) {
-                self.begin_quiescing(now, &namespace);
+                self.begin_quiescing(now, namespace);
             } else if self.failover.is_paused(namespace.id) {
                 // A pause may have begun before the queues were loaded, and they show which runs have a started
                 // workflow task.

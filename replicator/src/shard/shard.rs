@@ -1,6 +1,6 @@
 //! The shard's state, its configuration, and the inputs that it routes to its components.
 
-use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, sync::Arc, vec::Vec};
 
 use proto::temporal::api::enums::v1::ResourceExhaustedCause;
 
@@ -26,7 +26,7 @@ use crate::{
         CommitOutcome, Failure, LoadId, Loaded, Output, Report, Request, RequestId, StreamEvent, StreamKey, StreamRole,
         TransactionId,
     },
-    namespace::Namespace,
+    namespace::{Namespace, NamespaceSnapshot},
     nexus::Endpoints,
     queue::{QueueLimits, Queues},
     routing::Routings,
@@ -59,7 +59,7 @@ pub struct Shard {
     /// Ownership, the reads and writes in flight, and the outputs.
     pub(super) storage: Storage,
     /// The namespaces that this shard knows.
-    pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
+    pub(super) namespaces: NamespaceSnapshot,
     /// The size limits of runs.
     pub(super) limits: Arc<Limits>,
     /// The Nexus endpoints that runs may call.
@@ -109,7 +109,7 @@ impl Shard {
             topology,
             entropy: Entropy::new(seed),
             storage: Storage::new(id),
-            namespaces: BTreeMap::new(),
+            namespaces: NamespaceSnapshot::default(),
             limits: Arc::default(),
             endpoints: Arc::default(),
             routings: Arc::default(),
@@ -324,20 +324,29 @@ impl Shard {
     /// Handles a new or changed namespace.
     pub fn handle_namespace(&mut self, now: Timestamp, namespace: Namespace) {
         let id = namespace.id;
-        let previous = self.namespaces.insert(id, namespace.clone());
-        let is_resumed = self.update_pause(now, &namespace);
-        self.update_sync_replica(&namespace);
-        self.update_active_cluster(now, previous.as_ref(), &namespace);
-        if is_resumed {
-            self.advance_namespace(now, id);
-        }
-        self.update_memberships(now, id);
-        if namespace.is_replicated() && previous.as_ref() != Some(&namespace) {
-            self.schedule_frontier_for(now, namespace.retention);
+        self.handle_namespaces(now, &self.namespaces.with(namespace), &[id]);
+    }
+
+    /// Handles a snapshot in which these namespaces, and no others, are new or have changed. The cost does not depend on
+    /// how many others there are.
+    pub fn handle_namespaces(&mut self, now: Timestamp, snapshot: &NamespaceSnapshot, changed: &[NamespaceId]) {
+        let before = core::mem::replace(&mut self.namespaces, snapshot.clone());
+        for namespace in changed.iter().filter_map(|id| snapshot.get(id)) {
+            let (id, previous) = (namespace.id, before.get(&namespace.id));
+            let is_resumed = self.update_pause(now, namespace);
+            self.update_sync_replica(namespace);
+            self.update_active_cluster(now, previous, namespace);
+            if is_resumed {
+                self.advance_namespace(now, id);
+            }
+            self.update_memberships(now, id);
+            if namespace.is_replicated() && previous != Some(namespace) {
+                self.schedule_frontier_for(now, namespace.retention);
+            }
         }
         self.remind_rejoined_peers();
         self.send_to_all_peers(now);
-        self.request_resyncs(now);
+        self.request_resyncs_of(now, changed);
         self.advance_resyncs();
         self.advance_queues(now);
     }

@@ -16,6 +16,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, ShardId, WorkflowId},
     io::{StreamKey, StreamRole},
+    sorted_map::SortedMap,
     time::Timestamp,
 };
 
@@ -52,7 +53,7 @@ pub struct ResyncProgress {
 #[derive(Debug, Default)]
 pub struct Resyncs {
     /// Namespaces that have been fully resynced at least once.
-    completed: BTreeSet<NamespaceId>,
+    completed: SortedMap<NamespaceId, ()>,
     /// The resyncs pending on each stream.
     pending: BTreeMap<(NamespaceId, StreamKey), PendingResync>,
     /// Namespaces for which a peer announced that a resync is needed, but for which the streams of the initial resync
@@ -85,14 +86,14 @@ impl Resyncs {
             self.awaiting_streams.remove(&key.0);
             self.pending.entry(key).or_insert(pending);
         }
-        self.completed.extend(record.seeded.iter().filter_map(id));
-        self.awaiting_streams.retain(|namespace| !self.completed.contains(namespace));
+        record.seeded.iter().filter_map(id).for_each(|id| self.completed.insert(id, ()));
+        self.awaiting_streams.retain(|namespace| !self.completed.contains_key(namespace));
     }
 
     /// Save to the shard's record.
     pub fn store(&self, record: &mut ShardRecord) {
         let bytes = |id: &[u8; 16]| Bytes::copy_from_slice(id);
-        record.seeded = self.completed.iter().map(|id| bytes(id.as_bytes())).collect();
+        record.seeded = self.completed.keys().map(|id| bytes(id.as_bytes())).collect();
         record.seeding = (self.pending.iter())
             .filter(|((namespace, _), _)| !self.awaiting_streams.contains(namespace))
             .map(|((namespace, key), pending)| stored::Seeding {
@@ -108,20 +109,20 @@ impl Resyncs {
     /// Whether the shard has completed a resync of the namespace, or has selected the streams for one.
     #[must_use]
     pub fn is_started(&self, namespace: NamespaceId) -> bool {
-        self.completed.contains(&namespace)
+        self.completed.contains_key(&namespace)
             || self.is_resyncing(namespace) && !self.awaiting_streams.contains(&namespace)
     }
 
     /// Whether the namespace has been resynced and no further resync is pending.
     #[must_use]
     pub fn is_complete(&self, namespace: NamespaceId) -> bool {
-        self.completed.contains(&namespace) && !self.is_resyncing(namespace)
+        self.completed.contains_key(&namespace) && !self.is_resyncing(namespace)
     }
 
     /// Like [`Self::is_complete`], but ignores resyncs from the peer itself, which knows what it has not sent.
     #[must_use]
     pub fn is_complete_for(&self, namespace: NamespaceId, peer: ClusterId) -> bool {
-        self.completed.contains(&namespace) && self.pending_streams(namespace).all(|stream| stream.cluster == peer)
+        self.completed.contains_key(&namespace) && self.pending_streams(namespace).all(|stream| stream.cluster == peer)
     }
 
     /// Whether a resync of the namespace is in progress.
@@ -165,10 +166,10 @@ impl Resyncs {
             .collect()
     }
 
-    /// Whether the stream has an unsent request.
+    /// Whether the stream has an unsent request for the namespace.
     #[must_use]
-    pub fn has_unsent_request(&self, stream: StreamKey) -> bool {
-        self.pending.iter().any(|((_, of), pending)| *of == stream && pending.request_number.is_none())
+    pub fn has_unsent_request(&self, stream: StreamKey, namespace: NamespaceId) -> bool {
+        self.pending.get(&(namespace, stream)).is_some_and(|pending| pending.request_number.is_none())
     }
 
     /// The stream opened: its pending resyncs must be requested again.
@@ -191,7 +192,7 @@ impl Resyncs {
         if progress.is_complete {
             self.pending.remove(&key);
             if !self.is_resyncing(progress.namespace) && !self.awaiting_streams.remove(&progress.namespace) {
-                self.completed.insert(progress.namespace);
+                self.completed.insert(progress.namespace, ());
             }
         }
         true
@@ -199,18 +200,17 @@ impl Resyncs {
 
     /// Forget a namespace that this cluster has left. If it rejoins, it needs a complete resync.
     pub fn forget(&mut self, namespace: NamespaceId) -> bool {
-        let before = self.pending.len();
-        self.pending.retain(|(of, _), _| *of != namespace);
+        let had_pending = self.retain_in(namespace, |_| false);
         self.awaiting_streams.remove(&namespace);
-        self.completed.remove(&namespace) || before != self.pending.len()
+        self.completed.remove(&namespace).is_some() || had_pending
     }
 
-    /// Cancel the resyncs from clusters that were removed or have left the namespace. Returns whether any were pending.
+    /// Cancel a namespace's resyncs from clusters that were removed or have left it. Returns whether any were pending.
     /// If so, the other clusters are asked again, because they may have received more since their own resync.
-    pub fn retain(&mut self, is_member: impl Fn(NamespaceId, ClusterId) -> bool) -> bool {
-        let before = self.pending.len();
-        self.pending.retain(|(namespace, stream), _| is_member(*namespace, stream.cluster));
-        before != self.pending.len()
+    pub fn retain_in(&mut self, namespace: NamespaceId, is_member: impl Fn(ClusterId) -> bool) -> bool {
+        let departed: Vec<_> = self.pending_streams(namespace).filter(|stream| !is_member(stream.cluster)).collect();
+        departed.iter().for_each(|stream| drop(self.pending.remove(&(namespace, *stream))));
+        !departed.is_empty()
     }
 
     /// All pending resyncs.
@@ -282,7 +282,7 @@ mod tests {
         let mut resyncs = restored(&record);
         assert_eq!(next_request(&mut resyncs, 1), Some((1, Some(cursor(3)))));
         resyncs.on_opened(stream(1));
-        assert!(resyncs.has_unsent_request(stream(1)), "a new stream is asked again");
+        assert!(resyncs.has_unsent_request(stream(1), namespace()), "a new stream is asked again");
         assert_eq!(next_request(&mut resyncs, 1), Some((2, Some(cursor(3)))));
         resyncs.on_progress(stream(1), ResyncProgress { after: None, ..progress(2, 0, true) });
         resyncs.store(&mut record);
@@ -321,7 +321,7 @@ mod tests {
         assert!(resyncs.forget(namespace()));
         assert!(!resyncs.is_started(namespace()));
         resyncs.start(stream(1), namespace());
-        assert!(resyncs.retain(|_, cluster| cluster != ClusterId(2)));
+        assert!(resyncs.retain_in(namespace(), |cluster| cluster != ClusterId(2)));
         assert!(!resyncs.is_started(namespace()), "somebody else is to tell it");
     }
 }

@@ -9,6 +9,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::StreamKey,
+    sorted_map::SortedMap,
     stream::resync::ResyncProgress,
     time::Timestamp,
     version::FailoverVersion,
@@ -39,7 +40,7 @@ pub struct Target {
     /// Resync pages, in order. Each takes effect once everything below its watermark is durable.
     pending_resync_pages: VecDeque<(TaskId, ResyncProgress)>,
     /// Namespaces that are quiesced at the peer, and whose tasks are all durable here.
-    quiesced: BTreeMap<NamespaceId, FailoverVersion>,
+    quiesced: SortedMap<NamespaceId, FailoverVersion>,
     /// The peer's store incarnation, if it reports one.
     pub store_incarnation: Option<StoreIncarnation>,
     /// If the peer is resending tasks from a backup: the incarnation that wrote them, and the id that they are below.
@@ -96,7 +97,7 @@ impl Target {
             reported_quarantine: None,
             pending_quiesced: BTreeMap::new(),
             pending_resync_pages: VecDeque::new(),
-            quiesced: BTreeMap::new(),
+            quiesced: SortedMap::default(),
             store_incarnation: None,
             backup: None,
             has_shown_features: false,
@@ -120,7 +121,7 @@ impl Target {
         self.reported_quarantine = None;
         self.pending_quiesced.clear();
         self.pending_resync_pages.clear();
-        self.quiesced.clear();
+        self.quiesced = SortedMap::default();
         (self.done_tasks, self.reported_done_tasks) = (0, 0);
         // Tasks still being applied stay pending, so that a redelivery is recognised and not acknowledged early.
         self.pending.values_mut().for_each(|is_on_current_stream| *is_on_current_stream = false);
@@ -229,7 +230,7 @@ impl Target {
         let reached = core::mem::replace(&mut self.pending_quiesced, later);
         let newly_quiesced: Vec<_> =
             reached.into_iter().map(|((_, namespace), version)| (namespace, version)).collect();
-        self.quiesced.extend(newly_quiesced.iter().copied());
+        newly_quiesced.iter().for_each(|(namespace, version)| self.quiesced.insert(*namespace, *version));
         newly_quiesced
     }
 

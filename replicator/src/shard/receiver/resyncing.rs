@@ -16,14 +16,20 @@ use crate::{
 impl Shard {
     /// Requests a resync of each namespace that this shard has never had in full, according to its record.
     pub(in crate::shard) fn request_resyncs(&mut self, now: Timestamp) {
+        let pending = self.receiver.resyncs.pending().map(|(id, _)| id);
+        let ids: BTreeSet<NamespaceId> = self.namespaces.keys().copied().chain(pending).collect();
+        self.request_resyncs_of(now, &Vec::from_iter(ids));
+    }
+
+    /// The same for some namespaces.
+    pub(in crate::shard) fn request_resyncs_of(&mut self, now: Timestamp, ids: &[NamespaceId]) {
         if !self.is_record_loaded {
             return;
         }
-        self.cancel_resyncs_from_departed(now);
+        ids.iter().for_each(|id| self.cancel_resyncs_from_departed(now, *id));
         self.request_recovery_resyncs(now);
-        let me = self.topology.current().clone();
-        for namespace in self.namespaces.values() {
-            if namespace.is_replicated() && namespace.is_on(&me) {
+        for namespace in ids.iter().filter_map(|id| self.namespaces.get(id)) {
+            if namespace.is_replicated() && namespace.is_on(self.topology.current()) {
                 if self.receiver.resyncs.is_started(namespace.id) || self.failover.is_recovering(namespace.id) {
                     continue;
                 }
@@ -34,12 +40,10 @@ impl Shard {
                 self.timers.set(Timer::Record, now);
             }
         }
-        if self
-            .receiver
-            .targets
-            .values()
-            .any(|target| target.is_open && self.receiver.resyncs.has_unsent_request(target.key))
-        {
+        let has_request = |target: &Target| {
+            target.is_open && ids.iter().any(|id| self.receiver.resyncs.has_unsent_request(target.key, *id))
+        };
+        if self.receiver.targets.values().any(has_request) {
             self.timers.set_if_unset(Timer::Ack, now);
         }
     }
@@ -185,12 +189,11 @@ impl Shard {
     }
 
     /// Stops waiting for clusters that have left a namespace or were removed.
-    fn cancel_resyncs_from_departed(&mut self, now: Timestamp) {
-        let is_member = |namespace: NamespaceId, cluster| {
-            let known = self.namespaces.get(&namespace);
-            self.topology.name_of(cluster).is_some_and(|name| known.is_none_or(|known| known.is_on(name)))
-        };
-        if self.receiver.resyncs.retain(is_member) {
+    fn cancel_resyncs_from_departed(&mut self, now: Timestamp, id: NamespaceId) {
+        let known = self.namespaces.get(&id);
+        let is_member =
+            |cluster| self.topology.name_of(cluster).is_some_and(|name| known.is_none_or(|known| known.is_on(name)));
+        if self.receiver.resyncs.retain_in(id, is_member) {
             self.timers.set(Timer::Record, now);
         }
     }

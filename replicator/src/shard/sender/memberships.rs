@@ -24,6 +24,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
     ndc::RunClock,
+    sorted_map::SortedMap,
     version::Topology,
     workflow::MutableState,
 };
@@ -31,7 +32,9 @@ use crate::{
 /// Which other clusters are members of each namespace, and which have left it.
 #[derive(Debug, Default)]
 pub(super) struct Memberships {
-    pub(super) all: BTreeMap<(NamespaceId, ClusterId), Membership>,
+    known: SortedMap<(NamespaceId, ClusterId), ()>,
+    /// Those of them that are not simply members.
+    absent: BTreeMap<(NamespaceId, ClusterId), Membership>,
     /// Whether the record was written by an earlier release, which did not track departures. Any cluster that is not a
     /// member may then have left.
     pub(super) has_untracked_departures: bool,
@@ -56,25 +59,44 @@ impl Memberships {
             Some(((namespace, ClusterId(row.cluster_id)), membership))
         };
         let has_untracked_departures = !record.has_memberships && *record != ShardRecord::default();
-        Self { all: record.memberships.iter().filter_map(read).collect(), has_untracked_departures, ..Self::default() }
+        let mut memberships = Self { has_untracked_departures, ..Self::default() };
+        record.memberships.iter().filter_map(read).for_each(|(key, membership)| memberships.set(key, membership));
+        memberships
+    }
+
+    /// A cluster's membership of a namespace, unless it has never had one.
+    pub(super) fn get(&self, key: (NamespaceId, ClusterId)) -> Option<Membership> {
+        self.known.contains_key(&key).then(|| self.absent.get(&key).copied().unwrap_or(Membership::Member))
+    }
+
+    pub(super) fn set(&mut self, key: (NamespaceId, ClusterId), membership: Membership) {
+        self.known.insert(key, ());
+        match membership {
+            Membership::Member => self.absent.remove(&key),
+            Membership::Left(_) | Membership::Resyncing(_) => self.absent.insert(key, membership),
+        };
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = ((NamespaceId, ClusterId), Membership)> + '_ {
+        self.known.keys().map(|key| (key, self.absent.get(&key).copied().unwrap_or(Membership::Member)))
     }
 
     /// Saves the memberships to the shard record.
     pub(super) fn save(&self, record: &mut ShardRecord) {
-        let write = |((namespace, cluster), membership): (&(NamespaceId, ClusterId), &Membership)| stored::Membership {
+        let write = |((namespace, cluster), membership): ((NamespaceId, ClusterId), Membership)| stored::Membership {
             namespace: Bytes::copy_from_slice(namespace.as_bytes()),
             cluster_id: cluster.0,
             left: membership.absence().map_or(0, |absence| absence.left_at.0),
             heard: membership.absence().map_or(0, |absence| absence.acked.0),
             has_asked: matches!(membership, Membership::Resyncing(_)),
         };
-        record.memberships = self.all.iter().map(write).collect();
+        record.memberships = self.all().map(write).collect();
         record.has_memberships = true;
     }
 
     /// Records that a peer shard has requested a resync of a namespace.
     pub(super) fn on_resync_requested(&mut self, key: StreamKey, id: NamespaceId) {
-        let Some(membership) = self.all.get_mut(&(id, key.cluster)) else { return };
+        let Some(membership) = self.absent.get_mut(&(id, key.cluster)) else { return };
         let Some(absence) = membership.absence() else { return };
         *membership = Membership::Resyncing(absence);
         self.resync_requested.insert((id, key));
@@ -82,35 +104,32 @@ impl Memberships {
 
     /// Whether the cluster has left the namespace and has not completed a resync since.
     pub(super) fn needs_resync(&self, cluster: ClusterId, id: NamespaceId) -> bool {
-        self.all.get(&(id, cluster)).is_some_and(|membership| membership.absence().is_some())
+        self.absent.contains_key(&(id, cluster))
     }
 
     /// The namespaces that the stream's cluster has left, and of which this peer shard has not requested a resync
     /// since.
     pub(super) fn unrequested_resyncs(&self, key: StreamKey) -> impl Iterator<Item = NamespaceId> + '_ {
-        let of_cluster = self.all.iter().filter(move |((_, cluster), _)| *cluster == key.cluster);
-        let left = of_cluster.filter(|(_, membership)| membership.absence().is_some()).map(|((id, _), _)| *id);
+        let left = self.absent.keys().filter(move |(_, cluster)| *cluster == key.cluster).map(|(id, _)| *id);
         left.filter(move |id| !self.resync_requested.contains(&(*id, key)))
     }
 
     /// Records that a cluster has received every resync that these streams requested. Returns whether a membership
     /// changed.
     pub(super) fn on_resync_complete(&mut self, cluster: ClusterId, streams: &BTreeSet<StreamKey>) -> bool {
-        let mut changed = false;
-        for ((id, member), membership) in &mut self.all {
-            let is_resyncing = *member == cluster && matches!(membership, Membership::Resyncing(_));
-            if is_resyncing && streams.iter().all(|stream| self.resync_requested.contains(&(*id, *stream))) {
-                *membership = Membership::Member;
-                self.resync_requested.retain(|(namespace, key)| namespace != id || key.cluster != cluster);
-                changed = true;
-            }
-        }
-        changed
+        let is_complete = |(id, member): &(NamespaceId, ClusterId), membership: &mut Membership| {
+            *member == cluster
+                && matches!(membership, Membership::Resyncing(_))
+                && streams.iter().all(|stream| self.resync_requested.contains(&(*id, *stream)))
+        };
+        let completed: BTreeMap<_, _> = self.absent.extract_if(.., is_complete).collect();
+        self.resync_requested.retain(|(id, key)| !completed.contains_key(&(*id, key.cluster)));
+        !completed.is_empty()
     }
 
     pub(super) fn of_namespace(&self, id: NamespaceId) -> impl Iterator<Item = (ClusterId, Membership)> + '_ {
-        let all = (id, ClusterId(i32::MIN))..=(id, ClusterId(i32::MAX));
-        self.all.range(all).map(|((_, cluster), membership)| (*cluster, *membership))
+        let keys = self.known.keys_from((id, ClusterId(i32::MIN))).take_while(move |(of, _)| *of == id);
+        keys.filter_map(|key| Some((key.1, self.get(key)?)))
     }
 }
 

@@ -161,7 +161,7 @@ impl Shard {
         // Until a stream exists, the state of the peer shard at its other end is unknown.
         let mut peer_shards = self.topology.overlapping_shards(self.id, cluster);
         let has_stream = |shard| self.sender.sources.keys().any(|key| (key.cluster, key.shard) == (cluster, shard));
-        self.sender.memberships.all.get(&(id, cluster)) == Some(&Membership::Member)
+        self.sender.memberships.get((id, cluster)) == Some(Membership::Member)
             && !self.is_resyncing_to(to, id)
             && streams.peek().is_some()
             && peer_shards.all(has_stream)
@@ -170,9 +170,9 @@ impl Shard {
 
     /// Whether the cluster has received everything that this shard wrote for the workflow up to a task.
     pub(in crate::shard) fn has_received(&self, cluster: ClusterId, workflow: &WorkflowKey, task: TaskId) -> bool {
-        let membership = self.sender.memberships.all.get(&(workflow.namespace, cluster));
+        let membership = self.sender.memberships.get((workflow.namespace, cluster));
         let mut streams = self.sources_for_workflow(cluster, workflow).peekable();
-        membership == Some(&Membership::Member)
+        membership == Some(Membership::Member)
             && streams.peek().is_some()
             && streams.all(|source| task <= source.acked && !source.needs_resync)
     }

@@ -21,7 +21,7 @@ impl Shard {
         };
         let (here, is_global) = (self.topology.current_id(), namespace.is_global);
         let members: Vec<ClusterId> = namespace.peers(&self.topology).collect();
-        let is_new = |cluster: &ClusterId| !self.sender.memberships.all.contains_key(&(id, *cluster));
+        let is_new = |cluster: &ClusterId| self.sender.memberships.get((id, *cluster)).is_none();
         let mut joined: Vec<ClusterId> = members.iter().copied().filter(is_new).collect();
         for (cluster, membership) in Vec::from_iter(self.sender.memberships.of_namespace(id)) {
             if !members.contains(&cluster) {
@@ -31,7 +31,7 @@ impl Shard {
             }
         }
         self.failover.add_recovery_sources(id, joined.into_iter());
-        let known = |cluster: &ClusterId| self.sender.memberships.all.contains_key(&(id, *cluster));
+        let known = |cluster: &ClusterId| self.sender.memberships.get((id, *cluster)).is_some();
         // A cluster that joins while this one is not a member does not request a resync from it, and must be reminded
         // later.
         let has_left = !self.is_member(here, id) && self.sender.memberships.of_namespace(id).next().is_some();
@@ -44,7 +44,7 @@ impl Shard {
         let possibly_left = possibly_left.filter(|id| !known(id)).map(|id| (id, Membership::Left(self.absence_of(id))));
         let possibly_left: Vec<_> = possibly_left.collect();
         for (cluster, membership) in new.into_iter().chain(possibly_left) {
-            self.sender.memberships.all.insert((id, cluster), membership);
+            self.sender.memberships.set((id, cluster), membership);
             self.sender
                 .memberships
                 .resync_requested
@@ -78,8 +78,12 @@ impl Shard {
 
     /// Records the clusters that were removed from the topology. They keep their copies of the namespaces.
     pub(in crate::shard) fn record_removed_clusters(&mut self, now: Timestamp, topology: &Topology) {
-        let removed =
-            self.sender.memberships.all.keys().copied().filter(|(_, cluster)| topology.name_of(*cluster).is_none());
+        let removed = self
+            .sender
+            .memberships
+            .all()
+            .map(|(key, _)| key)
+            .filter(|(_, cluster)| topology.name_of(*cluster).is_none());
         for (id, cluster) in Vec::from_iter(removed) {
             self.record_departure(now, id, cluster);
         }
@@ -89,9 +93,9 @@ impl Shard {
     /// cluster rejoins, as if it had left itself.
     pub(super) fn record_gap_while_absent(&mut self, now: Timestamp, peer: ClusterId) {
         let here = self.topology.current_id();
-        let members = self.sender.memberships.all.iter().filter(|(_, membership)| **membership == Membership::Member);
+        let members = self.sender.memberships.all().filter(|(_, membership)| *membership == Membership::Member);
         let left = members
-            .map(|(key, _)| *key)
+            .map(|(key, _)| key)
             .filter(|(id, cluster)| *cluster == peer && self.namespaces.contains_key(id) && !self.is_member(here, *id));
         for (id, _) in Vec::from_iter(left) {
             self.record_departure(now, id, peer);
@@ -101,13 +105,16 @@ impl Shard {
     /// Records that a cluster is not a member of the namespace.
     fn record_departure(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         let (key, mut absence) = ((id, cluster), self.absence_of(cluster));
-        match (self.sender.memberships.all[&key], self.sender.memberships.rejoined.remove(&key)) {
+        match (
+            self.sender.memberships.get(key).expect("only a member departs"),
+            self.sender.memberships.rejoined.remove(&key),
+        ) {
             (Membership::Member, _) => self.resync_writes_of_departed(now, id, cluster),
             (Membership::Left(_), false) => return,
             // The cluster left again before it had caught up. It still lacks what it lacked, and may have newer runs.
             (Membership::Left(before) | Membership::Resyncing(before), _) => absence.acked = before.acked,
         }
-        self.sender.memberships.all.insert(key, Membership::Left(absence));
+        self.sender.memberships.set(key, Membership::Left(absence));
         self.sender.memberships.resync_requested.retain(|(namespace, stream)| (*namespace, stream.cluster) != key);
         self.timers.set(Timer::Record, now);
     }

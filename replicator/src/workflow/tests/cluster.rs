@@ -99,7 +99,7 @@ impl Cluster {
         let mut draft = Draft {
             key: &self.key,
             namespace: &self.namespace,
-            namespaces: &BTreeMap::new(),
+            namespaces: &Default::default(),
             topology: &self.topology,
             peer_features: &self.announced,
             peers: &Quiesced,

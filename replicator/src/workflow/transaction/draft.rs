@@ -20,9 +20,9 @@ use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
     history::{EventRange, HistoryBatch, LoadedRanges, event::HistoryEvent},
-    ids::{ClusterId, EventId, NamespaceId, RunId, TaskId, WorkflowKey},
+    ids::{ClusterId, EventId, RunId, TaskId, WorkflowKey},
     io::{Failure, Reply, Report, RequestId},
-    namespace::Namespace,
+    namespace::{Namespace, NamespaceSnapshot},
     nexus::Endpoints,
     queue::Backlogs,
     routing::Routing,
@@ -42,7 +42,7 @@ pub struct Draft<'a> {
     /// The workflow's namespace, as this shard currently knows it.
     pub namespace: &'a Namespace,
     /// All namespaces that this shard knows.
-    pub namespaces: &'a BTreeMap<NamespaceId, Namespace>,
+    pub namespaces: &'a NamespaceSnapshot,
     /// The clusters.
     pub topology: &'a Topology,
     /// The features that the other clusters have announced.
@@ -281,7 +281,7 @@ pub struct Transition<'d> {
     /// The run's namespace.
     pub namespace: &'d Namespace,
     /// All namespaces that this shard knows.
-    pub namespaces: &'d BTreeMap<NamespaceId, Namespace>,
+    pub namespaces: &'d NamespaceSnapshot,
     /// The clusters.
     pub topology: &'d Topology,
     /// The features that the other clusters have announced.

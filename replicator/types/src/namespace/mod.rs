@@ -4,6 +4,7 @@
 //! record and whether it is replicated ([`Change`]), or a [`Refusal`], in which case nothing has changed.
 
 pub mod closed_runs;
+mod snapshot;
 pub mod stamps;
 
 pub mod record;
@@ -34,6 +35,7 @@ pub use federation::Federation;
 pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
 pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;
+pub use snapshot::NamespaceSnapshot;
 pub use stamps::Stamps;
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;

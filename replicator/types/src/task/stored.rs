@@ -126,6 +126,7 @@ impl HistoryTask {
             run: bytes_of(self.run.run.as_bytes()),
             version: self.version.0,
             kind: Some(kind),
+            spilled_from: None,
         };
         task.encode_to_vec().into()
     }

@@ -137,7 +137,8 @@ impl Topology {
     pub fn overlapping_shards(&self, shard: ShardId, peer: ClusterId) -> impl Iterator<Item = ShardId> + use<> {
         let [ours, theirs] = [self.current_id(), peer].map(|id| self.shards.get(&id).copied().unwrap_or(0));
         let fewer = ours.min(theirs).max(1);
-        (1..=if ours == 0 { 0 } else { theirs }).map(ShardId).filter(move |there| there.0 % fewer == shard.0 % fewer)
+        let first = (shard.0 + fewer - 1) % fewer + 1;
+        (first..=if ours == 0 { 0 } else { theirs }).step_by(fewer as usize).map(ShardId)
     }
 
     /// Whether a stream carries a workflow's tasks. The stream is between this cluster and `peer`, and ends at `shard`
