@@ -220,6 +220,7 @@ impl Engine {
             config.persistence.num_history_shards,
             history::Ports {
                 store: base.store.clone(),
+                lists_runs_by_shard: matches!(config.persistence.location, config::Location::Cassandra(_)),
                 clock: ports.now.clone(),
                 spawn: ports.spawn.clone(),
                 seed: entropy.next_u64(),

@@ -95,6 +95,9 @@ struct Cluster {
     last_heard_seconds: Option<f64>,
     /// The cluster is unreachable and has active namespaces, so the lag does not include its unreplicated writes.
     is_lag_unknown: bool,
+    /// The runs that a resync in progress has sent to the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resynced_runs: Option<i64>,
 }
 
 /// The state of replication to a cluster.
@@ -279,6 +282,7 @@ impl ClusterStatus {
                 link,
                 last_heard_seconds,
                 is_lag_unknown: false,
+                resynced_runs: peer.flatten().filter(|_| link == Link::Seeding).map(|peer| peer.resynced_runs),
             });
         }
         self.clusters.sort_by_key(|cluster| cluster.initial_failover_version);
@@ -324,6 +328,10 @@ impl fmt::Display for ClusterStatus {
             ]);
         }
         writeln!(f, "Status as seen by cluster {}:\n\n{table}", self.cluster)?;
+        let resyncs = Vec::from_iter(self.clusters.iter().filter_map(|it| Some((&it.name, it.resynced_runs?))));
+        for (cluster, runs) in &resyncs {
+            writeln!(f, "Resyncing cluster {cluster}: {runs} runs sent.")?;
+        }
         for CatchingUp { namespace, waits_for } in &self.catching_up {
             let others = Text::cells(waits_for, ", ");
             let others = if others.is_empty() { others } else { format!(", waiting for {others}") };
@@ -332,7 +340,7 @@ impl fmt::Display for ClusterStatus {
         for Removal { namespace, runs } in &self.removals {
             writeln!(f, "Being deleted: namespace {namespace}, about {runs} runs left.")?;
         }
-        if !(self.catching_up.is_empty() && self.removals.is_empty()) {
+        if !(resyncs.is_empty() && self.catching_up.is_empty() && self.removals.is_empty()) {
             writeln!(f)?;
         }
         let mut table = Table::new(&["NAMESPACE", "ACTIVE", "CLUSTERS", "VERSION", "STATE"]);

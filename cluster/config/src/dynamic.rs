@@ -80,7 +80,7 @@ pub enum Setting {
     HistoryCacheBytes,
     /// Tasks of each kind that a host holds in memory.
     HistoryTasks,
-    /// Runs per second that a host scans for a resync, a verification or the deletion of a namespace.
+    /// Runs per second that a host scans for resyncs and verifications.
     ScanRps,
     /// Bytes of history beyond which a run is terminated.
     HistorySize,

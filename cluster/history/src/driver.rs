@@ -33,6 +33,7 @@ use crate::{
     ports::{AcquireReason, Ports},
     recent::RecentBatches,
     router::ShardRouter,
+    scans::Scans,
     watches::Watches,
 };
 
@@ -76,6 +77,7 @@ pub(crate) struct Driver {
     /// Traced calls, with their workflows.
     traced: BTreeMap<RequestId, (WorkflowKey, Span)>,
     share: MemoryShare,
+    scans: Arc<Scans>,
     router: ShardRouter,
     streams: BTreeMap<StreamKey, (u64, mpsc::UnboundedSender<Frame>)>,
     /// The history batches of the writes in flight.
@@ -91,6 +93,7 @@ impl Driver {
         recent: Arc<Mutex<RecentBatches>>,
         watches: Arc<Watches>,
         share: MemoryShare,
+        scans: Arc<Scans>,
         router: ShardRouter,
     ) -> Self {
         Self {
@@ -102,6 +105,7 @@ impl Driver {
             callers: BTreeMap::new(),
             traced: BTreeMap::new(),
             share,
+            scans,
             router,
             streams: BTreeMap::new(),
             writing: BTreeMap::new(),
@@ -383,6 +387,11 @@ impl Driver {
                 }
             }));
             return;
+        }
+        if let Load::Runs { namespace, after, limit } = load {
+            let scans = Arc::clone(&self.scans);
+            let read = async move { Completion::Loaded(id, scans.load(shard, namespace, after, limit).await) };
+            return self.in_flight.push(Box::pin(read));
         }
         let view = self.ports.clusters.borrow().clone();
         let turn = self.shard.is_background_read(id).then(|| self.share.background_read());

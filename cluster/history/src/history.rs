@@ -282,6 +282,16 @@ impl History {
         self.shards.budget().limit_tasks(tasks);
     }
 
+    /// Limits the runs per second that the scans of this host pass over; `None`: the default.
+    pub fn limit_scans(&self, runs_per_second: Option<u32>) {
+        self.shards.scans().limit_rate(runs_per_second);
+    }
+
+    /// Waits until that limit allows this many more runs.
+    pub async fn pace_scan(&self, runs: usize) {
+        self.shards.scans().pace(runs).await;
+    }
+
     /// Has every shard read [`Ports::routings`] again.
     pub fn on_routings_changed(&self) {
         self.shards.broadcast(|| Event::Routings);

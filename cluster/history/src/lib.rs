@@ -19,6 +19,7 @@ mod quarantine;
 mod recent;
 mod restarts;
 mod router;
+mod scans;
 mod shards;
 mod streams;
 mod watches;

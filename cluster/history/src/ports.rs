@@ -61,6 +61,8 @@ pub trait OutboundSender: Send + Sync {
 pub struct Ports {
     /// The cluster's store.
     pub store: Arc<dyn Store>,
+    /// Whether the store lists the runs of each shard on their own, and not those of all shards together.
+    pub lists_runs_by_shard: bool,
     /// The wall clock.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     /// Runs background work.

@@ -29,6 +29,7 @@ use crate::{
     recent::RecentBatches,
     restarts::Panics,
     router::{LocalCall, ShardRouter},
+    scans::Scans,
     streams,
     watches::Watches,
 };
@@ -39,6 +40,7 @@ pub(crate) struct Shards {
     ports: Ports,
     watches: Arc<Watches>,
     budget: Arc<MemoryBudget>,
+    scans: Arc<Scans>,
     state: RwLock<State>,
     /// Shards call each other on behalf of their workflows.
     myself: Weak<Self>,
@@ -76,7 +78,8 @@ impl Shards {
     pub(crate) fn new(count: u32, ports: Ports, watches: Arc<Watches>) -> Arc<Self> {
         let state = State { limits: Arc::new(ports.run_limits.clone()), ..State::default() };
         let (budget, state) = (Arc::new(MemoryBudget::new()), RwLock::new(state));
-        Arc::new_cyclic(|myself| Self { count, ports, watches, budget, state, myself: myself.clone() })
+        let scans = Arc::new(Scans::new(Arc::clone(&ports.store), (!ports.lists_runs_by_shard).then_some(count)));
+        Arc::new_cyclic(|myself| Self { count, ports, watches, budget, scans, state, myself: myself.clone() })
     }
 
     /// Sends a request to the workflow's shard and waits for the reply ([`crate::History::call`]).
@@ -112,6 +115,11 @@ impl Shards {
     /// The memory budget that the shards share.
     pub(crate) fn budget(&self) -> &Arc<MemoryBudget> {
         &self.budget
+    }
+
+    /// The scans that the shards share.
+    pub(crate) fn scans(&self) -> &Scans {
+        &self.scans
     }
 
     pub(crate) fn count(&self) -> u32 {
@@ -197,7 +205,15 @@ impl Shards {
         let shard = if self.ports.claim.is_some() { shard.with_multiple_hosts() } else { shard };
         let (watches, share) = (Arc::clone(&self.watches), MemoryShare::new(Arc::clone(&self.budget)));
         let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
-        let driver = Driver::new(shard, self.ports.clone(), Arc::clone(&recent), watches, share, router);
+        let driver = Driver::new(
+            shard,
+            self.ports.clone(),
+            Arc::clone(&recent),
+            watches,
+            share,
+            Arc::clone(&self.scans),
+            router,
+        );
         // The shard's task has not started, so this cannot fail.
         let _ = events.send(Event::Namespaces(state.namespaces.clone(), None));
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));

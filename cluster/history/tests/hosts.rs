@@ -221,6 +221,7 @@ impl World {
             report: Arc::new(|_, _| {}),
             handover: Arc::new(|_, _, _| {}),
             refresh_namespace: Arc::new(|_, _| {}),
+            lists_runs_by_shard: false,
             backlog_limit: BacklogLimit::default(),
             run_limits: Default::default(),
             remote_call: None,

@@ -132,6 +132,7 @@ mod tests {
             unreplicated,
             has_gap: false,
             resyncing: BTreeSet::new(),
+            resynced_runs: 0,
             throttled: None,
             received: None,
             recovering: BTreeSet::new(),

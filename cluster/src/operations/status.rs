@@ -52,6 +52,8 @@ pub(crate) struct PeerLag {
     pub(crate) has_gap: bool,
     /// Namespaces that are being resynced to the peer.
     pub(crate) resyncing: BTreeSet<NamespaceId>,
+    /// The runs that they have sent.
+    pub(crate) resynced_runs: u64,
     /// The limit that throttles sending to the peer, and since when.
     pub(crate) held_back: Option<(Limit, Timestamp)>,
     /// The last contact with the peer; `None` if there was none since the cluster started.
@@ -138,6 +140,7 @@ fn sum<'a>(
         unreplicated: BTreeMap::new(),
         has_gap: false,
         resyncing: BTreeSet::new(),
+        resynced_runs: 0,
         held_back: None,
         contact: None,
     };
@@ -149,6 +152,7 @@ fn sum<'a>(
         let Some(peer_lag) = peer_lag else { continue };
         sum.has_gap |= peer_lag.has_gap;
         sum.resyncing.extend(&peer_lag.resyncing);
+        sum.resynced_runs += peer_lag.resynced_runs;
         sum.held_back = [sum.held_back, peer_lag.throttled].into_iter().flatten().min_by_key(|(_, since)| *since);
         sum.contact = [sum.contact, peer_lag.received].into_iter().flatten().reduce(PeerContact::merge);
         for (namespace, unreplicated) in &peer_lag.unreplicated {
@@ -191,6 +195,7 @@ impl StatusService for Lags {
                 lag_events: count(total.events),
                 lag_bytes: count(total.bytes),
                 has_gap: lag.has_gap,
+                resynced_runs: if lag.resyncing.is_empty() { 0 } else { lag.resynced_runs.cast_signed() },
                 seeding_namespaces: i64::try_from(lag.resyncing.len()).unwrap_or(i64::MAX),
                 held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
                 held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
@@ -251,6 +256,7 @@ mod tests {
             unreplicated: [(NamespaceId::from_bytes([1; 16]), unreplicated)].into(),
             has_gap: false,
             resyncing: BTreeSet::new(),
+            resynced_runs: 0,
             throttled: None,
             received: Some(PeerContact {
                 is_open,

@@ -50,6 +50,8 @@ pub struct PeerReplicationStatus {
     pub has_gap: bool,
     /// The namespaces that are being resynced to the peer. How much of them it lacks is unknown.
     pub resyncing: BTreeSet<NamespaceId>,
+    /// The runs that these resyncs, or the last ones, have sent on the present streams.
+    pub resynced_runs: u64,
     /// The limit that is throttling replication to the peer, and since when.
     pub throttled: Option<(Limit, Timestamp)>,
     /// What this shard has received from the peer; `None` if nothing since this host acquired the shard.

@@ -76,6 +76,7 @@ impl Shard {
             unreplicated,
             has_gap: streams().next().is_some() && acked < self.sender.queue.floor(),
             resyncing: self.sender.resyncs.namespaces_to(peer).collect(),
+            resynced_runs: self.sender.resyncs.runs_sent_to(peer),
             throttled: streams().filter_map(Source::blocked_by).min_by_key(|(_, since)| *since),
             received: self
                 .receiver

@@ -4,7 +4,7 @@ use alloc::{boxed::Box, string::String, vec, vec::Vec};
 
 use proto::meridian::replication::v1::Wanted as WantedWire;
 
-use super::resyncs::{RemovalProgress, ResyncScan};
+use super::resyncs::{RemovalProgress, ResyncScan, ResyncSession};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunId, RunKey, ShardId, StoreIncarnation, WorkflowId, shard_of},
@@ -36,6 +36,9 @@ impl Shard {
             self.on_peer_restored(now, key.cluster);
         }
         let session = self.sender.resyncs.0.entry(key).or_default();
+        if !requests.is_empty() && session.namespaces().next().is_none() {
+            session.sent_runs = 0;
+        }
         for request in requests {
             let Ok(namespace) = NamespaceId::parse(&request.namespace_id) else { continue };
             let after = RunId::parse(&request.run_id).ok().map(|run| (WorkflowId::from(request.workflow_id), run));
@@ -250,10 +253,26 @@ impl Shard {
             .chain(scan.in_flight_runs.drain(..))
             .filter(|run| is_in_shard(run, local_shard_count, here) && is_in_shard(run, peer_shard_count, key.shard));
         scan.pending_runs = relevant.collect();
+        let is_empty = scan.is_last_page && scan.pending_runs.is_empty();
         for run in scan.pending_runs.clone() {
             self.park_and_advance(now, run.workflow.clone(), Work::Resync(run, key));
         }
-        self.finish_resync_page(now, key);
+        if self.finish_resync_page(key) && !(is_empty && self.begin_next_scan(key)) {
+            self.schedule_send(now);
+        }
+    }
+
+    /// After a namespace without runs in this shard, begins the next one. Returns whether it did: the announcements of
+    /// many such namespaces then share a frame.
+    fn begin_next_scan(&mut self, key: StreamKey) -> bool {
+        let may_wait = |session: &ResyncSession| {
+            !session.requests.is_empty() && session.unannounced_pages.len() < MAX_UNANNOUNCED_PAGES
+        };
+        if !self.sender.resyncs.0.get(&key).is_some_and(may_wait) {
+            return false;
+        }
+        self.advance_resync(key);
+        self.scan_mut(key).is_some_and(|scan| scan.loading.is_some())
     }
 
     /// Records that the resync tasks of these runs were written or were not needed.
@@ -264,6 +283,7 @@ impl Shard {
             }
             if let Some(session) = self.sender.resyncs.0.get_mut(key) {
                 session.unreadable.remove(run);
+                session.sent_runs += 1;
                 self.finish_resync_run(now, *key, run);
             }
         }
@@ -272,20 +292,21 @@ impl Shard {
     /// Stops the scan from waiting for a run.
     fn finish_resync_run(&mut self, now: Timestamp, key: StreamKey, run: &RunKey) {
         let scan = self.sender.resyncs.0.get_mut(&key).and_then(|session| session.scan.as_mut());
-        if scan.is_some_and(|scan| scan.pending_runs.remove(run)) {
-            self.finish_resync_page(now, key);
+        if scan.is_some_and(|scan| scan.pending_runs.remove(run)) && self.finish_resync_page(key) {
+            self.schedule_send(now);
         }
     }
 
-    /// Once the whole page is written, queues the announcement of its completion behind its tasks.
-    fn finish_resync_page(&mut self, now: Timestamp, key: StreamKey) {
+    /// Once the whole page is written, queues the announcement of its completion behind its tasks. Returns whether it
+    /// did.
+    fn finish_resync_page(&mut self, key: StreamKey) -> bool {
         if self.storage.range().is_none() {
-            return;
+            return false;
         }
         let end = self.storage.next_task_id();
-        let Some(session) = self.sender.resyncs.0.get_mut(&key) else { return };
+        let Some(session) = self.sender.resyncs.0.get_mut(&key) else { return false };
         let Some(scan) = session.scan.as_mut().filter(|scan| !scan.is_busy() && scan.watermark.is_none()) else {
-            return;
+            return false;
         };
         scan.watermark = Some(end);
         let (namespace, request_number, is_complete) = (scan.namespace, scan.request_number, scan.is_last_page);
@@ -295,7 +316,7 @@ impl Shard {
         let intact_since = self.intact_since().filter(|_| is_complete && has_all);
         let progress = ResyncProgress { namespace, request_number, after, is_complete, intact_since };
         self.sender.resyncs.0.entry(key).or_default().unannounced_pages.push((end, progress));
-        self.schedule_send(now);
+        true
     }
 
     /// Since when the store has lost no run; `None` if an earlier release restored it.
@@ -348,6 +369,8 @@ impl Shard {
 
 /// Runs per page. New writes are delayed by at most one page.
 const PAGE_SIZE: usize = 64;
+/// The announcements of empty namespaces that share a frame.
+const MAX_UNANNOUNCED_PAGES: usize = 128;
 /// How often a run is read before the scan skips it. These attempts take half a minute.
 const MAX_READ_ATTEMPTS: u32 = 10;
 /// How many times the backoff doubles.

@@ -35,6 +35,11 @@ impl ResyncSessions {
         self.0.iter().filter(move |(key, _)| key.cluster == cluster).flat_map(|(_, session)| session.namespaces())
     }
 
+    /// The runs that the current or last resyncs have sent to a cluster.
+    pub(super) fn runs_sent_to(&self, cluster: ClusterId) -> u64 {
+        self.0.iter().filter(|(key, _)| key.cluster == cluster).map(|(_, session)| session.sent_runs).sum()
+    }
+
     /// Whether a restored cluster is waiting for a resync of the namespace that has not started.
     pub(super) fn is_restored_peer_waiting(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
         self.0.iter().any(|(key, session)| key.cluster == cluster && session.restored.contains(&namespace))
@@ -81,13 +86,15 @@ pub(super) struct ResyncSession {
     pub(super) unreadable: BTreeMap<RunKey, UnreadableRun>,
     /// All tasks of completed scans have lower ids.
     pub(super) completed_watermark: TaskId,
+    /// The runs that were sent since the session was last idle.
+    pub(super) sent_runs: u64,
     /// Whether a scan has skipped quarantined tasks.
     pub(super) has_skipped_quarantined: bool,
 }
 
 impl ResyncSession {
     /// The namespaces whose resync is not complete.
-    fn namespaces(&self) -> impl Iterator<Item = NamespaceId> + '_ {
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = NamespaceId> + '_ {
         let unannounced = self.unannounced_pages.iter().map(|(_, progress)| progress.namespace);
         self.requests.keys().copied().chain(self.scan.as_ref().map(|scan| scan.namespace)).chain(unannounced)
     }

@@ -258,8 +258,8 @@ pub enum Load {
         /// The maximum number of tasks.
         limit: usize,
     },
-    /// Runs of a namespace after `after`, ordered by workflow id and run id, at most `limit`. The result includes runs
-    /// of all shards; the workflow id determines the shard.
+    /// Runs of a namespace after `after`, ordered by workflow id and run id, at most `limit`. The result may include
+    /// runs of other shards; the workflow id determines the shard.
     Runs {
         /// The namespace.
         namespace: NamespaceId,
