@@ -8,12 +8,21 @@ use proto::meridian::verification::v1::{
 };
 use replicator_types::time::{duration, proto_duration};
 use serde::Serialize;
+use tonic::{Code, Status};
 
-use super::{CommandResult, Failed, Output, connection::Address, failover::Missing, text::Text, time};
+use super::{
+    CommandResult, Failed, Output,
+    connection::{Address, Connection},
+    failover::Missing,
+    output::write_note,
+    text::Text,
+    time,
+};
 
 /// Compare a namespace in two clusters, checking the content of every run as well as its presence.
 ///
-/// Waits for replication that is in flight. Exits with 1 if runs differ. Also warns of anything else that a standby
+/// Waits for replication that is in flight. A long comparison shows its progress, and resumes after a restart of either
+/// cluster. Exits with 1 if runs differ. Also warns of anything else that a standby
 /// lacks to take the namespace over.
 #[derive(Debug, clap::Args)]
 pub struct Verify {
@@ -28,6 +37,10 @@ pub struct Verify {
     #[command(flatten)]
     address: Address,
 }
+
+/// How often, and at what interval, an interrupted comparison is resumed without progress: long enough for a restart.
+const MAX_ATTEMPTS: u32 = 60;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The result of the comparison.
 #[derive(Debug, Default, Serialize)]
@@ -75,28 +88,21 @@ impl Verify {
     /// [`Failed`], including when there is a difference that replication in flight does not explain.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let mut client = VerificationServiceClient::new(self.address.connect().await?);
-        let request = VerifyNamespaceRequest {
-            namespace: self.namespace.clone(),
-            cluster_name: self.to.clone().unwrap_or_default(),
-            patience: Some(proto_duration(self.patience)),
-        };
-        let doing = format!("verify namespace {}", self.namespace);
-        let failed = |status| self.address.failed(&doing, &status);
-        let mut stream = client.verify_namespace(request).await.map_err(failed)?.into_inner();
-        let mut verified = Verified::default();
-        let mut is_over = false;
-        while let Some(response) = stream.message().await.map_err(failed)? {
-            match response.found {
-                Some(Found::Difference(difference)) => verified.differences.push(Difference::from(difference)),
-                Some(Found::Summary(summary)) => {
-                    verified.sum_up(&summary);
-                    is_over = true;
-                }
-                None => {}
+        let (mut verified, mut progress) = (Verified::default(), None);
+        let mut attempts = 0;
+        loop {
+            let before = progress.clone();
+            let Err(status) = self.compare(&mut client, &mut verified, &mut progress).await else { break };
+            attempts = if progress == before { attempts + 1 } else { 1 };
+            // A server that was killed ends its stream with a transport error.
+            let is_transient = matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled);
+            if progress.is_none() || !is_transient || MAX_ATTEMPTS < attempts {
+                return Err(self.address.failed(&format!("verify namespace {}", self.namespace), &status));
             }
-        }
-        if !is_over {
-            return Err(Failed(format!("cannot {doing}: the server closed the stream early; try again")));
+            if attempts == 1 {
+                write_note("The comparison was interrupted; resuming it.");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         verified.write(output)?;
         match verified.different - verified.moving {
@@ -107,6 +113,41 @@ impl Verify {
             1 => Err(Failed("1 run differs".into())),
             different => Err(Failed(format!("{different} runs differ"))),
         }
+    }
+
+    /// Compares the runs that follow the last progress. Differences count once a progress or the summary covers them.
+    async fn compare(
+        &self,
+        client: &mut VerificationServiceClient<Connection>,
+        verified: &mut Verified,
+        progress: &mut Option<wire::Progress>,
+    ) -> Result<(), Status> {
+        let request = VerifyNamespaceRequest {
+            namespace: self.namespace.clone(),
+            cluster_name: self.to.clone().unwrap_or_default(),
+            patience: Some(proto_duration(self.patience)),
+            resume: progress.clone(),
+        };
+        let mut stream = client.verify_namespace(request).await?.into_inner();
+        let mut differences = Vec::new();
+        while let Some(response) = stream.message().await? {
+            match response.found {
+                Some(Found::Difference(difference)) => differences.push(Difference::from(difference)),
+                Some(Found::Progress(next)) => {
+                    verified.differences.append(&mut differences);
+                    let (runs, different) = next.summary.as_ref().map_or((0, 0), |it| (it.runs_here, it.different));
+                    write_note(&format!("Compared {runs} runs so far; {different} differ."));
+                    *progress = Some(next);
+                }
+                Some(Found::Summary(summary)) => {
+                    verified.differences.append(&mut differences);
+                    verified.sum_up(&summary);
+                    return Ok(());
+                }
+                None => {}
+            }
+        }
+        Err(Status::unavailable("the server closed the stream early; try again"))
     }
 }
 

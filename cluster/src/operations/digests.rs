@@ -32,17 +32,25 @@ pub(super) async fn sum(
     let namespace = operations.namespace(&request.namespace)?.id;
     let count = shard_count(request.shard_count)?;
     let mut shards = vec![ShardDigest::default(); count as usize];
-    let mut after = None;
+    let (mut after, through) =
+        (decode_token("after", &request.after)?, decode_token("through", &request.through)?);
+    let mut summed = 0;
     loop {
-        let page = scan(operations, namespace, after, SCAN_PAGE_SIZE).await?;
+        let page = scan(operations, namespace, after, through.as_ref(), SCAN_PAGE_SIZE).await?;
         for run in &page {
             let shard = &mut shards[shard_of(namespace, &run.workflow, count).0 as usize - 1];
             shard.runs += 1;
             shard.digest = shard.digest.wrapping_add(run_digest(run)?.1);
         }
-        match page.last() {
-            Some(last) if page.len() == SCAN_PAGE_SIZE => after = Some((last.workflow.clone(), last.run)),
-            _ => return Ok(SumRunDigestsResponse { shards }),
+        summed += page.len();
+        match page.last().filter(|_| page.len() == SCAN_PAGE_SIZE) {
+            Some(last) if request.max_runs == 0 || summed < request.max_runs as usize => {
+                after = Some((last.workflow.clone(), last.run));
+            }
+            last => {
+                let stopped_at = last.map(token).unwrap_or_default().into();
+                return Ok(SumRunDigestsResponse { shards, stopped_at, is_bounded: true });
+            }
         }
     }
 }
@@ -66,10 +74,11 @@ pub(super) async fn list(
         |run: &ScannedRun| shards.is_empty() || shards.contains(&shard_of(namespace, &run.workflow, count));
     let size =
         usize::try_from(request.page_size).ok().filter(|size| *size > 0).unwrap_or(SCAN_PAGE_SIZE).min(SCAN_PAGE_SIZE);
-    let mut after = decode_token(&request.next_page_token)?;
+    let mut after = decode_token("next_page_token", &request.next_page_token)?;
+    let through = decode_token("through", &request.through)?;
     let mut runs = Vec::new();
     loop {
-        let page = scan(operations, namespace, after, size).await?;
+        let page = scan(operations, namespace, after, through.as_ref(), size).await?;
         for run in page.iter().filter(|run| is_requested(run)) {
             runs.push(run_digest(run)?.0);
         }
@@ -162,15 +171,20 @@ fn found(loaded: Loaded) -> Result<Option<replicator::io::StoredRun>, Status> {
     }
 }
 
+/// A page of runs, at the pace that the host allows. One that is shorter than `limit` is the last.
 async fn scan(
     operations: &Operations,
     namespace: NamespaceId,
     after: Option<(WorkflowId, RunId)>,
+    through: Option<&(WorkflowId, RunId)>,
     limit: usize,
 ) -> Result<Vec<ScannedRun>, Status> {
     let after = after.as_ref().map(|(workflow, run)| (workflow, *run));
     let page = operations.store.scan(namespace, after, limit).await;
-    page.map_err(|cause| metadata::status::unavailable(&cause))
+    let mut page = page.map_err(|cause| metadata::status::unavailable(&cause))?;
+    page.retain(|run| through.is_none_or(|(workflow, last)| (&run.workflow, &run.run) <= (workflow, last)));
+    operations.history.pace_scan(page.len() / DIGESTS_PER_RESYNCED_RUN).await;
+    Ok(page)
 }
 
 /// The digest of a run, and a hash of the parts of it that must be equal across clusters.
@@ -201,11 +215,11 @@ fn shard_count(count: u32) -> Result<u32, Status> {
 }
 
 /// Decodes a page token: the run after which the page starts.
-fn decode_token(token: &[u8]) -> Result<Option<(WorkflowId, RunId)>, Status> {
+fn decode_token(field: &str, token: &[u8]) -> Result<Option<(WorkflowId, RunId)>, Status> {
     if token.is_empty() {
         return Ok(None);
     }
-    let malformed = || Status::invalid_argument("next_page_token is invalid");
+    let malformed = || Status::invalid_argument(format!("{field} is invalid"));
     let (run, workflow) = token.split_first_chunk::<16>().ok_or_else(malformed)?;
     let workflow = std::str::from_utf8(workflow).map_err(|_| malformed())?;
     Ok(Some((workflow.into(), RunId::from_bytes(*run))))
@@ -217,6 +231,8 @@ fn token(last: &ScannedRun) -> Vec<u8> {
 
 /// The number of runs read at a time.
 const SCAN_PAGE_SIZE: usize = 1000;
+/// The rate limit counts runs that are resynced. A digest costs far less.
+const DIGESTS_PER_RESYNCED_RUN: usize = 20;
 /// The number of events read at a time.
 const EVENT_PAGE_SIZE: usize = 1000;
 /// Temporal's limit.
@@ -236,9 +252,9 @@ mod tests {
             state: Default::default(),
             is_current: true,
         };
-        assert_eq!(decode_token(&token(&run)).unwrap(), Some((run.workflow.clone(), run.run)));
-        assert_eq!(decode_token(b"").unwrap(), None);
-        assert!(decode_token(b"short").is_err());
-        assert!(decode_token(&[255; 17]).is_err());
+        assert_eq!(decode_token("token", &token(&run)).unwrap(), Some((run.workflow.clone(), run.run)));
+        assert_eq!(decode_token("token", b"").unwrap(), None);
+        assert!(decode_token("token", b"short").is_err());
+        assert!(decode_token("token", &[255; 17]).is_err());
     }
 }

@@ -1,6 +1,7 @@
 //! `meridian.verification.v1.VerificationService`: checks whether two clusters hold the same data.
 //!
-//! Per-shard digests are compared first, then the runs of the shards that differ. Clusters under load are never
+//! The runs are compared in parts, and a caller can resume after any of them. In each part, per-shard digests are
+//! compared first, then the runs of the shards that differ. Clusters under load are never
 //! identical at any one moment, so a run that differs is checked again once all earlier writes have been acknowledged
 //! in both directions. A run that is unchanged on both sides between two checks, and still differs, is reported as a
 //! difference.
@@ -8,10 +9,11 @@
 //! The summary also lists what each standby lacks to take the namespace over.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::stream;
 use metadata::PeerChannel;
 use proto::meridian::{
@@ -20,9 +22,10 @@ use proto::meridian::{
     status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
     verification::v1::{
         Difference, Kind, ListBatchDigestsRequest, ListBatchDigestsResponse, ListRunDigestsRequest,
-        ListRunDigestsResponse, RunDigest, RunName, ShardDigest, SumRunDigestsRequest, SumRunDigestsResponse, Summary,
-        VerifyNamespaceRequest, VerifyNamespaceResponse, verification_service_client::VerificationServiceClient,
-        verification_service_server::VerificationService, verify_namespace_response::Found,
+        ListRunDigestsResponse, Progress, RunDigest, RunName, ShardDigest, SumRunDigestsRequest, SumRunDigestsResponse,
+        Summary, VerifyNamespaceRequest, VerifyNamespaceResponse,
+        verification_service_client::VerificationServiceClient, verification_service_server::VerificationService,
+        verify_namespace_response::Found,
     },
 };
 use replicator::{
@@ -42,11 +45,13 @@ impl VerificationService for Operations {
         &self,
         request: Request<VerifyNamespaceRequest>,
     ) -> Result<Response<BoxStream<VerifyNamespaceResponse>>, Status> {
-        let comparison = Comparison::of(self, request.into_inner())?;
+        let mut request = request.into_inner();
+        let resume = request.resume.take().unwrap_or_default();
+        let comparison = Comparison::of(self, request)?;
         let (found, stream) = mpsc::channel(BUFFERED);
         let failed = found.clone();
         (self.spawn)(Box::pin(async move {
-            if let Err(status) = comparison.run(found).await {
+            if let Err(status) = comparison.run(resume, found).await {
                 // The caller may have gone.
                 let _ = failed.send(Err(status)).await;
             }
@@ -92,6 +97,9 @@ struct Comparison {
 /// The runs that differed at the last check, by workflow and run id, with the record version on each side.
 type Suspects = BTreeMap<(String, RunId), [i64; 2]>;
 
+/// Sends findings to the caller.
+type Findings = mpsc::Sender<Result<VerifyNamespaceResponse, Status>>;
+
 /// A run on both sides.
 type Pair = (RunName, Option<RunDigest>, Option<RunDigest>);
 
@@ -129,54 +137,78 @@ impl Comparison {
     }
 
     /// Runs the comparison and streams its findings.
-    async fn run(mut self, found: mpsc::Sender<Result<VerifyNamespaceResponse, Status>>) -> Result<(), Status> {
+    async fn run(mut self, resume: Progress, found: Findings) -> Result<(), Status> {
         let started = (self.here.now)();
-        let (here, there) = self.sums().await?;
-        let differing: Vec<u32> =
-            (1..).zip(here.iter().zip(&there)).filter(|(_, (here, there))| here != there).map(|(id, _)| id).collect();
-        let runs = |shards: &[ShardDigest]| shards.iter().map(|shard| shard.runs).sum();
-        let mut summary = Summary {
-            runs_here: runs(&here),
-            runs_there: runs(&there),
-            shards: i32::try_from(self.shards).unwrap_or(i32::MAX),
-            different_shards: i32::try_from(differing.len()).unwrap_or(i32::MAX),
-            caught_up: true,
-            ..Summary::default()
-        };
-        if !differing.is_empty() {
-            let mut checked_at = (self.here.now)();
-            let mut suspects = self.suspects(differing).await?;
-            let mut confirmed = Vec::new();
-            let mut rounds = 0;
-            while !suspects.is_empty() {
-                summary.caught_up = self.catch_up(checked_at, started).await?;
-                checked_at = (self.here.now)();
-                let (moving, still) = self.recheck(&suspects).await?;
-                // Unacknowledged writes may account for the difference.
-                let (moving, still) = match summary.caught_up {
-                    true => (moving, still),
-                    false => (moving.into_iter().chain(still).collect(), Vec::new()),
-                };
-                confirmed.extend(still);
-                suspects = moving.iter().map(|pair| (key(&pair.0), record_versions(pair))).collect();
-                rounds += 1;
-                let is_over = (self.here.now)().since(started) >= self.time_limit;
-                if is_over || rounds >= MAX_ROUNDS || !summary.caught_up {
-                    for pair in moving {
-                        summary.moving += 1;
-                        self.report(&found, pair, true).await?;
-                    }
-                    break;
-                }
+        let mut summary = resume.summary.unwrap_or(Summary { caught_up: true, ..Summary::default() });
+        let (earlier, mut after) = (duration(summary.took.as_ref()), resume.position);
+        let mut different_shards = BTreeSet::from_iter(resume.different_shard_ids);
+        summary.shards = i32::try_from(self.shards).unwrap_or(i32::MAX);
+        loop {
+            let (here, there, through) = self.sums(&after).await?;
+            let runs = |shards: &[ShardDigest]| shards.iter().map(|shard| shard.runs).fold(0, i64::saturating_add);
+            summary.runs_here = summary.runs_here.saturating_add(runs(&here));
+            summary.runs_there = summary.runs_there.saturating_add(runs(&there));
+            let pairs = (1..).zip(here.iter().zip(&there));
+            let differing: Vec<u32> = pairs.filter(|(_, (here, there))| here != there).map(|(id, _)| id).collect();
+            different_shards.extend(&differing);
+            summary.different_shards = i32::try_from(different_shards.len()).unwrap_or(i32::MAX);
+            if !differing.is_empty() {
+                let checked_at = (self.here.now)();
+                let suspects = self.suspects(differing, after, through.clone()).await?;
+                self.examine(suspects, checked_at, &mut summary, &found).await?;
             }
-            summary.different = i64::try_from(confirmed.len()).unwrap_or(i64::MAX) + summary.moving;
-            for pair in confirmed {
-                self.report(&found, pair, false).await?;
+            after = through;
+            if after.is_empty() {
+                break;
+            }
+            summary.took = Some(proto_duration(earlier.saturating_add((self.here.now)().since(started))));
+            let different_shard_ids = different_shards.iter().copied().collect();
+            let progress = Progress { position: after.clone(), summary: Some(summary.clone()), different_shard_ids };
+            if found.send(Ok(VerifyNamespaceResponse { found: Some(Found::Progress(progress)) })).await.is_err() {
+                return Ok(());
             }
         }
         summary.missing = self.missing().await?;
-        summary.took = Some(proto_duration((self.here.now)().since(started)));
+        summary.took = Some(proto_duration(earlier.saturating_add((self.here.now)().since(started))));
         let _gone = found.send(Ok(VerifyNamespaceResponse { found: Some(Found::Summary(summary)) })).await;
+        Ok(())
+    }
+
+    /// Reports the suspects of a part that still differ when replication has caught up.
+    async fn examine(
+        &mut self,
+        mut suspects: Suspects,
+        mut checked_at: Timestamp,
+        summary: &mut Summary,
+        found: &Findings,
+    ) -> Result<(), Status> {
+        let (started, mut confirmed, mut rounds) = ((self.here.now)(), Vec::new(), 0);
+        while !suspects.is_empty() {
+            let is_caught_up = self.catch_up(checked_at, started).await?;
+            summary.caught_up &= is_caught_up;
+            checked_at = (self.here.now)();
+            let (moving, still) = self.recheck(&suspects).await?;
+            // Unacknowledged writes may account for the difference.
+            let (moving, still) = match is_caught_up {
+                true => (moving, still),
+                false => (moving.into_iter().chain(still).collect(), Vec::new()),
+            };
+            confirmed.extend(still);
+            suspects = moving.iter().map(|pair| (key(&pair.0), record_versions(pair))).collect();
+            rounds += 1;
+            if (self.here.now)().since(started) >= self.time_limit || rounds >= MAX_ROUNDS || !is_caught_up {
+                for pair in moving {
+                    summary.moving = summary.moving.saturating_add(1);
+                    summary.different = summary.different.saturating_add(1);
+                    self.report(found, pair, true).await?;
+                }
+                break;
+            }
+        }
+        for pair in confirmed {
+            summary.different = summary.different.saturating_add(1);
+            self.report(found, pair, false).await?;
+        }
         Ok(())
     }
 
@@ -193,27 +225,37 @@ impl Comparison {
         Ok(missing)
     }
 
-    /// Digests of all shards on both sides.
-    async fn sums(&mut self) -> Result<(Vec<ShardDigest>, Vec<ShardDigest>), Status> {
-        let request = SumRunDigestsRequest { namespace: self.namespace.clone(), shard_count: self.shards };
-        let mut client = self.there.clone();
-        let there = client.sum_run_digests(request.clone());
-        let (here, there) = tokio::join!(digests::sum(&self.here, request), there);
-        let there = there.map_err(|status| self.peer_error(&status))?.into_inner().shards;
-        let here = here?.shards;
+    /// Digests of all shards on both sides, for the part that follows a position. Also returns the position at which the
+    /// part ends; empty if it is the last.
+    async fn sums(&mut self, after: &Bytes) -> Result<(Vec<ShardDigest>, Vec<ShardDigest>, Bytes), Status> {
+        let (namespace, shard_count) = (self.namespace.clone(), self.shards);
+        let rest = SumRunDigestsRequest { namespace, shard_count, after: after.clone(), ..Default::default() };
+        let mut here = digests::sum(&self.here, SumRunDigestsRequest { max_runs: PART_RUNS, ..rest.clone() }).await?;
+        let request = SumRunDigestsRequest { through: here.stopped_at.clone(), ..rest.clone() };
+        let there = self.there.clone().sum_run_digests(request).await;
+        let there = there.map_err(|status| self.peer_error(&status))?.into_inner();
+        // A peer of an earlier release has summed all of its runs.
+        if !there.is_bounded && !after.is_empty() {
+            return Err(Status::failed_precondition(format!("cluster {} cannot resume a comparison", self.names[0])));
+        } else if !there.is_bounded && !here.stopped_at.is_empty() {
+            here = digests::sum(&self.here, rest).await?;
+        }
+        let (here, there, through) = (here.shards, there.shards, here.stopped_at);
         if here.len() != there.len() {
             return Err(Status::internal(format!("cluster {} returned a different number of shards", self.names[0])));
         }
-        Ok((here, there))
+        Ok((here, there, through))
     }
 
     /// The runs of these shards that currently differ. Both clusters list runs in the same order, so neither list has
     /// to be kept in memory.
-    async fn suspects(&mut self, shard_ids: Vec<u32>) -> Result<Suspects, Status> {
+    async fn suspects(&mut self, shard_ids: Vec<u32>, after: Bytes, through: Bytes) -> Result<Suspects, Status> {
         let request = ListRunDigestsRequest {
             namespace: self.namespace.clone(),
             shard_count: self.shards,
             shard_ids,
+            next_page_token: after,
+            through,
             ..ListRunDigestsRequest::default()
         };
         let mut sides = [Side::of(request.clone(), None), Side::of(request, Some(self.there.clone()))];
@@ -302,12 +344,7 @@ impl Comparison {
     }
 
     /// Reports a difference, with the first event that differs and, if known, why one side is behind.
-    async fn report(
-        &mut self,
-        found: &mpsc::Sender<Result<VerifyNamespaceResponse, Status>>,
-        (name, here, there): Pair,
-        moving: bool,
-    ) -> Result<(), Status> {
+    async fn report(&mut self, found: &Findings, (name, here, there): Pair, moving: bool) -> Result<(), Status> {
         let mut aspects = compare(here.as_ref(), there.as_ref());
         for aspect in aspects.iter_mut().filter(|aspect| aspect.kind() == Kind::Events) {
             aspect.first_event_id = self.first_difference(&name, &aspect.here).await?;
@@ -434,6 +471,8 @@ fn record_versions(pair: &Pair) -> [i64; 2] {
 
 /// The default time to wait for in-flight replication tasks.
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(10);
+/// The runs of this cluster in one part of a comparison.
+const PART_RUNS: u32 = 20_000;
 /// The maximum number of rechecks of runs that keep changing.
 const MAX_ROUNDS: usize = 20;
 /// The interval at which watermarks are polled.

@@ -206,6 +206,7 @@ impl ActiveDrill<'_> {
             namespace: namespace.to_owned(),
             cluster_name: self.plan.to.clone(),
             patience: Some(proto_duration(WAIT_TIMEOUT)),
+            resume: None,
         };
         let mut stream =
             VerificationServiceClient::new(here).verify_namespace(request).await.map_err(to_message)?.into_inner();
