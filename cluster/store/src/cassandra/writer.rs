@@ -1,7 +1,7 @@
 //! The writer of one shard. All queued transactions share its next conditional batch.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -12,8 +12,9 @@ use replicator_types::{
 };
 
 use super::{
-    Tables, gaps,
-    keys::{self, Key, Kind, RUN, SINGLETON, STATE},
+    Tables,
+    gaps::{self, FirstKeys},
+    keys::{self, Kind, RUN, SINGLETON, STATE},
     plan::{self, Cache, Cut, Plan},
     records::{Changes, Head},
     session::run_concurrently,
@@ -36,8 +37,8 @@ pub(super) struct Writer {
     /// Whether the outcome of the last batch is unknown.
     is_outcome_unknown: bool,
     cache: Cache,
-    /// Keys of the stored tasks, for [`gaps`]. A queue is loaded when it is first changed.
-    queues: BTreeMap<Kind, BTreeSet<Key>>,
+    /// Keys of the stored tasks, for [`gaps`]. A queue's are loaded when it is first changed.
+    queues: BTreeMap<Kind, FirstKeys>,
 }
 
 impl Writer {
@@ -197,13 +198,23 @@ impl Writer {
         let is_queue =
             |kind: &Kind| *kind >= keys::queue(Category::Transfer) && *kind != keys::queue(Category::Replication);
         let queues: BTreeSet<Kind> = changes.records.keys().map(|(kind, _)| *kind).filter(is_queue).collect();
+        let mut beyond = Vec::new();
         for &kind in &queues {
-            if let Entry::Vacant(queue) = self.queues.entry(kind) {
-                queue.insert(records.keys(&self.partition, kind, keys::all(), usize::MAX).await?.into_iter().collect());
+            if self.queues.get(&kind).is_none_or(FirstKeys::is_depleted) {
+                let first = records.keys(&self.partition, kind, keys::all(), FirstKeys::LIMIT).await?;
+                self.queues.insert(kind, FirstKeys::new(first));
             }
+            let deleted = changes.records.iter().filter(|((of, _), record)| *of == kind && record.is_none());
+            let unknown = deleted.map(|((_, key), _)| key).filter(|key| !self.queues[&kind].has_neighbours(key));
+            beyond.push(
+                run_concurrently(Vec::from_iter(unknown.map(|key| records.neighbours(&self.partition, kind, key))))
+                    .await?,
+            );
         }
         gaps::widen(changes, RUN, &mut neighbours);
-        self.queues.iter_mut().for_each(|(kind, stored)| gaps::widen(changes, *kind, stored));
+        for (kind, neighbours) in queues.into_iter().zip(beyond) {
+            self.queues.entry(kind).and_modify(|first| first.widen(changes, kind, neighbours.into_iter().flatten()));
+        }
         Ok(())
     }
 
