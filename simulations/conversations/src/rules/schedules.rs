@@ -10,7 +10,7 @@ use replicator::{
     workflow::{MutableState, kinds::SchedulerState},
 };
 use simulations::checkers::{
-    Checkers, Exchange, Observation,
+    Checkers, Exchange, Observation, has_inherited_signal,
     verdict::{Verdict, require, same},
 };
 
@@ -51,7 +51,9 @@ fn check_call(exchange: &Exchange<'_>) -> Verdict {
     let Some((before, now)) = exchange.before.filter(|before| before.is_open()).zip(exchange.current) else {
         return Ok(());
     };
-    let has_request = |request: &String| now.run != before.run || now.signals.requests.get(request).is_some();
+    let has_request = |request: &String| {
+        now.run != before.run || now.signals.requests.get(request).is_some() || has_inherited_signal(now, request)
+    };
     if let Call::UpdateSchedule(it) = exchange.call
         && exchange.is_isolated
         && before.signals.requests.get(&it.request_id).is_none()
