@@ -71,6 +71,20 @@ pub fn start_forwarding_all(name: &str, keep: Keep) -> [Server; 2] {
     start_as(name, |cluster| forwarding_all(&example(cluster, keep)))
 }
 
+/// Like [`start_with`] on disk, with this many shards in each cluster.
+///
+/// # Panics
+///
+/// As [`start`].
+#[must_use]
+pub fn start_with_shards(name: &str, shards: usize, more: &str) -> [Server; 2] {
+    let (usual, base) = ("numHistoryShards: 4", free_port(4));
+    [("a", 33), ("b", 133)].map(|(cluster, port)| {
+        let text = moved(&example(cluster, Keep::OnDisk), base).replace(usual, &format!("numHistoryShards: {shards}"));
+        Server::meridian_from_file(&format!("{name}-{cluster}"), &format!("{text}{more}\n"), base + port)
+    })
+}
+
 fn forwarding_all(config: &str) -> String {
     let (some, all) = ("policy: selected-apis-forwarding", "policy: all-apis-forwarding");
     assert!(config.contains(some), "the example forwards something else: {config}");

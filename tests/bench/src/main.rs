@@ -26,6 +26,7 @@ mod regions;
 mod removed;
 mod replication;
 mod report;
+mod scale;
 mod scaling;
 mod schedules;
 mod side;
@@ -102,6 +103,8 @@ enum Benchmark {
     Memory(memory::Options),
     /// What is stored about runs that retention removed, day by day while a peer is down, as JSON.
     Removed(removed::Options),
+    /// Memory, restarts, failovers and resyncs as the data and the number of shards grow, as JSON.
+    Scale(scale::Options),
     /// What a workflow or a call costs as shards, workflows, histories and pending activities grow, as JSON.
     Scaling(scaling::Options),
     /// The cost of firing schedules and of a batch job, compared with Temporal's dev server, as JSON.
@@ -190,6 +193,7 @@ impl Benchmark {
                 let figures = removed::measure(options).await?;
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
+            Self::Scale(options) => return scale::measure(options).await,
             Self::Scaling(options) => {
                 let figures = scaling::measure(options).await?;
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
