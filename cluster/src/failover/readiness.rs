@@ -100,7 +100,7 @@ impl Inspector<'_> {
         let in_shards = lacking.status.as_ref().map_or(namespace.failover_version, |status| status.failover_version);
         let unannounced = lacking.status.iter().flat_map(|status| &status.unannounced);
         Readiness {
-            quarantined_tasks: i64::try_from(quarantined).unwrap_or(i64::MAX),
+            quarantined_tasks: i64::try_from(lacking.quarantined(quarantined)).unwrap_or(i64::MAX),
             failover_version: namespace.failover_version.min(in_shards).0,
             untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
             unheard_clusters: lacking.missing_writes_from.iter().map(ToString::to_string).collect(),

@@ -11,6 +11,7 @@ use std::{
 use futures_util::future::join_all;
 use history::History;
 use hosts::{Host, HostCallError, Hosts, Owner, Service};
+use proto::meridian::divergence::v1::CaveatKind;
 use proto::meridian::internal::v1::{
     GetHandoverRequest, GetStandingsRequest, GetToldRequest, ListKeptRequest, RetryKeptRequest, SkipKeptRequest,
     TellHandoverRequest, WatchHandoverRequest, shard_service_client::ShardServiceClient,
@@ -34,6 +35,15 @@ pub(crate) struct AllShards {
     /// The other hosts; `None` if all shards are local.
     pub(crate) hosts: Option<Hosts>,
     pub(crate) spawn: Spawner,
+}
+
+impl Lacking {
+    /// At least how many tasks of the namespace are quarantined, given that so many are listed. Shards list only those
+    /// that they hold in memory.
+    pub(crate) fn quarantined(&self, listed: usize) -> usize {
+        let mut caveats = self.status.iter().flat_map(|status| &status.caveats);
+        listed.max(caveats.any(|caveat| caveat.kind() == CaveatKind::Quarantined).into())
+    }
 }
 
 impl AllShards {

@@ -32,8 +32,7 @@ pub(super) async fn sum(
     let namespace = operations.namespace(&request.namespace)?.id;
     let count = shard_count(request.shard_count)?;
     let mut shards = vec![ShardDigest::default(); count as usize];
-    let (mut after, through) =
-        (decode_token("after", &request.after)?, decode_token("through", &request.through)?);
+    let (mut after, through) = (decode_token("after", &request.after)?, decode_token("through", &request.through)?);
     let mut summed = 0;
     loop {
         let page = scan(operations, namespace, after, through.as_ref(), SCAN_PAGE_SIZE).await?;

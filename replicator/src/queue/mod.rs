@@ -22,6 +22,7 @@ pub use self::{
     backlogs::{Backlogs, Placement},
     limits::QueueLimits,
     queues::{CALLS, QueueRead, Queues},
+    reader::{Page, Reader},
     sweep::Selection,
     timers::{TimerClass, TimerGroup},
 };

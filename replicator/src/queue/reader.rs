@@ -16,30 +16,31 @@ use crate::{
 
 /// All tasks of a queue in a range of keys.
 #[derive(Debug)]
-pub(super) struct Page {
+pub struct Page {
     /// Exclusive.
-    pub(super) after: TaskKey,
+    pub after: TaskKey,
     /// Inclusive; [`TaskKey::MAX`] if the queue holds no more.
-    pub(super) through: TaskKey,
+    pub through: TaskKey,
     /// In key order.
-    pub(super) tasks: Vec<HistoryTask>,
+    pub tasks: Vec<HistoryTask>,
 }
 
 impl Page {
     /// Whether the page has the tasks that follow a key.
-    pub(super) fn continues(&self, key: TaskKey) -> bool {
+    #[must_use]
+    pub fn continues(&self, key: TaskKey) -> bool {
         self.after <= key && key < self.through
     }
 
     /// The tasks after one key, up to and including another.
-    pub(super) fn between(&self, after: TaskKey, through: TaskKey) -> impl Iterator<Item = &HistoryTask> {
+    pub fn between(&self, after: TaskKey, through: TaskKey) -> impl Iterator<Item = &HistoryTask> {
         self.tasks.iter().skip_while(move |task| task.key <= after).take_while(move |task| task.key <= through)
     }
 }
 
 /// The read of a queue that is in flight, if any. `P` says what it is for.
 #[derive(Debug)]
-pub(super) struct Reader<P> {
+pub struct Reader<P> {
     read: Option<Read<P>>,
 }
 
@@ -59,29 +60,32 @@ impl<P> Default for Reader<P> {
 }
 
 impl<P> Reader<P> {
-    pub(super) fn is_reading(&self) -> bool {
+    /// Whether a read is in flight.
+    #[must_use]
+    pub fn is_reading(&self) -> bool {
         self.read.is_some()
     }
 
-    pub(super) fn begin(&mut self, purpose: P, category: Category, after: TaskKey, limit: usize) -> Load {
+    /// Begins a read.
+    pub fn begin(&mut self, purpose: P, category: Category, after: TaskKey, limit: usize) -> Load {
         self.read = Some(Read { purpose, after, limit, added: BTreeMap::new(), removed: BTreeSet::new() });
         Load::Tasks { category, after: Some(after).filter(|after| *after != TaskKey::MIN), limit }
     }
 
     /// Forgets a read that failed, or whose result will not be delivered.
-    pub(super) fn abandon(&mut self) {
+    pub fn abandon(&mut self) {
         self.read = None;
     }
 
     /// Notes a task that a committed write has added.
-    pub(super) fn on_added(&mut self, task: &HistoryTask) {
+    pub fn on_added(&mut self, task: &HistoryTask) {
         if let Some(read) = self.read.as_mut().filter(|read| read.after < task.key) {
             read.added.insert(task.key, task.clone());
         }
     }
 
     /// Notes a task that a committed write has removed.
-    pub(super) fn on_removed(&mut self, key: TaskKey) {
+    pub fn on_removed(&mut self, key: TaskKey) {
         if let Some(read) = self.read.as_mut().filter(|read| read.after < key) {
             read.added.remove(&key);
             read.removed.insert(key);
@@ -89,7 +93,7 @@ impl<P> Reader<P> {
     }
 
     /// Ends the read. The tasks of writes in flight, `uncommitted`, are left out: they are added with their outcome.
-    pub(super) fn finish(&mut self, mut tasks: Vec<HistoryTask>, uncommitted: &BTreeSet<TaskKey>) -> Option<(P, Page)> {
+    pub fn finish(&mut self, mut tasks: Vec<HistoryTask>, uncommitted: &BTreeSet<TaskKey>) -> Option<(P, Page)> {
         let Read { purpose, after, limit, added, removed } = self.read.take()?;
         let through = tasks.last().filter(|_| limit <= tasks.len()).map_or(TaskKey::MAX, |task| task.key);
         if !planted(Defect::PageMissesWrites) {

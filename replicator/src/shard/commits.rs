@@ -31,6 +31,11 @@ impl Shard {
                     self.tombstones.add(&task);
                     self.send_late_removal(&task.run);
                 }
+                TaskKind::Overflow(overflow) => {
+                    let removed = matches!(overflow.kind, TaskKind::Tombstone(_)).then(|| task.run.clone());
+                    self.tombstones.add_overflow(task);
+                    removed.iter().for_each(|run| self.send_late_removal(run));
+                }
                 TaskKind::ExpiredBranch(_) => self.tombstones.add(&task),
                 TaskKind::Transfer(_) if task.offer().is_none() => {
                     // The namespace may have become active here while the write was in flight.
@@ -84,7 +89,7 @@ impl Shard {
         self.evict_some();
         if self.storage.needs_new_range() {
             // A new range provides new task ids. No write is in flight that renewing the range could fence.
-            self.renew_range();
+            self.renew_range(now);
         }
     }
 

@@ -6,7 +6,7 @@ use super::work::{RejectedTask, Work};
 use crate::{
     ids::{NamespaceId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, StreamKey},
-    stream::resync::ResyncCursor,
+    stream::resync::RemovalCursor,
     task::{Category, HistoryTask, TaskKey},
 };
 
@@ -37,7 +37,7 @@ pub(super) struct InFlightWrite {
     /// A peer's task that the write quarantines.
     pub(super) quarantined: Option<RejectedTask>,
     /// The stream to which the write replicates removed runs, and the last of those runs.
-    pub(super) last_removal: Option<(StreamKey, ResyncCursor)>,
+    pub(super) last_removal: Option<(StreamKey, RemovalCursor)>,
     /// The pauses that the write proves drained, by proving that this host still owns the shard.
     pub(super) drained: Vec<PauseId>,
 }

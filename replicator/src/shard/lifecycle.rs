@@ -19,7 +19,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
-    task::{Category, HistoryTask, TaskKey},
+    task::{Category, TaskKey},
     time::Timestamp,
 };
 
@@ -102,8 +102,8 @@ impl Shard {
         self.storage.begin_read(ReadPurpose::Queue(Category::Transfer), load);
     }
 
-    fn load_queue(&mut self, category: Category, after: Option<TaskKey>) {
-        self.storage.begin_read(ReadPurpose::Queue(category), Load::Tasks { category, after, limit: PAGE_SIZE });
+    fn load_queue(&mut self, category: Category, after: Option<TaskKey>, limit: usize) {
+        self.storage.begin_read(ReadPurpose::Queue(category), Load::Tasks { category, after, limit });
     }
 
     /// Handles a loaded page of a queue.
@@ -122,24 +122,25 @@ impl Shard {
             }
             Category::Timer => {
                 self.queues.on_read(category, tasks, &self.uncommitted_tasks());
-                self.load_queue(Category::Quarantine, None);
+                self.read_quarantine(ReadPurpose::Queue(Category::Quarantine));
             }
-            _ => self.on_whole_queue_loaded(now, category, tasks),
-        }
-    }
-
-    fn on_whole_queue_loaded(&mut self, now: Timestamp, category: Category, tasks: Vec<HistoryTask>) {
-        let last = tasks.last().map(|task| task.key).filter(|_| tasks.len() >= PAGE_SIZE);
-        for task in tasks {
-            match category {
-                Category::Quarantine => self.restore_quarantined(now, task),
-                _ => self.tombstones.add(&task),
+            Category::Quarantine => {
+                self.on_quarantine_page(now, tasks);
+                self.load_queue(Category::Tombstone, None, PAGE_SIZE);
             }
-        }
-        match (last, category) {
-            (Some(last), _) => self.load_queue(category, Some(last)),
-            (None, Category::Quarantine) => self.load_queue(Category::Tombstone, None),
-            (None, _) => self.become_ready(now, true),
+            Category::Tombstone => {
+                tasks.iter().for_each(|task| self.tombstones.add(task));
+                match tasks.last().filter(|_| tasks.len() >= PAGE_SIZE) {
+                    Some(last) => self.load_queue(category, Some(last.key), PAGE_SIZE),
+                    None => self.load_queue(Category::TombstoneOverflow, None, 1),
+                }
+            }
+            _ => {
+                if !tasks.is_empty() {
+                    self.tombstones.on_overflow_found(now);
+                }
+                self.become_ready(now, true);
+            }
         }
     }
 
@@ -219,13 +220,15 @@ impl Shard {
     }
 
     /// Reacquires the shard to get a range with new task ids.
-    pub(super) fn renew_range(&mut self) {
+    pub(super) fn renew_range(&mut self, now: Timestamp) {
         self.storage.abandon_reads();
         self.workflows.abandon_reads();
         self.sender.abandon_reads();
         assert!(self.storage.range().is_some(), "only the shard's owner renews its range");
         self.queues.abandon_read(Category::Transfer);
         self.queues.abandon_read(Category::Timer);
+        self.quarantine.abandon_read();
+        self.tombstones.abandon_reads(now);
         self.exhausted_range = self.storage.range().filter(|_| self.queues_loaded);
         self.queues_loaded = false;
         self.acquire();
@@ -276,7 +279,7 @@ fn store_incarnation_of(record: &ShardRecord) -> Option<StoreIncarnation> {
     record.life.as_ref().try_into().ok().map(StoreIncarnation::from_bytes)
 }
 
-/// Tasks per read of a queue.
+/// Tombstones per read.
 const PAGE_SIZE: usize = 1000;
 
 /// A stored workflow task times out within this time: its timeout is two minutes at most, or ten after failed attempts,

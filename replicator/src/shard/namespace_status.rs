@@ -42,7 +42,8 @@ impl Shard {
             let Some(name) = self.topology.name_of(peer) else { continue };
             let (losses, features) = (self.receiver.losses(), self.sender.peer_features());
             let is_older = features.contains(peer) && !features.supports(peer, Feature::ChainConflicts);
-            let is_quarantined = |stream| self.quarantine.namespaces_of(stream).contains(&namespace.id);
+            let is_quarantined =
+                |stream| !self.quarantine.is_counted() || self.quarantine.namespaces_of(stream).contains(&namespace.id);
             let conditions = [
                 (CaveatKind::NotCaughtUp, first_failover.is_some() && !self.has_all_writes(peer, namespace)),
                 (CaveatKind::Quarantined, self.inbound_streams(peer).any(is_quarantined)),

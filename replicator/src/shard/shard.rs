@@ -276,6 +276,10 @@ impl Shard {
             }
             Some(ReadPurpose::Queue(category)) => self.on_queue_loaded(now, category, loaded),
             Some(ReadPurpose::Window { category, .. }) => self.on_window_loaded(now, category, loaded),
+            Some(ReadPurpose::Tombstones(key)) => self.on_tombstones_loaded(now, key, loaded),
+            Some(ReadPurpose::TombstonePass(limit)) => self.on_tombstone_pass_loaded(now, limit, loaded),
+            Some(ReadPurpose::Removals(stream)) => self.on_removals_loaded(now, stream, id, loaded),
+            Some(ReadPurpose::Quarantine) => self.on_quarantine_loaded(now, loaded),
             Some(ReadPurpose::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
             Some(ReadPurpose::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
             Some(ReadPurpose::Sweep(namespace, run)) => self.on_sweep_read(now, namespace, id, run.as_deref(), loaded),

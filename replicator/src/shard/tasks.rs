@@ -56,7 +56,8 @@ impl Shard {
         }
         let workflow = task.run.workflow.clone();
         self.park_and_advance(now, workflow.clone(), Work::Task(Box::new(task)));
-        self.workflows.count_as_background(workflow);
+        let is_looking_up = self.tombstones.is_looking_up(&workflow);
+        self.workflows.count_as_background(workflow, is_looking_up);
     }
 
     /// Whether another workflow may be read or written for a task.
@@ -67,7 +68,7 @@ impl Shard {
     /// Does what the queues need, apart from firing timers. Called after every input that may have changed them.
     pub(super) fn advance_queues(&mut self, now: Timestamp) {
         if !self.has_capacity() || !self.storage.has_io_in_flight() {
-            self.workflows.release_background(self.storage.is_failing());
+            self.workflows.release_background(self.storage.is_failing(), |key| self.tombstones.is_looking_up(key));
         }
         if !self.is_ready() {
             return;
@@ -80,6 +81,7 @@ impl Shard {
             self.execute_task(now, task);
         }
         self.read_queues(now);
+        self.advance_quarantine_window(now);
     }
 
     /// Offers the tasks in the windows that matching lacks.

@@ -42,7 +42,7 @@ impl Shard {
             Timer::Tombstones => self.tombstones.next_due(),
             Timer::WorkflowRetry => self.workflows.next_due(),
             // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.
-            Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded),
+            Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded && self.quarantine.is_counted()),
             Timer::Frontier | Timer::LostTargets => self.timers.get(timer).filter(|_| self.queues_loaded),
             Timer::Acquire
             | Timer::QueueRead

@@ -120,6 +120,12 @@ impl Lanes {
         Some(row)
     }
 
+    /// The row that [`Self::take_next`] returns next.
+    pub fn peek_next(&mut self) -> Option<&BacklogTask> {
+        let key = self.next_lane()?;
+        self.lanes.get(&key)?.rows.front()
+    }
+
     fn remove_if_empty(&mut self, key: LaneKey) {
         if self.lanes.get(&key).is_some_and(|lane| lane.rows.is_empty() && lane.spilled_after.is_none()) {
             self.lanes.remove(&key);

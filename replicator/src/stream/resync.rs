@@ -17,11 +17,21 @@ use crate::{
     ids::{ClusterId, NamespaceId, RunId, ShardId, WorkflowId},
     io::{StreamKey, StreamRole},
     sorted_map::SortedMap,
+    task::TaskKey,
     time::Timestamp,
 };
 
 /// A position in a namespace's runs, which are ordered by workflow id and run id.
 pub type ResyncCursor = (WorkflowId, RunId);
+
+/// How far the removed runs of a namespace have been sent.
+#[derive(Clone, Debug, PartialEq)]
+pub enum RemovalCursor {
+    /// Those in memory, up to this run.
+    Held(ResyncCursor),
+    /// All in memory, and those in the overflow queue up to this key.
+    Stored(TaskKey),
+}
 
 /// A request that a peer send all runs of a namespace.
 #[derive(Clone, Debug, PartialEq)]

@@ -56,6 +56,8 @@ defects! {
     FirstStoredTaskIsSkipped,
     /// A shard takes a page of a queue as it was read, without the writes that committed meanwhile.
     PageMissesWrites,
+    /// A shard decides without the tombstones that it does not hold in memory.
+    StoredTombstonesAreIgnored,
     /// A timer fires after half its duration.
     TimerIsEarly,
     /// A retried signal is applied twice.

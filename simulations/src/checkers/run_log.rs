@@ -117,7 +117,9 @@ impl RunLog {
                 self.note_current(cluster, runs, store);
             }
             Observation::Committed { cluster, runs, store, transaction } => {
-                for task in transaction.tasks.iter().filter(|task| matches!(task.kind, TaskKind::ExpiredBranch(_))) {
+                for task in
+                    transaction.tasks.iter().filter(|task| matches!(task.kind.unwrapped(), TaskKind::ExpiredBranch(_)))
+                {
                     self.runs.entry(task.run.clone()).and_modify(|entry| entry.has_expired_branch = true);
                 }
                 self.commits += 1;

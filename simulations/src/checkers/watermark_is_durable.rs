@@ -190,7 +190,7 @@ impl Checker for WatermarkIsDurable {
                     self.removed.insert(key);
                 }
                 for task in &transaction.tasks {
-                    match &task.kind {
+                    match task.kind.unwrapped() {
                         TaskKind::Replication(_) => {
                             self.written_in.insert((*cluster, transaction.shard, task.key.id), self.commits);
                         }

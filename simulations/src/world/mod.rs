@@ -43,7 +43,7 @@ use std::{
 
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
-    ids::{BranchId, ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
+    ids::{BranchId, ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, LoadId, Loaded, Reply, Transaction, TransactionId},
     namespace::Namespace,
     task::TaskKey,
@@ -124,6 +124,8 @@ pub struct World {
     checkers: Checkers,
     violation: Option<Violation>,
     is_quiescent: bool,
+    /// Why the last retry of each quarantined task failed, by cluster, shard and task id.
+    quarantine_reasons: BTreeMap<(usize, ShardId, TaskId), String>,
 }
 
 /// A cluster: its host, its store and its metadata.
@@ -364,6 +366,7 @@ impl World {
             checkers,
             violation: None,
             is_quiescent: false,
+            quarantine_reasons: BTreeMap::new(),
             clusters,
             plan,
         };

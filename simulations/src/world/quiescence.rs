@@ -1,6 +1,6 @@
 //! After the faults: everything is healed, and the world must become quiescent within a time limit.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use replicator::{
     ids::RunKey,
@@ -11,7 +11,7 @@ use replicator::{
     workflow::MutableState,
 };
 
-use super::{Event, World};
+use super::{Event, World, shards::Node};
 use crate::{
     checkers::{
         Finding, Observation, QuiescentWorld,
@@ -90,6 +90,10 @@ impl World {
 
     /// Checks whether the world is quiescent, or should be by now.
     pub(super) fn check_quiescence(&mut self) {
+        for node in self.nodes.values() {
+            let retried = node.core.quarantined().filter(|task| 0 < task.tries);
+            self.quarantine_reasons.extend(retried.map(|task| ((node.cluster, node.shard, task.task), task.reason)));
+        }
         let Some(reason) = self.pending_work() else {
             self.is_quiescent = true;
             self.note(Place::World, "rests", None, format_args!("everything"));
@@ -119,15 +123,36 @@ impl World {
 
     /// Counts the exemptions that apply to a whole world, and the tasks that a quiescent world leaves in quarantine.
     fn count_final_exemptions(&mut self) {
+        let quarantined: Vec<_> = self.nodes.values().flat_map(|node| self.quarantined(node)).collect();
         let may_be_late = self.is_faultless && !self.must_be_prompt();
         let exemptions = &mut self.coverage.exemptions;
         exemptions.hit_if(may_be_late, Exemption::PromptnessNotChecked);
         exemptions.hit_if(self.plan.is_paired, Exemption::RepliesWithSyncReplica);
         exemptions.hit_if(!self.plan.is_varied, Exemption::IdleShardsNotChecked);
-        for quarantined in self.nodes.values().flat_map(|node| node.core.quarantined()) {
-            exemptions.hit_if(quarantined.reason == PEER_LACKS_RUN, Exemption::QuarantineRemainsWithoutRun);
-            exemptions.hit_if(quarantined.reason == PEER_LACKS_EVENTS, Exemption::QuarantineRemainsAfterDeletion);
+        for (_, reason) in quarantined {
+            exemptions.hit_if(reason == PEER_LACKS_RUN, Exemption::QuarantineRemainsWithoutRun);
+            exemptions.hit_if(reason == PEER_LACKS_EVENTS, Exemption::QuarantineRemainsAfterDeletion);
         }
+    }
+
+    /// The runs and reasons of a shard's quarantined tasks. One that is only in the store has the reason of its last retry.
+    fn quarantined(&self, node: &Node) -> Vec<(RunKey, String)> {
+        let held: Vec<QuarantinedTask> = node.core.quarantined().collect();
+        if node.core.quarantined_in_store() == 0 {
+            return held.into_iter().map(|task| (task.run, task.reason)).collect();
+        }
+        let rows = self.clusters[node.cluster].store.tasks();
+        let rows = rows.filter(|(shard, task)| *shard == node.shard && matches!(task.kind, TaskKind::Quarantined(_)));
+        let mut runs = BTreeSet::new();
+        let reason = |(_, task): (_, &HistoryTask)| {
+            let last = self.quarantine_reasons.get(&(node.cluster, node.shard, task.key.id)).cloned();
+            let is_first = runs.insert(task.run.clone());
+            (
+                task.run.clone(),
+                if is_first { last.unwrap_or_else(|| "it has not been retried".into()) } else { String::new() },
+            )
+        };
+        rows.map(reason).collect()
     }
 
     /// Why the world is not quiescent, if it is not.
@@ -230,16 +255,15 @@ impl World {
             // If a run was deleted and no cluster is left to replicate the deletion, an operator must discard its
             // tasks.
             let was_deleted = |run: &RunKey| self.clients.iter().any(|client| client.deletes(&run.workflow));
-            let waits = |quarantined: &QuarantinedTask| match quarantined.reason.as_str() {
-                PEER_LACKS_RUN => self.clusters[node.cluster].runs.contains_key(&quarantined.run),
-                PEER_LACKS_EVENTS => !was_deleted(&quarantined.run),
+            let waits = |(run, reason): &(RunKey, String)| match reason.as_str() {
+                PEER_LACKS_RUN => self.clusters[node.cluster].runs.contains_key(run),
+                PEER_LACKS_EVENTS => !was_deleted(run),
                 // The task waits behind another one, which is checked instead.
                 "" => false,
                 _ => true,
             };
-            if let Some(quarantined) = node.core.quarantined().find(waits) {
-                let workflow = &quarantined.run.workflow.workflow;
-                return Some(format!("{workflow} is quarantined in {}: {}", name(node.cluster), quarantined.reason));
+            if let Some((run, reason)) = self.quarantined(node).into_iter().find(waits) {
+                return Some(format!("{} is quarantined in {}: {reason}", run.workflow.workflow, name(node.cluster)));
             }
             if let Some(lag) = node.core.lags().find(|lag| !lag.is_open || lag.tasks != Some(0)) {
                 return Some(format!("{}/{} lags: {lag:?}", name(node.cluster), node.shard));

@@ -210,6 +210,9 @@ impl World {
                 }
             }
         }
+        if self.nodes.get(&id).is_some_and(|node| 0 < node.core.quarantined_in_store()) {
+            self.coverage.hit("path: quarantine beyond the window");
+        }
         self.arm(id);
     }
 

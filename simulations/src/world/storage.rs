@@ -123,8 +123,10 @@ impl World {
             here.runs.insert(write.run.clone(), summary);
             runs.push(Arc::new(state));
         }
-        let is_awaited =
-            |task: &HistoryTask| matches!(&task.kind, TaskKind::Tombstone(stone) if stone.removal.is_expired);
+        if transaction.tasks.iter().any(|task| matches!(task.kind, TaskKind::Overflow(_))) {
+            self.coverage.hit("path: tombstone beyond the window");
+        }
+        let is_awaited = |task: &HistoryTask| matches!(task.kind.unwrapped(), TaskKind::Tombstone(stone) if stone.removal.is_expired);
         if transaction.tasks.iter().any(is_awaited) {
             self.coverage.hit("path: run removed that another cluster may have open");
         }

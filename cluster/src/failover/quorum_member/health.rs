@@ -80,7 +80,7 @@ async fn namespace_statuses(
         let quarantined =
             quarantined.values().flatten().filter(|task| task.run.workflow.namespace == namespace).count();
         let lacking = shards.lacking(namespace).await;
-        let obstacle = match (quarantined, lacking.needs_resync.len()) {
+        let obstacle = match (lacking.quarantined(quarantined), lacking.needs_resync.len()) {
             (0, 0) => None,
             (0, shards) => Some(format!("it still needs a resync in {shards} shards")),
             (quarantined, _) => Some(format!("it has {quarantined} quarantined tasks of the namespace")),

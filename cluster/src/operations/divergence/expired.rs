@@ -49,8 +49,11 @@ impl Operations {
     ) -> Result<ListDivergencesResponse, Status> {
         let (mut page, began) = (ListDivergencesResponse::default(), Instant::now());
         while shard.0 <= self.history.shard_count() {
-            let tasks = self.stored_tasks(shard, Category::Tombstone, after).await?;
-            after = tasks.last().map(|task| task.key);
+            // The keys of the overflow queue are the lower ones.
+            let is_overflow = after.is_none_or(|key| key < END_OF_OVERFLOW);
+            let category = if is_overflow { Category::TombstoneOverflow } else { Category::Tombstone };
+            let tasks = self.stored_tasks(shard, category, after).await?;
+            after = tasks.last().map(|task| task.key).or(is_overflow.then_some(END_OF_OVERFLOW));
             for task in &tasks {
                 page.expired_branches
                     .extend(to_wire(task, version).filter(|_| task.run.workflow.namespace == namespace));
@@ -66,8 +69,10 @@ impl Operations {
     }
 }
 
+const END_OF_OVERFLOW: TaskKey = TaskKey::last_at(Timestamp(-1));
+
 fn to_wire(task: &HistoryTask, version: i64) -> Option<ExpiredBranch> {
-    let TaskKind::ExpiredBranch(branch) = &task.kind else { return None };
+    let TaskKind::ExpiredBranch(branch) = task.kind.unwrapped() else { return None };
     let shared = branch.shared();
     let has_version = |side: &VersionHistory| {
         let mut own = side.items().iter().filter(|item| shared.is_none_or(|shared| shared.event_id < item.event_id));

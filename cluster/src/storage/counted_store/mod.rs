@@ -265,7 +265,7 @@ fn read_operation(load: &Load) -> Operation {
             Category::Visibility => "GetVisibilityTasks",
             Category::Quarantine => "GetReplicationTasksFromDLQ",
             Category::Divergence => "GetDivergenceTasks",
-            Category::Tombstone => "GetTombstoneTasks",
+            Category::Tombstone | Category::TombstoneOverflow => "GetTombstoneTasks",
         }),
         Load::Backlog { .. } => shard_operation("GetReplicationTasks"),
         Load::Runs { namespace, .. } => run_operation("ListConcreteExecutions", *namespace),

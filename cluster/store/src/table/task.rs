@@ -36,11 +36,12 @@ pub(crate) fn number(category: Category) -> i64 {
         Category::Quarantine => 16,
         Category::Divergence => 17,
         Category::Tombstone => 18,
+        Category::TombstoneOverflow => 19,
     }
 }
 
 /// All task categories.
-pub(crate) const CATEGORIES: [Category; 7] = [
+pub(crate) const CATEGORIES: [Category; 8] = [
     Category::Transfer,
     Category::Timer,
     Category::Replication,
@@ -48,6 +49,7 @@ pub(crate) const CATEGORIES: [Category; 7] = [
     Category::Quarantine,
     Category::Divergence,
     Category::Tombstone,
+    Category::TombstoneOverflow,
 ];
 
 impl super::Key for Key {

@@ -6,6 +6,8 @@
 //! immediately, or skip a task.
 
 mod retrying;
+mod rotating;
+mod window;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +16,7 @@ use alloc::{
 };
 use core::time::Duration;
 
+use self::window::Window;
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
     io::StreamKey,
@@ -22,7 +25,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// The quarantined tasks, by run.
+/// The quarantined tasks that are in memory, by run.
 #[derive(Debug, Default)]
 pub(crate) struct Quarantine {
     runs: BTreeMap<RunKey, QuarantinedRun>,
@@ -40,6 +43,7 @@ pub(crate) struct Quarantine {
     retry_unwritten_at: Timestamp,
     /// Whether some of the tasks may date from before this host acquired the shard.
     has_inherited: bool,
+    window: Window,
 }
 
 impl Quarantine {
@@ -65,20 +69,49 @@ impl Quarantine {
 
     /// Removes a task that is not in the store. The tasks behind it become due immediately.
     fn remove(&mut self, now: Timestamp, key: TaskKey) -> Option<(RunKey, Quarantined)> {
+        self.window.reader.on_removed(key);
+        let (run, task) = self.unlink(key)?;
+        match self.runs.get_mut(&run) {
+            Some(entry) => (entry.retry_at, entry.backoff, entry.attempts) = (now, INITIAL_BACKOFF, 0),
+            None => self.expedite_next_run(now, &run.workflow, key),
+        }
+        Some((run, task))
+    }
+
+    /// Takes a task out of memory.
+    fn unlink(&mut self, key: TaskKey) -> Option<(RunKey, Quarantined)> {
         let run = self.run_by_key.remove(&key)?;
         self.in_flight.remove(&key);
-        let entry = self.runs.get_mut(&run).expect("`places` indexes `runs`");
-        let task = entry.tasks.remove(&key).expect("`places` indexes `runs`");
+        let entry = self.runs.get_mut(&run).expect("`run_by_key` indexes `runs`");
+        let task = entry.tasks.remove(&key).expect("`run_by_key` indexes `runs`");
         entry.stream_positions.remove(&stream_position(&task, key));
-        (entry.retry_at, entry.backoff, entry.attempts) = (now, INITIAL_BACKOFF, 0);
         if entry.tasks.is_empty() {
             self.runs.remove(&run);
-            self.expedite_next_run(now, &run.workflow, key);
         }
         if self.stream_positions.remove(&stream_position(&task, key)) {
             self.decrement_count((task.cluster, task.shard), run.workflow.namespace);
         }
         Some((run, task))
+    }
+
+    /// Whether the streams and namespaces of all tasks are known.
+    pub(crate) fn is_counted(&self) -> bool {
+        self.window.is_counted()
+    }
+
+    /// Forgets the read in flight, whose result will not be delivered.
+    pub(crate) fn abandon_read(&mut self) {
+        self.window.reader.abandon();
+    }
+
+    /// The namespaces of a stream's tasks that are not in memory, each with a lower bound on their source ids.
+    fn stored_of(&self, stream: StreamKey) -> impl Iterator<Item = (NamespaceId, TaskId)> {
+        let stored = self
+            .window
+            .stored
+            .iter()
+            .filter(move |((cluster, shard, _), _)| (*cluster, *shard) == (stream.cluster, stream.shard));
+        stored.map(|((.., namespace), (_, first))| (*namespace, *first))
     }
 
     /// The last task of a run may have started the next run. Makes that run due immediately; otherwise the backoff
@@ -106,7 +139,7 @@ impl Quarantine {
     /// The namespaces of the stream's quarantined tasks.
     pub(crate) fn namespaces_of(&self, stream: StreamKey) -> BTreeSet<NamespaceId> {
         let counts = self.counts.get(&(stream.cluster, stream.shard));
-        counts.into_iter().flat_map(BTreeMap::keys).copied().collect()
+        counts.into_iter().flat_map(BTreeMap::keys).copied().chain(self.stored_of(stream).map(|(id, _)| id)).collect()
     }
 
     /// Records why a retried task still cannot be applied.
@@ -117,12 +150,16 @@ impl Quarantine {
         }
     }
 
-    /// The lowest source id among the stream's quarantined tasks; zero if there are none.
+    /// The lowest source id among the stream's quarantined tasks, or a lower one; zero if there are none.
     pub(crate) fn first_task_id(&self, stream: StreamKey) -> TaskId {
         let first = (stream.cluster, stream.shard, TaskId(0), TaskKey { fire_time: Timestamp::ZERO, id: TaskId(0) });
         let next = self.stream_positions.range(first..).next();
         let next = next.filter(|next| (next.0, next.1) == (stream.cluster, stream.shard));
-        next.map_or(TaskId(0), |next| next.2)
+        next.map(|next| next.2)
+            .into_iter()
+            .chain(self.stored_of(stream).map(|(_, first)| first))
+            .min()
+            .unwrap_or_default()
     }
 
     /// Whether the run has quarantined tasks, so that its later tasks must wait.
@@ -149,19 +186,21 @@ impl Quarantine {
         entry.chain(self.unwritten_runs(workflow)).collect()
     }
 
-    /// Whether any run of the workflow has quarantined tasks. Each task may also carry the run's successor.
+    /// Whether any run of the workflow may have quarantined tasks. Each task may also carry the run's successor.
     pub(crate) fn contains_workflow(&self, workflow: &WorkflowKey) -> bool {
         let first = min_key_of_workflow(workflow);
         self.runs.range(first..).next().is_some_and(|(run, _)| run.workflow == *workflow)
             || self.unwritten_runs(workflow).next().is_some()
+            || self.window.may_have(workflow.namespace)
     }
 
-    /// Whether any run of the namespace has quarantined tasks.
+    /// Whether any run of the namespace may have quarantined tasks.
     pub(crate) fn contains_namespace(&self, namespace: NamespaceId) -> bool {
         self.runs
             .range(min_key_of_namespace(namespace)..)
             .next()
             .is_some_and(|(run, _)| run.workflow.namespace == namespace)
+            || self.window.may_have(namespace)
     }
 
     /// Makes a cluster's tasks of a namespace due immediately, and resets their backoff.
@@ -178,7 +217,7 @@ impl Quarantine {
     pub(crate) fn may_release_soon(&self, from: ClusterId, namespace: NamespaceId) -> bool {
         let runs = self.runs.range(min_key_of_namespace(namespace)..);
         let mut runs = runs.take_while(|(run, _)| run.workflow.namespace == namespace);
-        runs.any(|(_, entry)| entry.backoff <= SHORT_BACKOFF && entry.has_tasks_from(from))
+        !self.is_counted() || runs.any(|(_, entry)| entry.backoff <= SHORT_BACKOFF && entry.has_tasks_from(from))
     }
 
     /// Whether the task is quarantined and is neither being written nor removed.
@@ -202,7 +241,7 @@ impl Quarantine {
     /// When the next retry is due.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         let unwritten = (!self.unwritten.is_empty()).then_some(self.retry_unwritten_at);
-        self.runs.values().map(|entry| entry.retry_at).chain(unwritten).min()
+        self.runs.values().map(|entry| entry.retry_at).chain(unwritten).chain(self.window.read_at).min()
     }
 
     /// Returns the first task of each run whose retry is due, and schedules its next retry with exponential backoff.

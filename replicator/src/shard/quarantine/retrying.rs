@@ -25,7 +25,7 @@ use crate::{
 };
 
 impl Shard {
-    /// The quarantined tasks, grouped by run, in arrival order.
+    /// The quarantined tasks that are in memory, grouped by run, in arrival order.
     pub fn quarantined(&self) -> impl Iterator<Item = QuarantinedTask> + '_ {
         self.quarantine.runs.iter().flat_map(|(run, entry)| {
             let first = entry.head().map(|(key, _)| key);
@@ -155,6 +155,7 @@ impl Shard {
 
     /// Handles a task whose write to quarantine is durable.
     pub(in crate::shard) fn on_quarantined(&mut self, task: HistoryTask) {
+        self.quarantine.window.reader.on_added(&task);
         let TaskKind::Quarantined(quarantined) = task.kind else { return };
         self.quarantine.in_flight.remove(&task.key);
         let blocked_reason = || "blocked behind an earlier task of its run".to_string();
@@ -191,18 +192,13 @@ impl Shard {
                 self.resync_released_run(now, &run, &quarantined, self.quarantine.has_inherited);
             }
             self.resume_reapplications(now, &run.workflow);
-            self.quarantine.has_inherited &= !self.quarantine.runs.is_empty();
+            self.quarantine.has_inherited &=
+                !self.quarantine.runs.is_empty() || 0 < self.quarantined_in_store() || !self.quarantine.is_counted();
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.timers.set_if_unset(Timer::Ack, now);
             self.retry_due_quarantined(now);
             self.finish_recoveries(now);
             self.advance_resyncs();
         }
-    }
-
-    /// Adds a task that was loaded from the store.
-    pub(in crate::shard) fn restore_quarantined(&mut self, now: Timestamp, task: HistoryTask) {
-        self.quarantine.has_inherited = true;
-        self.quarantine.add(now, task);
     }
 }

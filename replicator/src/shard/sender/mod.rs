@@ -6,6 +6,7 @@ mod frontier;
 mod memberships;
 mod progress;
 mod rejoining;
+mod removals;
 mod resyncing;
 mod resyncs;
 mod sending;

@@ -1,24 +1,22 @@
 //! Resyncs to peers: a paged scan over the runs of a namespace.
 
-use alloc::{boxed::Box, string::String, vec, vec::Vec};
+use alloc::{string::String, vec::Vec};
 
 use proto::meridian::replication::v1::Wanted as WantedWire;
 
 use super::resyncs::{RemovalProgress, ResyncScan, ResyncSession};
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunId, RunKey, ShardId, StoreIncarnation, WorkflowId, shard_of},
-    io::{BacklogTask, Load, LoadId, Loaded, Report, StreamKey, Transaction},
+    io::{Load, LoadId, Loaded, Report, StreamKey},
     shard::{
         Shard,
-        in_flight::InFlightWrite,
         storage::ReadPurpose,
         timers::{RETRY_DELAY, Timer},
         work::Work,
         workflows::Slot,
     },
-    stream::resync::{ResyncCursor, ResyncProgress, ResyncRequest},
-    task::{HistoryTask, Quarantined, Removal, ReplicationTask, TaskKey, TaskKind},
+    stream::resync::{ResyncProgress, ResyncRequest},
+    task::Quarantined,
     time::Timestamp,
     workflow::transaction::draft::TaskIds,
 };
@@ -120,43 +118,6 @@ impl Shard {
         }
     }
 
-    /// Sends a peer the next page of removed runs, following `after`. Returns whether there were any.
-    ///
-    /// Removals precede all other runs. Otherwise the successor of a removed run would terminate the peer's copy of it,
-    /// as if that had been running until then. A peer without a copy needs them, too: another cluster that does not
-    /// know of the removal may send it one.
-    fn send_removals(&mut self, key: StreamKey, namespace: NamespaceId, after: Option<ResyncCursor>) -> bool {
-        let removed = self.tombstones.of_namespace(namespace, after.as_ref());
-        let removed =
-            removed.filter(|(run, _)| self.topology.is_stream_for(&run.workflow, key.cluster, key.cluster, key.shard));
-        let removed = removed.filter(|_| !planted(Defect::RemovedIsNotTold));
-        let removed: Vec<_> = removed.take(PAGE_SIZE).map(|(run, removal)| (run, removal.clone())).collect();
-        let is_written = self.write_removals(key, removed, true);
-        if let Some(removed) = self.scan_mut(key).and_then(|scan| scan.removals.as_mut()).filter(|_| is_written) {
-            removed.is_writing = true;
-        }
-        is_written
-    }
-
-    /// Sends a new removal to the peers whose resync of the namespace may already be past its position among the
-    /// removed runs.
-    pub(in crate::shard) fn send_late_removal(&mut self, run: &RunKey) {
-        let namespace = run.workflow.namespace;
-        let is_past = |scan: &ResyncScan| {
-            let has_begun = |removed: &RemovalProgress| removed.is_writing || removed.cursor.is_some();
-            scan.namespace == namespace && scan.removals.as_ref().is_none_or(has_begun)
-        };
-        let scans = self.sender.resyncs.0.iter().filter(|(_, session)| session.scan.as_ref().is_some_and(is_past));
-        let is_on_stream =
-            |key: &StreamKey| self.topology.is_stream_for(&run.workflow, key.cluster, key.cluster, key.shard);
-        let keys: Vec<StreamKey> = scans.map(|(key, _)| *key).filter(is_on_stream).collect();
-        for key in keys {
-            if let Some(removal) = self.tombstones.removal(run).cloned() {
-                self.write_removals(key, vec![(run.clone(), removal)], false);
-            }
-        }
-    }
-
     /// Resyncs a run, if necessary, after its last task has left quarantine. If the cluster that sent the task was
     /// restored from a backup, it may have lost those events, and its resync did not include them. Then only this
     /// cluster has them, and sends the run to all peers. `is_inherited` means that a previous owner of the shard may
@@ -190,43 +151,7 @@ impl Shard {
         }
     }
 
-    /// Writes the tasks that replicate removed runs to a peer, and returns whether there were any. If the runs are a
-    /// page of the peer's scan, the scan continues after the last of them.
-    fn write_removals(&mut self, key: StreamKey, last_removal: Vec<(RunKey, Removal)>, is_scan_page: bool) -> bool {
-        let Some(ids) = self.storage.task_ids() else { return false };
-        let min_task_id = ids.peek();
-        let tasks = last_removal.into_iter().map(|(run, removal)| {
-            let (version, removal) = (removal.last().version, Box::new(removal));
-            let deletion =
-                ReplicationTask::Deletion { written: self.sender.last_send_tick, removal, to: Some(key.cluster) };
-            let key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
-            HistoryTask { key, run, version, kind: TaskKind::Replication(deletion) }
-        });
-        let tasks: Vec<HistoryTask> = tasks.collect();
-        let Some(last) = tasks.last().map(|task| (task.run.workflow.workflow.clone(), task.run.run)) else {
-            return false;
-        };
-        let Some(transaction) = self.storage.new_transaction() else { return false };
-        let transaction = Transaction { tasks: tasks.clone(), ..transaction };
-        let rows = tasks.into_iter().map(|task| BacklogTask { task, events: Vec::new(), new_run_events: None });
-        let last_removal = is_scan_page.then_some((key, last));
-        let in_flight =
-            InFlightWrite { min_task_id, replication_tasks: rows.collect(), last_removal, ..InFlightWrite::default() };
-        self.storage.begin_write(transaction, in_flight);
-        true
-    }
-
-    /// Handles the outcome of writing the removals up to `last`.
-    pub(in crate::shard) fn on_removals_written(&mut self, key: StreamKey, last: ResyncCursor, is_written: bool) {
-        if let Some(removed) = self.scan_mut(key).and_then(|scan| scan.removals.as_mut()) {
-            removed.is_writing = false;
-            if is_written {
-                removed.cursor = Some(last);
-            }
-        }
-    }
-
-    fn scan_mut(&mut self, key: StreamKey) -> Option<&mut ResyncScan> {
+    pub(super) fn scan_mut(&mut self, key: StreamKey) -> Option<&mut ResyncScan> {
         self.sender.resyncs.0.get_mut(&key)?.scan.as_mut()
     }
 

@@ -11,7 +11,7 @@ use proto::meridian::replication::v1::Seeded;
 use crate::{
     ids::{ClusterId, NamespaceId, RunKey, TaskId},
     io::{LoadId, StreamKey},
-    stream::resync::{ResyncCursor, ResyncProgress, ResyncRequest},
+    stream::resync::{RemovalCursor, ResyncCursor, ResyncProgress, ResyncRequest},
     time::Timestamp,
 };
 
@@ -175,7 +175,7 @@ impl ResyncScan {
 /// A scan's progress through the removed runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemovalProgress {
-    pub(super) cursor: Option<ResyncCursor>,
+    pub(super) cursor: Option<RemovalCursor>,
     /// Whether the next page of removals is being written.
     pub(super) is_writing: bool,
 }

@@ -22,6 +22,7 @@ use crate::{
         timers::{RECORD_WRITE_DELAY, RETRY_DELAY, Timer},
     },
     stream::{Source, lanes, outgoing, source::WINDOW_TASKS},
+    task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -229,8 +230,14 @@ impl Shard {
     /// Sends the next frame, filled round-robin from the namespaces' lanes. Returns whether there was anything to send.
     fn send_frame(&mut self, key: StreamKey, end: TaskId) -> bool {
         let Some(source) = self.sender.sources.get_mut(&key) else { return false };
-        let (mut tasks, mut bytes, mut count) = (Vec::new(), 0, 0);
+        let (mut tasks, mut bytes, mut count, mut removed) = (Vec::new(), 0, 0, None);
         while bytes < MAX_FRAME_BYTES && count < MAX_FRAME_TASKS {
+            // The tombstone of a removed run is sent in place of its events.
+            removed =
+                source.lanes.peek_next().filter(|row| is_of_removed_run(row)).map(|row| row.task.run.workflow.clone());
+            if removed.as_ref().is_some_and(|workflow| !self.tombstones.has_all(workflow)) {
+                break;
+            }
             let Some(row) = source.lanes.take_next() else { break };
             bytes += row.events.iter().map(bytes::Bytes::len).sum::<usize>();
             count += 1;
@@ -238,13 +245,15 @@ impl Shard {
         }
         let sizes = tasks.iter().map(|task| (TaskId(task.source_task_id), prost::Message::encoded_len(task)));
         source.on_sent(sizes);
+        let (acked, sent) = (source.acked, source.sent);
+        removed.iter().for_each(|workflow| _ = self.require_tombstones(workflow));
         if tasks.is_empty() {
             return count > 0;
         }
-        let backup = self.restore.filter(|restore| source.acked.next() < restore.backup_end);
+        let backup = self.restore.filter(|restore| acked.next() < restore.backup_end);
         let backup = backup.map(Restore::to_stored).unwrap_or_default();
         let messages = wire::WorkflowReplicationMessages {
-            exclusive_high_watermark: (source.sent.0 + 1).min(end.0),
+            exclusive_high_watermark: (sent.0 + 1).min(end.0),
             replication_tasks: tasks,
             meridian: self.store_incarnation.map(|store_incarnation| StreamExtension {
                 life: bytes::Bytes::copy_from_slice(store_incarnation.as_bytes()),
@@ -313,6 +322,10 @@ impl Shard {
         self.send_to_peer(now, key);
         self.check_handovers();
     }
+}
+
+fn is_of_removed_run(row: &BacklogTask) -> bool {
+    row.events.is_empty() && matches!(row.task.kind, TaskKind::Replication(ReplicationTask::History(_)))
 }
 
 /// The maximum number of tasks per frame and per backlog read.

@@ -162,7 +162,10 @@ impl Storage {
 
     /// Whether nothing but a background activity waits for a read.
     pub(crate) fn is_background_read(&self, id: LoadId) -> bool {
-        matches!(self.reads.get(&id), Some(ReadPurpose::Window { is_urgent: false, .. }))
+        matches!(
+            self.reads.get(&id),
+            Some(ReadPurpose::Window { is_urgent: false, .. } | ReadPurpose::TombstonePass(_))
+        )
     }
 
     /// Whether any read or write is in flight.
@@ -279,6 +282,14 @@ pub(crate) enum ReadPurpose {
     Queue(Category),
     /// A page for the window of a queue. It is urgent if due timers or workers wait for it.
     Window { category: Category, is_urgent: bool },
+    /// A workflow's tombstones in the overflow queue.
+    Tombstones(WorkflowKey),
+    /// A page of at most this many rows of that queue, to find the expired ones.
+    TombstonePass(usize),
+    /// A page of that queue for a resync to a peer.
+    Removals(StreamKey),
+    /// A page of quarantined tasks.
+    Quarantine,
     /// Replication tasks that a peer lacks and memory does not hold.
     Backlog(StreamKey),
     /// A page of runs for a resync to a peer.

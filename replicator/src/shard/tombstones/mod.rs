@@ -10,22 +10,30 @@
 //! that peer may not know that it closed.
 //!
 //! A tombstone is kept for as long as the run would have been retained, and until every cluster that may have a copy
-//! has received the removal. Tombstones have their own queue, which also holds the records of expired branches.
+//! has received the removal. Tombstones have their own queue, which also holds the records of expired branches. Those
+//! that do not fit in memory have another (`overflow.rs`).
 
 mod expiring;
+mod index;
+mod looking_up;
+mod overflow;
 
 use alloc::{
-    boxed::Box,
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
 use core::ops::Bound;
 
+use self::{
+    index::{Index, supersedes},
+    overflow::Overflow,
+};
 use crate::{
+    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     ndc::RunClock,
     stream::{Incoming, resync::ResyncCursor},
-    task::{HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
+    task::{HistoryTask, Removal, TaskKey, Tombstone},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
 };
@@ -33,10 +41,10 @@ use crate::{
 /// The tombstones of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Tombstones {
-    by_run: BTreeMap<WorkflowKey, BTreeMap<RunId, (TaskKey, Box<Tombstone>)>>,
+    /// All of the tombstone queue.
+    held: Index,
     by_expiry: BTreeMap<TaskKey, RunKey>,
-    /// The records of expired branches, each with the last version of the peer's branch.
-    expired_branches: BTreeMap<RunKey, BTreeMap<TaskKey, FailoverVersion>>,
+    overflow: Overflow,
     /// Tombstones that are being removed, or have expired and wait for a cluster to receive the removal.
     expiring: BTreeSet<TaskKey>,
     /// When the waiting tombstones are rechecked.
@@ -47,46 +55,79 @@ impl Tombstones {
     /// Adds a tombstone that was written or loaded. Of several for one run, the one that covers more takes effect.
     pub(crate) fn add(&mut self, task: &HistoryTask) {
         self.by_expiry.insert(task.key, task.run.clone());
-        if let TaskKind::ExpiredBranch(_) = &task.kind {
-            self.expired_branches.entry(task.run.clone()).or_default().insert(task.key, task.version);
+        self.held.add(task);
+    }
+
+    /// Adds a row that was written to the overflow queue.
+    pub(crate) fn add_overflow(&mut self, row: HistoryTask) {
+        self.overflow.on_written(&row.out_of_overflow());
+    }
+
+    /// The row for a new tombstone or expired branch, in the queue that has room for it.
+    pub(crate) fn place(&mut self, task: HistoryTask, limit: usize) -> HistoryTask {
+        if self.by_expiry.len() < limit.min(MAX_HELD) {
+            return task;
         }
-        let TaskKind::Tombstone(tombstone) = &task.kind else { return };
-        let runs = self.by_run.entry(task.run.workflow.clone()).or_default();
-        let known = runs.get(&task.run.run);
-        if known.is_none_or(|(_, known)| !known.removal.is_expired && tombstone.removal.covers(known.removal.last())) {
-            runs.insert(task.run.run, (task.key, tombstone.clone()));
-        }
+        self.overflow.on_writing(&task.run.workflow);
+        task.into_overflow()
+    }
+
+    /// Records that the overflow queue has rows, of which some may have expired.
+    pub(crate) fn on_overflow_found(&mut self, now: Timestamp) {
+        (self.overflow.is_used, self.overflow.pass_at) = (true, Some(now));
+    }
+
+    /// Whether the overflow queue may have rows.
+    pub(crate) fn has_overflow(&self) -> bool {
+        self.overflow.is_used
+    }
+
+    /// Whether the answers about a workflow take all of its tombstones into account.
+    pub(crate) fn has_all(&self, workflow: &WorkflowKey) -> bool {
+        self.overflow.has_all(workflow) || planted(Defect::StoredTombstonesAreIgnored)
+    }
+
+    /// Whether a workflow waits for its tombstones.
+    pub(crate) fn is_looking_up(&self, workflow: &WorkflowKey) -> bool {
+        self.overflow.is_looking_up(workflow)
+    }
+
+    /// Repeats the reads in flight, whose results will not be delivered.
+    pub(crate) fn abandon_reads(&mut self, now: Timestamp) {
+        self.overflow.abandon_reads(now);
+    }
+
+    fn indexes(&self, workflow: &WorkflowKey) -> impl Iterator<Item = &Index> {
+        [&self.held].into_iter().chain(self.overflow.index(workflow))
     }
 
     /// Whether an expired branch of the run with this last version is recorded.
     pub(crate) fn has_expired_branch(&self, run: &RunKey, last: FailoverVersion) -> bool {
-        self.expired_branches.get(run).is_some_and(|branches| branches.values().any(|known| *known == last))
+        self.indexes(&run.workflow).any(|index| index.has_expired_branch(run, last))
     }
 
     /// Removes a tombstone that was deleted from the store.
     pub(crate) fn remove(&mut self, key: TaskKey) {
         self.expiring.remove(&key);
-        let Some(run) = self.by_expiry.remove(&key) else { return };
-        if self.expired_branches.get_mut(&run).is_some_and(|known| known.remove(&key).is_some() && known.is_empty()) {
-            self.expired_branches.remove(&run);
+        if let Some(run) = self.by_expiry.remove(&key) {
+            self.held.remove(key, &run);
         }
-        let Some(runs) = self.by_run.get_mut(&run.workflow) else { return };
-        if runs.get(&run.run).is_some_and(|(known, _)| *known == key) {
-            runs.remove(&run.run);
-        }
-        if runs.is_empty() {
-            self.by_run.remove(&run.workflow);
-        }
+    }
+
+    /// The removals of a workflow's runs, some of them twice.
+    fn removals(&self, key: &WorkflowKey) -> impl Iterator<Item = &Removal> {
+        let runs = self.indexes(key).filter_map(|index| index.by_run.get(key)).flat_map(BTreeMap::keys);
+        runs.filter_map(|run| self.get(key, *run)).map(|tombstone| &tombstone.removal)
     }
 
     /// The highest version among the workflow's removed runs.
     pub(crate) fn highest_version(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
-        self.by_run.get(key)?.values().map(|(_, tombstone)| tombstone.removal.last().version).max()
+        self.removals(key).map(|removal| removal.last().version).max()
     }
 
     /// The clock of the workflow's newest run that a caller deleted while it was current.
     pub(crate) fn deleted_current_clock(&self, key: &WorkflowKey) -> Option<RunClock> {
-        self.by_run.get(key)?.values().filter_map(|(_, tombstone)| RunClock::from_removal(&tombstone.removal)).max()
+        self.removals(key).filter_map(RunClock::from_removal).max()
     }
 
     /// Whether a peer's task repeats a deletion that is known here, and adds that the run was the current one.
@@ -127,10 +168,15 @@ impl Tombstones {
     }
 
     fn get(&self, workflow: &WorkflowKey, run: RunId) -> Option<&Tombstone> {
-        self.by_run.get(workflow)?.get(&run).map(|(_, tombstone)| &**tombstone)
+        let found = self.indexes(workflow).filter_map(|index| index.by_run.get(workflow)?.get(&run));
+        let effective = found.reduce(|a, b| {
+            let (earlier, later) = if a.0.id < b.0.id { (a, b) } else { (b, a) };
+            if supersedes(&later.1, &earlier.1) { later } else { earlier }
+        });
+        effective.map(|(_, tombstone)| &**tombstone)
     }
 
-    /// The namespace's removed runs after a position, in key order.
+    /// The namespace's removed runs after a position, in key order, except those in the overflow queue.
     pub(crate) fn of_namespace(
         &self,
         namespace: NamespaceId,
@@ -141,7 +187,7 @@ impl Tombstones {
         let is_after_cursor = move |workflow: &WorkflowKey, run: RunId| {
             after.is_none_or(|(last, last_run)| (&workflow.workflow, run) > (last, *last_run))
         };
-        let workflows = self.by_run.range((Bound::Included(first), Bound::Unbounded));
+        let workflows = self.held.by_run.range((Bound::Included(first), Bound::Unbounded));
         let workflows = workflows.take_while(move |(workflow, _)| workflow.namespace == namespace);
         workflows.flat_map(move |(workflow, runs)| {
             let runs = runs.iter().filter(move |(run, _)| is_after_cursor(workflow, **run));
@@ -152,7 +198,7 @@ impl Tombstones {
     /// When the next tombstone expires, or the waiting ones are rechecked.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         let next = self.by_expiry.keys().find(|key| !self.expiring.contains(key)).map(|key| key.fire_time);
-        next.into_iter().chain(self.recheck_at).min()
+        next.into_iter().chain(self.recheck_at).chain(self.overflow.retry_at).chain(self.overflow.pass_at).min()
     }
 
     /// Takes the expired tombstones. They are not returned again unless `on_tombstone_removal_failed` puts them back.
@@ -170,6 +216,8 @@ impl Tombstones {
     }
 }
 
+/// The tombstone queue is read before a shard is ready, so it stays short whatever the limit.
+const MAX_HELD: usize = 2048;
 /// The maximum number of consecutive removed runs that are skipped. Successors come from peers, and might form a cycle.
 const MAX_CHAIN_LENGTH: usize = 1000;
 /// The maximum number of tombstones that one write removes.

@@ -457,6 +457,7 @@ impl Turn {
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
             | TaskKind::Tombstone(_)
+            | TaskKind::Overflow(_)
             | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => {}
         }

@@ -93,7 +93,7 @@ impl Slot {
     }
 
     /// Whether the slot can be dropped without losing anything.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Ready | Phase::Empty)
             && self.parked.is_empty()
             && self.fetching.is_empty()

@@ -69,10 +69,11 @@ impl Shard {
                     run.map(|run| Load::Run(RunKey { workflow: key.clone(), run }))
                 }
             };
+            let has_tombstones = self.require_tombstones(key);
             match load {
                 Some(load) => return self.load_slot(key, load),
                 // Work waits for its namespace: a retention timer may be due before the shard knows it.
-                None if !self.namespaces.contains_key(&key.namespace) => return,
+                None if !has_tombstones || !self.namespaces.contains_key(&key.namespace) => return,
                 None => self.take_turn(now, key, is_allowed),
             }
         }
@@ -275,6 +276,9 @@ impl Shard {
         // After the removals, which discard the other tasks of their runs.
         for (run, branch) in core::mem::take(&mut turn.expired_branches) {
             self.add_expired_branch(now, RunKey { workflow: key.clone(), run }, branch, &mut closed);
+        }
+        for task in closed.tasks.iter_mut().filter(|task| task.kind.category() == Category::Tombstone) {
+            *task = self.tombstones.place(task.clone(), self.queues.limits().tasks);
         }
         closed.completed.extend(turn.released.drain(..).map(|key| (Category::Quarantine, key)));
         let is_unchanged = closed.runs.is_empty() && closed.current.is_none();

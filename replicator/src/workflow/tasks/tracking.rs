@@ -51,6 +51,7 @@ impl MutableState {
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
             | TaskKind::Tombstone(_)
+            | TaskKind::Overflow(_)
             | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => false,
         }

@@ -250,6 +250,7 @@ fn task_summary(cluster: &Cluster) -> String {
                 | TaskKind::Replication(_)
                 | TaskKind::Quarantined(_)
                 | TaskKind::Tombstone(_)
+                | TaskKind::Overflow(_)
                 | TaskKind::ExpiredBranch(_) => {
                     unreachable!("not kept")
                 }

@@ -19,6 +19,8 @@ pub enum Category {
     Divergence = 17,
     /// Runs that were removed.
     Tombstone = 18,
+    /// Those that do not fit in memory, ordered by workflow.
+    TombstoneOverflow = 19,
 }
 
 /// Position of a task in its queue.

@@ -59,6 +59,8 @@ pub enum TaskKind {
     /// The run diverged, and one side was removed. Never executed: it is for the conflict report, and expires
     /// like a tombstone.
     ExpiredBranch(Box<ExpiredBranch>),
+    /// A tombstone or an expired branch that is stored by its workflow.
+    Overflow(Box<Overflow>),
     /// Write a change of the run to separate visibility stores. The core neither writes nor reads these tasks.
     Visibility(Bytes),
 }
@@ -80,9 +82,19 @@ impl TaskKind {
             Self::Quarantined(_) => Category::Quarantine,
             Self::Diverged => Category::Divergence,
             Self::Tombstone(_) | Self::ExpiredBranch(_) => Category::Tombstone,
+            Self::Overflow(_) => Category::TombstoneOverflow,
             Self::Visibility(_) => Category::Visibility,
         }
     }
+}
+
+/// What a row of the overflow queue holds.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Overflow {
+    /// The time that the task's key would have had.
+    pub expires_at: Timestamp,
+    /// The task.
+    pub kind: TaskKind,
 }
 
 /// A task for matching. It stays in its queue until the worker's start is durable, so matching needs no storage.

@@ -3,12 +3,16 @@
 pub mod key;
 pub mod kind;
 mod offer;
+mod overflow;
 pub mod quarantined;
 pub mod removal;
 mod stored;
 
 pub use key::{Category, TaskKey};
-pub use kind::{HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch};
+pub use kind::{
+    HistoryReplicationTask, HistoryTask, Overflow, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch,
+};
 pub use offer::{DispatchQueue, Offer};
+pub use overflow::{overflow_position, overflow_range};
 pub use quarantined::Quarantined;
 pub use removal::{ExpiredBranch, Removal, Tombstone};

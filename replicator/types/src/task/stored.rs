@@ -11,8 +11,8 @@ use proto::{
 };
 
 use super::{
-    ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, Quarantined, Removal, ReplicationTask, TaskKey,
-    TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
+    ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, Overflow, Quarantined, Removal, ReplicationTask,
+    TaskKey, TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
     removal::{items, versions},
 };
 use crate::{
@@ -27,7 +27,8 @@ impl HistoryTask {
     pub fn encode(&self) -> Bytes {
         let nothing = wire::TaskNothing {};
         let attempt = |scheduled: EventId, attempt| wire::TaskAttempt { scheduled: scheduled.0, attempt };
-        let kind = match &self.kind {
+        let kind = match self.kind.unwrapped() {
+            TaskKind::Overflow(_) => unreachable!("a task is moved to the overflow queue once"),
             TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt: n }) => {
                 Kind::TransferWorkflow(attempt(*scheduled, *n))
             }
@@ -126,7 +127,7 @@ impl HistoryTask {
             run: bytes_of(self.run.run.as_bytes()),
             version: self.version.0,
             kind: Some(kind),
-            spilled_from: None,
+            spilled_from: if let TaskKind::Overflow(it) = &self.kind { Some(it.expires_at.0) } else { None },
         };
         task.encode_to_vec().into()
     }
@@ -158,17 +159,11 @@ impl HistoryTask {
                 removal: removal(item(t.event, t.version), &t.before, t.is_over, &t.successor, t.current_task_id)?,
                 awaits: t.awaits.into_iter().map(ClusterId).collect(),
             })),
-            Kind::ReplicationDeletion(t) => TaskKind::Replication(ReplicationTask::Deletion {
-                written: Timestamp(t.written),
-                removal: Box::new(removal(
-                    item(t.event, t.version),
-                    &t.before,
-                    t.is_over,
-                    &t.successor,
-                    t.current_task_id,
-                )?),
-                to: one_cluster(t.to_cluster),
-            }),
+            Kind::ReplicationDeletion(t) => {
+                let removal = removal(item(t.event, t.version), &t.before, t.is_over, &t.successor, t.current_task_id)?;
+                let (written, to) = (Timestamp(t.written), one_cluster(t.to_cluster));
+                TaskKind::Replication(ReplicationTask::Deletion { written, removal: Box::new(removal), to })
+            }
             Kind::Quarantined(t) => TaskKind::Quarantined(Box::new(Quarantined {
                 cluster: ClusterId(t.cluster_id),
                 shard: ShardId(t.shard_id),
@@ -213,6 +208,10 @@ impl HistoryTask {
             }),
         };
         let run = RunKey { workflow, run: RunId::from_bytes(id_bytes(&task.run, "run")?) };
+        let kind = match task.spilled_from.map(Timestamp) {
+            Some(expires_at) => TaskKind::Overflow(Box::new(Overflow { expires_at, kind })),
+            None => kind,
+        };
         Ok(Self { key, run, version: FailoverVersion(task.version), kind })
     }
 }
@@ -376,6 +375,8 @@ mod tests {
         kinds.push(TaskKind::ExpiredBranch(Box::new(ExpiredBranch { remote: removal.versions.clone(), local })));
         let awaits = vec![ClusterId(2), ClusterId(3)];
         kinds.push(TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));
+        kinds
+            .push(TaskKind::Overflow(Box::new(Overflow { expires_at: written, kind: kinds[kinds.len() - 1].clone() })));
         kinds.push(TaskKind::Quarantined(Box::new(Quarantined {
             cluster: ClusterId(2),
             shard: ShardId(3),

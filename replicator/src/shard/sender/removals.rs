@@ -1,0 +1,146 @@
+//! The first part of a resync: the removed runs of the namespace.
+//!
+//! Removals precede all other runs. Otherwise the successor of a removed run would terminate the peer's copy of it, as if
+//! that had been running until then. A peer without a copy needs them, too: another cluster that does not know of the
+//! removal may send it one.
+
+use alloc::{boxed::Box, vec, vec::Vec};
+
+use super::resyncs::{RemovalProgress, ResyncScan};
+use crate::{
+    defects::{Defect, planted},
+    ids::{NamespaceId, RunKey},
+    io::{BacklogTask, Load, LoadId, Loaded, StreamKey, Transaction},
+    shard::{
+        Shard,
+        in_flight::InFlightWrite,
+        storage::ReadPurpose,
+        timers::{RETRY_DELAY, Timer},
+    },
+    stream::resync::RemovalCursor,
+    task::{Category, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, overflow_range},
+    time::Timestamp,
+};
+
+impl Shard {
+    /// Begins to send a peer the next page of removed runs. Returns `false` if all have been sent.
+    pub(super) fn send_removals(
+        &mut self,
+        key: StreamKey,
+        namespace: NamespaceId,
+        after: Option<RemovalCursor>,
+    ) -> bool {
+        let (first, last) = overflow_range(namespace);
+        let after = match after {
+            _ if planted(Defect::RemovedIsNotTold) => return false,
+            Some(RemovalCursor::Stored(after)) => after,
+            held => {
+                let after = if let Some(RemovalCursor::Held(run)) = &held { Some(run) } else { None };
+                let removed =
+                    self.tombstones.of_namespace(namespace, after).filter(|(run, _)| self.is_on_stream(key, run));
+                let removed: Vec<_> = removed.take(PAGE_SIZE).map(|(run, removal)| (run, removal.clone())).collect();
+                if let Some(last) = removed.last().map(|(run, _)| (run.workflow.workflow.clone(), run.run)) {
+                    return self.write_removals(key, removed, Some(RemovalCursor::Held(last)));
+                }
+                first
+            }
+        };
+        if last <= after || !self.tombstones.has_overflow() {
+            return false;
+        }
+        let load = Load::Tasks { category: Category::TombstoneOverflow, after: Some(after), limit: PAGE_SIZE };
+        let id = self.storage.begin_read(ReadPurpose::Removals(key), load);
+        if let Some(scan) = self.scan_mut(key) {
+            scan.loading = Some(id);
+            scan.removals = Some(RemovalProgress { cursor: Some(RemovalCursor::Stored(after)), is_writing: false });
+        }
+        true
+    }
+
+    /// Handles a page of the overflow queue.
+    pub(in crate::shard) fn on_removals_loaded(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
+        let Some(scan) = self.scan_mut(key).filter(|scan| scan.loading == Some(id)) else { return };
+        scan.loading = None;
+        let namespace = scan.namespace;
+        let Loaded::Tasks(rows) = loaded else { return self.timers.set_if_unset(Timer::Send, now + RETRY_DELAY) };
+        let last = rows.last().filter(|_| PAGE_SIZE <= rows.len()).map_or(TaskKey::MAX, |row| row.key);
+        let rows =
+            rows.into_iter().filter(|row| row.run.workflow.namespace == namespace && self.is_on_stream(key, &row.run));
+        let removed = rows.filter_map(|row| match row.kind.unwrapped() {
+            TaskKind::Tombstone(tombstone) => Some((row.run.clone(), tombstone.removal.clone())),
+            _ => None,
+        });
+        let removed: Vec<_> = removed.collect();
+        if removed.is_empty() {
+            self.on_removals_written(key, RemovalCursor::Stored(last), true);
+            self.advance_resync(key);
+        } else if self.is_ready() {
+            self.write_removals(key, removed, Some(RemovalCursor::Stored(last)));
+        }
+    }
+
+    fn is_on_stream(&self, key: StreamKey, run: &RunKey) -> bool {
+        self.topology.is_stream_for(&run.workflow, key.cluster, key.cluster, key.shard)
+    }
+
+    /// Sends a new removal to the peers whose resync of the namespace may already be past its position among the
+    /// removed runs.
+    pub(in crate::shard) fn send_late_removal(&mut self, run: &RunKey) {
+        let namespace = run.workflow.namespace;
+        let is_past = |scan: &ResyncScan| {
+            let has_begun = |removed: &RemovalProgress| removed.is_writing || removed.cursor.is_some();
+            scan.namespace == namespace && scan.removals.as_ref().is_none_or(has_begun)
+        };
+        let scans = self.sender.resyncs.0.iter().filter(|(_, session)| session.scan.as_ref().is_some_and(is_past));
+        let keys: Vec<StreamKey> = scans.map(|(key, _)| *key).filter(|key| self.is_on_stream(*key, run)).collect();
+        for key in keys {
+            if let Some(removal) = self.tombstones.removal(run).cloned() {
+                self.write_removals(key, vec![(run.clone(), removal)], None);
+            }
+        }
+    }
+
+    /// Writes the tasks that replicate removed runs to a peer, and returns whether it could. If the runs are a
+    /// page of the peer's scan, the scan continues at `cursor`.
+    fn write_removals(
+        &mut self,
+        key: StreamKey,
+        removed: Vec<(RunKey, Removal)>,
+        cursor: Option<RemovalCursor>,
+    ) -> bool {
+        let Some(ids) = self.storage.task_ids() else { return false };
+        let min_task_id = ids.peek();
+        let tasks = removed.into_iter().map(|(run, removal)| {
+            let (version, removal) = (removal.last().version, Box::new(removal));
+            let deletion =
+                ReplicationTask::Deletion { written: self.sender.last_send_tick, removal, to: Some(key.cluster) };
+            let key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
+            HistoryTask { key, run, version, kind: TaskKind::Replication(deletion) }
+        });
+        let tasks: Vec<HistoryTask> = tasks.collect();
+        let Some(transaction) = self.storage.new_transaction() else { return false };
+        let transaction = Transaction { tasks: tasks.clone(), ..transaction };
+        let rows = tasks.into_iter().map(|task| BacklogTask { task, events: Vec::new(), new_run_events: None });
+        if let Some(progress) = self.scan_mut(key).and_then(|scan| scan.removals.as_mut()) {
+            progress.is_writing |= cursor.is_some();
+        }
+        let last_removal = cursor.map(|cursor| (key, cursor));
+        let in_flight =
+            InFlightWrite { min_task_id, replication_tasks: rows.collect(), last_removal, ..InFlightWrite::default() };
+        self.storage.begin_write(transaction, in_flight);
+        true
+    }
+
+    /// Handles the outcome of writing the removals up to `last`.
+    pub(in crate::shard) fn on_removals_written(&mut self, key: StreamKey, last: RemovalCursor, is_written: bool) {
+        if let Some(removed) = self.scan_mut(key).and_then(|scan| scan.removals.as_mut()) {
+            removed.is_writing = false;
+            if is_written {
+                removed.cursor = Some(last);
+            }
+        }
+    }
+}
+
+/// Removed runs per write.
+const PAGE_SIZE: usize = 64;
