@@ -43,6 +43,8 @@ enum Completion {
     Loaded(LoadId, Loaded),
     /// The outcome of a write.
     Committed(TransactionId, CommitOutcome),
+    /// The store has written nothing, for this reason.
+    Refused(TransactionId, String),
     /// The shard belongs to another host.
     NotOwner,
     /// The caller of a query has stopped waiting.
@@ -208,6 +210,10 @@ impl Driver {
                     *reason = AcquireReason::Lost;
                 }
                 self.shard.handle_commit(now, id, outcome);
+            }
+            Completion::Refused(id, cause) => {
+                self.writing.remove(&id);
+                self.shard.handle_refused_write(now, id, &cause);
             }
             Completion::NotOwner => self.release(),
             Completion::Archived(namespace, key, is_archived) => {
@@ -410,11 +416,13 @@ impl Driver {
         self.writing.insert(id, transaction.history.clone());
         let span = self.write_span(&transaction);
         let write = async move {
-            let outcome = store.commit(transaction).await.unwrap_or_else(|unavailable| {
-                tracing::warn!(reason = %unavailable, "the store cannot write");
-                CommitOutcome::Unavailable
-            });
-            Completion::Committed(id, outcome)
+            match store.commit(transaction).await {
+                Ok(outcome) => Completion::Committed(id, outcome),
+                Err(unavailable) => {
+                    tracing::warn!(reason = %unavailable, "the store cannot write");
+                    Completion::Refused(id, unavailable.0)
+                }
+            }
         };
         self.in_flight.push(Box::pin(write.instrument(span)));
     }

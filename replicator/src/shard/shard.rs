@@ -308,6 +308,13 @@ impl Shard {
         self.advance_queues(now);
     }
 
+    /// Handles [`CommitOutcome::Unavailable`] with its cause, which the write's callers are told.
+    pub fn handle_refused_write(&mut self, now: Timestamp, id: TransactionId, cause: &str) {
+        self.storage
+            .fail_replies_after(id, &Failure::Unavailable(alloc::format!("nothing was written: {cause}; try again")));
+        self.handle_commit(now, id, CommitOutcome::Unavailable);
+    }
+
     /// Handles an event of a replication stream.
     pub fn handle_stream(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         match key.role {

@@ -262,6 +262,15 @@ impl Storage {
         self.emit(Output::Reply(id, Box::new(Err(failure))));
     }
 
+    /// Replies with an error to the requests that wait for a write.
+    pub(crate) fn fail_replies_after(&mut self, id: TransactionId, failure: &Failure) {
+        for output in self.outbox.take_after(id, |output| matches!(output, Output::Reply(..))) {
+            if let Output::Reply(request, _) = output {
+                self.fail_request(request, failure.clone());
+            }
+        }
+    }
+
     /// The next output for the driver.
     pub(crate) fn poll(&mut self) -> Option<Output> {
         self.outbox.poll()

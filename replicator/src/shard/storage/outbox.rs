@@ -49,6 +49,11 @@ impl<O> Outbox<O> {
         self.held.get_mut(&id).expect("transaction in flight").push(output);
     }
 
+    /// Takes some of the outputs behind `id`.
+    pub(super) fn take_after(&mut self, id: TransactionId, is_taken: impl FnMut(&mut O) -> bool) -> Vec<O> {
+        self.held.get_mut(&id).map(|held| held.extract_if(.., is_taken).collect()).unwrap_or_default()
+    }
+
     /// Releases the outputs behind `id`, which is durable.
     pub(super) fn on_committed(&mut self, id: TransactionId) {
         let released = self.held.remove(&id).expect("transaction in flight");
