@@ -19,7 +19,7 @@ use membership::Socket;
 use replicator::{time::Timestamp, workflow::transaction::limits};
 use rustix::time::{ClockId, clock_gettime};
 pub(crate) use system::dial::tls_connector;
-pub use system::dial::{Connector, MAX_HEADER_BYTES, endpoint};
+pub use system::dial::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES, endpoint};
 use system::wall_clock;
 use tracing::{Instrument, Span};
 

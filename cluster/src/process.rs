@@ -41,7 +41,7 @@ use crate::{
         security::{self, Security},
     },
     outbound::nexus_calls::NexusService,
-    ports::{MAX_HEADER_BYTES, Ports},
+    ports::{CONNECTION_WINDOW_BYTES, MAX_HEADER_BYTES, Ports, STREAM_WINDOW_BYTES},
     storage::promotion,
 };
 
@@ -268,7 +268,8 @@ pub(crate) async fn serve_grpc<S>(
         .trace_fn(move |_| span.clone())
         .tcp_nodelay(true)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_adaptive_window(Some(true))
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .add_routes(routes);
     if let Err(error) = server.serve_with_incoming_shutdown(incoming, closing.cancelled_owned()).await {

@@ -81,7 +81,7 @@ pub(crate) struct Driver {
     share: MemoryShare,
     scans: Arc<Scans>,
     router: ShardRouter,
-    streams: BTreeMap<StreamKey, (u64, mpsc::UnboundedSender<Frame>)>,
+    streams: BTreeMap<StreamKey, (u64, mpsc::UnboundedSender<Box<Frame>>)>,
     /// The history batches of the writes in flight.
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
     next_request: u64,
@@ -364,7 +364,7 @@ impl Driver {
                 Output::Frame(key, frame) => {
                     // A stream that has just closed is reported by a separate event.
                     if let Some((_, frames)) = self.streams.get(&key) {
-                        let _ = frames.send(*frame);
+                        let _ = frames.send(frame);
                     }
                 }
                 Output::Notify(notification) => self.watches.notify(notification),

@@ -127,7 +127,7 @@ impl ReplicationEndpoint for Endpoint {
         let messages = UnboundedReceiverStream::new(outgoing).filter_map(move |frame| {
             // The stream stays open for as long as the response is read.
             let _open = &open;
-            response(frame).map(Ok)
+            response(*frame).map(Ok)
         });
         Ok(Response::new(Box::pin(messages)))
     }

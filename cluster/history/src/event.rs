@@ -29,7 +29,7 @@ pub(crate) enum Event {
     Limits(Arc<Limits>),
     /// A stream opened; frames for the other end go to the channel. The number distinguishes it from later streams of
     /// the same key.
-    StreamOpened(StreamKey, u64, mpsc::UnboundedSender<Frame>),
+    StreamOpened(StreamKey, u64, mpsc::UnboundedSender<Box<Frame>>),
     /// A frame arrived on a stream.
     StreamFrame(StreamKey, u64, Box<Frame>),
     /// A stream closed.

@@ -19,7 +19,7 @@ use replicator::{
     ids::{ClusterId, ShardId},
     io::{Frame, StreamKey, StreamRole},
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Status, metadata::MetadataValue};
 
@@ -92,14 +92,17 @@ impl StreamDialer {
         let (peer, shard) = (&self.peer.name, self.ours.0);
         let mut backoff = INITIAL_BACKOFF;
         loop {
+            let dialled = Instant::now();
             let ended = tokio::select! {
                 biased;
                 _ = gone.changed() => return,
                 ended = self.stream() => ended,
             };
             match ended {
-                // The stream had opened, so the failure may be transient: reset the backoff.
-                Ok(()) => backoff = INITIAL_BACKOFF,
+                // The stream had lasted, so the failure may be transient: reset the backoff.
+                Ok(()) if MAX_BACKOFF <= dialled.elapsed() => backoff = INITIAL_BACKOFF,
+                // Opening it may be what overloads the peer.
+                Ok(()) => backoff = (backoff * 2).min(MAX_BACKOFF),
                 Err(status) => {
                     tracing::debug!(%peer, shard, reason = status.message(), "no replication stream");
                     backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -117,7 +120,7 @@ impl StreamDialer {
     async fn stream(&self) -> Result<(), Status> {
         let Self { ports, peer, ours, theirs, events } = self;
         let (frames, outgoing) = mpsc::unbounded_channel();
-        let acks = UnboundedReceiverStream::new(outgoing).filter_map(request);
+        let acks = UnboundedReceiverStream::new(outgoing).filter_map(|frame: Box<Frame>| request(*frame));
         let mut request = Request::new(acks);
         let me = ports.clusters.borrow().federation.topology.current_id();
         let numbers = [me.0.to_string(), ours.0.to_string(), peer.id.0.to_string(), theirs.0.to_string()];
@@ -160,7 +163,7 @@ pub(crate) struct OpenStream {
 
 impl OpenStream {
     /// Notifies the shard that a stream is open, and where to send frames for its other end.
-    pub(crate) fn new(key: StreamKey, events: Events, frames: mpsc::UnboundedSender<Frame>) -> Arc<Self> {
+    pub(crate) fn new(key: StreamKey, events: Events, frames: mpsc::UnboundedSender<Box<Frame>>) -> Arc<Self> {
         let number = next_number();
         // The shard may have stopped.
         let _ = events.send(Event::StreamOpened(key, number, frames));
@@ -192,7 +195,7 @@ pub(crate) const HEADERS: [&str; 4] = [
     "temporal-server-shard-id",
 ];
 
-/// Initial backoff before a broken stream is dialled again. It grows while dialling fails.
+/// Initial backoff before a broken stream is dialled again. It grows while dialling fails or streams break at once.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// The maximum backoff, and so the longest time for which the return of a peer goes unnoticed.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);

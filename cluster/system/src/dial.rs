@@ -88,6 +88,7 @@ pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .keep_alive_while_idle(true)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE))
@@ -111,6 +112,14 @@ pub async fn connect_now(endpoint: Endpoint, address: &str, tls_client: Option<C
 /// Maximum header bytes of one request or response, as HTTP/2 counts them. Credentials and traces can be long. A
 /// message may be four times as large, so headers are not what fills a host's memory.
 pub const MAX_HEADER_BYTES: u32 = 1 << 20;
+
+/// The HTTP/2 flow-control window of a connection. It also limits the small DATA frames that are not yet read, to one
+/// for each 512 bytes: beyond that, h2 closes the connection as an attack. Thousands of replication streams may each send
+/// a frame at the same time, so the window cannot be adaptive, which begins with 64 KiB.
+pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+
+/// The window of a stream that a server receives.
+pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
 /// A peer that does not respond within this time is considered down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ use std::{
 use cluster::{
     Cluster, Ports,
     failover::witness,
-    ports::{Connector, MAX_HEADER_BYTES},
+    ports::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES},
 };
 use config::Config;
 use futures_util::FutureExt;
@@ -314,7 +314,8 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
 /// Serves gRPC on a connection, as the real server does on its sockets.
 async fn serve(stream: Stream, routes: Routes, background: Background, closing: Arc<Closing>) {
     let mut server = http2::Builder::new(background);
-    server.timer(TokioTimer::new()).adaptive_window(true).keep_alive_interval(Some(KEEP_ALIVE));
+    server.timer(TokioTimer::new()).keep_alive_interval(Some(KEEP_ALIVE));
+    server.initial_connection_window_size(CONNECTION_WINDOW_BYTES).initial_stream_window_size(STREAM_WINDOW_BYTES);
     server.max_header_list_size(MAX_HEADER_BYTES);
     // The date header would be the only use of the wall clock.
     server.auto_date_header(false);
