@@ -15,8 +15,8 @@ use proto::temporal::{
 use replicator::{
     ids::{ClusterId, NamespaceId, RunKey, WorkflowKey},
     io::{
-        self, Call, CallId, CommitOutcome, Delivery, Failure, Frame, HistoryWrite, Load, LoadId, Loaded, OutboundId,
-        Output, Reply, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
+        self, Call, CallId, CommitOutcome, Delivery, Failure, HistoryWrite, Load, LoadId, Loaded, OutboundId, Output,
+        Reply, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
     },
     shard::Shard,
     task::TaskKey,
@@ -34,6 +34,7 @@ use crate::{
     recent::RecentBatches,
     router::ShardRouter,
     scans::Scans,
+    stream_wire::FrameSink,
     watches::Watches,
 };
 
@@ -69,7 +70,7 @@ enum ShardOwnership {
 /// Performs the I/O of one shard.
 pub(crate) struct Driver {
     shard: Shard,
-    ports: Ports,
+    ports: Arc<Ports>,
     /// Reads and writes in flight, and callers that may stop waiting. The shard's task polls them itself. The store's
     /// threads do the work, so a completion needs neither its own task nor a second wake-up.
     in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = Completion> + Send>>>,
@@ -81,7 +82,7 @@ pub(crate) struct Driver {
     share: MemoryShare,
     scans: Arc<Scans>,
     router: ShardRouter,
-    streams: BTreeMap<StreamKey, (u64, mpsc::UnboundedSender<Box<Frame>>)>,
+    streams: BTreeMap<StreamKey, (u64, FrameSink)>,
     /// The history batches of the writes in flight.
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
     next_request: u64,
@@ -91,7 +92,7 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(
         shard: Shard,
-        ports: Ports,
+        ports: Arc<Ports>,
         recent: Arc<Mutex<RecentBatches>>,
         watches: Arc<Watches>,
         share: MemoryShare,
@@ -187,6 +188,7 @@ impl Driver {
         self.shard.set_cache_limit(limit);
         self.shard.set_tail_limit(self.share.batch_limit());
         self.shard.set_queue_limits(self.share.queue_limits());
+        self.shard.share_tables(|| self.share.tables());
     }
 
     fn release(&mut self) {
@@ -364,7 +366,7 @@ impl Driver {
                 Output::Frame(key, frame) => {
                     // A stream that has just closed is reported by a separate event.
                     if let Some((_, frames)) = self.streams.get(&key) {
-                        let _ = frames.send(frame);
+                        frames.send(frame);
                     }
                 }
                 Output::Notify(notification) => self.watches.notify(notification),

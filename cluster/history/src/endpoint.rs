@@ -1,8 +1,6 @@
 //! Serves peers' calls about runs: replication streams, missing events, and the state of a run.
 
-use std::sync::Arc;
-
-use metadata::{Introduction, MessageStream, Metadata, ReplicationEndpoint, View};
+use metadata::{MessageStream, Metadata, ReplicationEndpoint};
 use prost::Message;
 use proto::meridian::replication::v1::HistoryExtension;
 use proto::temporal::{
@@ -18,19 +16,20 @@ use proto::temporal::{
     },
 };
 use replicator::{
-    ids::{ClusterId, EventId, NamespaceId, RunId, ShardId, WorkflowKey},
-    io::{Call, Failure, Frame, Request as Ask, Response as Answer, RunView, StreamKey, StreamRole},
+    ids::{EventId, NamespaceId, RunId, ShardId, WorkflowKey},
+    io::{Call, Failure, Request as Ask, Response as Answer, RunView},
     stream::outgoing::versions_to_wire,
     version::{FailoverVersion, VersionHistoryItem},
 };
 use tokio::sync::mpsc;
-use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
-use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
+use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
     event::Event,
     history::History,
-    streams::{HEADERS, OpenStream},
+    ports::Ports,
+    stream_wire::ShardSet,
+    streams::{self, Sources},
 };
 
 /// Serves peers. Clones share all state.
@@ -67,69 +66,7 @@ impl ReplicationEndpoint for Endpoint {
         &self,
         request: Request<MessageStream<admin::StreamWorkflowReplicationMessagesRequest>>,
     ) -> Result<Response<MessageStream<admin::StreamWorkflowReplicationMessagesResponse>>, Status> {
-        let [reader, reader_shard, source, source_shard] = stream_headers(request.metadata())?;
-        let view = self.metadata.clusters().view();
-        let me = view.federation.topology.current_id();
-        let peer = view.peer(ClusterId(reader));
-        let shard = u32::try_from(source_shard).ok().filter(|shard| (1..=self.history.shard_count()).contains(shard));
-        // Each mistake gets a distinct error. If the stream just ended, the peer would assume that there is nothing to
-        // replicate.
-        if source != me.0 {
-            return Err(Status::failed_precondition(format!("this is cluster {}, not {source}", me.0)));
-        }
-        let Some(peer) = peer else {
-            return Err(Status::failed_precondition(format!("cluster {reader} is not known here, or not connected")));
-        };
-        let (Some(shard), Ok(reader_shard)) = (shard, u32::try_from(reader_shard)) else {
-            return Err(Status::invalid_argument(format!("there is no shard {source_shard}")));
-        };
-        let fewer = self.history.shard_count().min(peer.shard_count).max(1);
-        if reader_shard == 0 || reader_shard > peer.shard_count || (reader_shard - 1) % fewer != (shard - 1) % fewer {
-            return Err(Status::invalid_argument(format!("shard {reader_shard} does not follow shard {shard}")));
-        }
-
-        if let Some(caller) = Introduction::from_metadata(request.metadata())?.filter(|caller| caller.id != peer.id) {
-            return Err(Status::failed_precondition(format!(
-                "cluster {} opened a stream as cluster {}",
-                caller.name, peer.name
-            )));
-        }
-
-        let key = StreamKey { cluster: peer.id, shard: ShardId(reader_shard), role: StreamRole::Source };
-        let Some(events) = self.history.handle(ShardId(shard)).map(|handle| handle.events.clone()) else {
-            return Err(Status::unavailable(format!("shard {shard} is moving to another host")));
-        };
-        let (frames, outgoing) = mpsc::unbounded_channel();
-        let open = OpenStream::new(key, events.clone(), frames);
-        let mut acks = request.into_inner();
-        let ack_stream = open.clone();
-        let disconnected = disconnected(self.metadata.clusters().watch(), peer.id);
-        (self.history.ports().spawn)(Box::pin(async move {
-            use admin::stream_workflow_replication_messages_request::Attributes;
-            tokio::pin!(disconnected);
-            loop {
-                let message = tokio::select! {
-                    biased;
-                    () = &mut disconnected => {
-                        // The shard closes its end, which ends the stream.
-                        let _ = events.send(Event::StreamClosed(key, ack_stream.number));
-                        return;
-                    }
-                    message = acks.next() => message,
-                };
-                let Some(Ok(message)) = message else { return };
-                if let Some(Attributes::SyncReplicationState(state)) = message.attributes {
-                    let frame = Box::new(Frame::Ack(state));
-                    let _ = events.send(Event::StreamFrame(key, ack_stream.number, frame));
-                }
-            }
-        }));
-        let messages = UnboundedReceiverStream::new(outgoing).filter_map(move |frame| {
-            // The stream stays open for as long as the response is read.
-            let _open = &open;
-            response(*frame).map(Ok)
-        });
-        Ok(Response::new(Box::pin(messages)))
+        streams::serve(self.history.clone(), self.metadata.clusters().watch(), request)
     }
 
     async fn get_workflow_execution_raw_history_v2(
@@ -225,12 +162,21 @@ impl ReplicationEndpoint for Endpoint {
     }
 }
 
-/// Waits until the peer is no longer connected.
-async fn disconnected(mut clusters: watch::Receiver<Arc<View>>, peer: ClusterId) {
-    while clusters.borrow_and_update().peer(peer).is_some() {
-        if clusters.changed().await.is_err() {
-            return;
-        }
+impl Sources for History {
+    fn ports(&self) -> &Ports {
+        self.ports()
+    }
+
+    fn count(&self) -> u32 {
+        self.shard_count()
+    }
+
+    fn owned(&self) -> ShardSet {
+        ShardSet::new(&self.held())
+    }
+
+    fn events(&self, shard: ShardId) -> Option<mpsc::UnboundedSender<Event>> {
+        self.handle(shard).map(|handle| handle.events.clone())
     }
 }
 
@@ -243,26 +189,6 @@ fn single_branch(branch: &replicator::version::histories::BranchHistory) -> repl
 fn bound(event: i64, version: i64) -> Option<VersionHistoryItem> {
     let item = VersionHistoryItem { event_id: EventId(event), version: FailoverVersion(version) };
     (event > 0 && version > 0).then_some(item)
-}
-
-fn stream_headers(metadata: &MetadataMap) -> Result<[i32; 4], Status> {
-    let mut numbers = [0; 4];
-    for (name, number) in HEADERS.into_iter().zip(&mut numbers) {
-        let text = metadata.get(name).and_then(|value| value.to_str().ok());
-        let value = text.and_then(|text| text.parse().ok());
-        *number = value.ok_or_else(|| Status::invalid_argument(format!("{name} is missing or not a number")))?;
-    }
-    Ok(numbers)
-}
-
-fn response(frame: Frame) -> Option<admin::StreamWorkflowReplicationMessagesResponse> {
-    use admin::stream_workflow_replication_messages_response::Attributes;
-    match frame {
-        Frame::Tasks(messages) => {
-            Some(admin::StreamWorkflowReplicationMessagesResponse { attributes: Some(Attributes::Messages(messages)) })
-        }
-        Frame::Ack(_) => None,
-    }
 }
 
 /// The status returned to a peer. `NOT_FOUND` only if the run certainly does not exist here, because peers act on it.

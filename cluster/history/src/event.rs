@@ -11,10 +11,10 @@ use replicator::{
     version::ClusterName,
     workflow::transaction::limits::Limits,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tracing::Span;
 
-use crate::memory::Reservation;
+use crate::{memory::Reservation, stream_wire::FrameSink};
 
 /// Everything that can wake a shard.
 pub(crate) enum Event {
@@ -27,9 +27,9 @@ pub(crate) enum Event {
     Routings,
     /// The run limits have changed.
     Limits(Arc<Limits>),
-    /// A stream opened; frames for the other end go to the channel. The number distinguishes it from later streams of
+    /// A stream opened; frames for the other end go to the sink. The number distinguishes it from later streams of
     /// the same key.
-    StreamOpened(StreamKey, u64, mpsc::UnboundedSender<Box<Frame>>),
+    StreamOpened(StreamKey, u64, FrameSink),
     /// A frame arrived on a stream.
     StreamFrame(StreamKey, u64, Box<Frame>),
     /// A stream closed.

@@ -2,7 +2,8 @@
 //! writes of the store, dispatches to matching, frames to and from peers, and the clock.
 //!
 //! [`History`] is the handle for the other parts of the process. Each shard in `shards` has a task that owns it
-//! (`driver`). `streams` dials peers and serves their streams. `recent` caches what was just written, so that it is not
+//! (`driver`). `streams` dials peers and serves their streams, in the form of `stream_wire`.
+//! `recent` caches what was just written, so that it is not
 //! read again. `watches` wakes callers that wait for a run to change. `router` forwards external requests between
 //! workflows. `memory` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
@@ -21,6 +22,7 @@ mod restarts;
 mod router;
 mod scans;
 mod shards;
+mod stream_wire;
 mod streams;
 mod watches;
 

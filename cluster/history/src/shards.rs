@@ -30,14 +30,15 @@ use crate::{
     restarts::Panics,
     router::{LocalCall, ShardRouter},
     scans::Scans,
-    streams,
+    streams::{self, Calls},
     watches::Watches,
 };
 
 /// The shards of one host.
 pub(crate) struct Shards {
     count: u32,
-    ports: Ports,
+    ports: Arc<Ports>,
+    calls: Arc<Calls>,
     watches: Arc<Watches>,
     budget: Arc<MemoryBudget>,
     scans: Arc<Scans>,
@@ -79,7 +80,8 @@ impl Shards {
         let state = State { limits: Arc::new(ports.run_limits.clone()), ..State::default() };
         let (budget, state) = (Arc::new(MemoryBudget::new()), RwLock::new(state));
         let scans = Arc::new(Scans::new(Arc::clone(&ports.store), (!ports.lists_runs_by_shard).then_some(count)));
-        Arc::new_cyclic(|myself| Self { count, ports, watches, budget, scans, state, myself: myself.clone() })
+        let (ports, calls) = (Arc::new(ports), Arc::default());
+        Arc::new_cyclic(|myself| Self { count, ports, calls, watches, budget, scans, state, myself: myself.clone() })
     }
 
     /// Sends a request to the workflow's shard and waits for the reply ([`crate::History::call`]).
@@ -207,7 +209,7 @@ impl Shards {
         let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
         let driver = Driver::new(
             shard,
-            self.ports.clone(),
+            Arc::clone(&self.ports),
             Arc::clone(&recent),
             watches,
             share,
@@ -231,7 +233,8 @@ impl Shards {
                 resume_unwind(panic);
             }
         }));
-        let follow = streams::follow_clusters(self.ports.clone(), id, self.count, events.clone(), ended.clone());
+        let (ports, calls) = (Arc::clone(&self.ports), Arc::clone(&self.calls));
+        let follow = streams::follow_clusters(ports, calls, id, self.count, events.clone(), ended.clone());
         (self.ports.spawn)(Box::pin(follow));
         state.held.insert(id, Arc::new(Handle { events, recent, ended }));
     }

@@ -89,6 +89,7 @@ pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
         .tcp_nodelay(true)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .keep_alive_while_idle(true)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE))
@@ -118,8 +119,8 @@ pub const MAX_HEADER_BYTES: u32 = 1 << 20;
 /// a frame at the same time, so the window cannot be adaptive, which begins with 64 KiB.
 pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
-/// The window of a stream that a server receives.
-pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+/// The window of one call.
+pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// A peer that does not respond within this time is considered down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

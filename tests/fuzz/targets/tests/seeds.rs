@@ -273,11 +273,16 @@ fn extremes(seeds: &mut Seeds) {
         };
         let bare = WorkflowReplicationMessages { replication_tasks: Vec::new(), ..with_task.clone() };
         let ack = SyncReplicationState { inclusive_low_watermark: number, ..SyncReplicationState::default() };
-        let ack = StreamWorkflowReplicationMessagesRequest { attributes: Some(Ack::SyncReplicationState(ack)) };
+        let ack = StreamWorkflowReplicationMessagesRequest {
+            attributes: Some(Ack::SyncReplicationState(ack)),
+            meridian: None,
+        };
         let mut steps = Vec::new();
         for messages in [with_task, bare] {
-            let message =
-                StreamWorkflowReplicationMessagesResponse { attributes: Some(ResponseAttributes::Messages(messages)) };
+            let message = StreamWorkflowReplicationMessagesResponse {
+                attributes: Some(ResponseAttributes::Messages(messages)),
+                meridian: None,
+            };
             chunks::add(&mut steps, tag(Step::Tasks), &message.encode_to_vec());
         }
         chunks::add(&mut steps, tag(Step::Ack), &ack.encode_to_vec());
@@ -313,8 +318,11 @@ fn resync(seeds: &mut Seeds) {
             meridian: Some(extension),
             ..WorkflowReplicationMessages::default()
         };
-        StreamWorkflowReplicationMessagesResponse { attributes: Some(ResponseAttributes::Messages(messages)) }
-            .encode_to_vec()
+        StreamWorkflowReplicationMessagesResponse {
+            attributes: Some(ResponseAttributes::Messages(messages)),
+            meridian: None,
+        }
+        .encode_to_vec()
     };
     let resynced = |is_complete| Seeded {
         intact_since: None,
@@ -335,7 +343,8 @@ fn resync(seeds: &mut Seeds) {
             features: Vec::new(),
         });
         let ack = SyncReplicationState { inclusive_low_watermark: 1, meridian, ..SyncReplicationState::default() };
-        StreamWorkflowReplicationMessagesRequest { attributes: Some(Ack::SyncReplicationState(ack)) }.encode_to_vec()
+        StreamWorkflowReplicationMessagesRequest { attributes: Some(Ack::SyncReplicationState(ack)), meridian: None }
+            .encode_to_vec()
     };
     let wanted = |after: &str| Wanted {
         namespace_id: namespace_id.clone(),

@@ -1,0 +1,234 @@
+//! The calls that this host has made to a peer, and the streams that they carry.
+//!
+//! A call is routed to the host that owns the shard in its headers, which responds with the shards that it has. The
+//! streams of those shards join the call, so this host need not know the peer's hosts.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use metadata::peer::Peer;
+use proto::temporal::server::api::adminservice::v1::StreamWorkflowReplicationMessagesResponse as Response;
+use replicator::{
+    ids::{ClusterId, ShardId},
+    io::{StreamKey, StreamRole},
+};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
+use tonic::{Request, Status, Streaming};
+
+use super::ends::{Events, OpenStream};
+use crate::{
+    ports::Ports,
+    stream_wire::{self as wire, FIRST, FrameSink, Message, Outbox, ShardSet, StreamId},
+};
+
+/// The calls of a host. A peer's shards are divided into groups that share calls: about as many as each has shards, so
+/// that neither the flow-control window of a call nor the task that reads it limits a large cluster.
+#[derive(Default)]
+pub(crate) struct Calls(Mutex<BTreeMap<GroupKey, Weak<Group>>>);
+
+/// A peer, its address, and the number of a group.
+type GroupKey = (ClusterId, String, u32);
+
+impl Calls {
+    pub(super) fn group(&self, peer: &Peer, shard: ShardId) -> Arc<Group> {
+        let key = (peer.id, peer.address.clone(), shard.0 % peer.shard_count.max(1).isqrt());
+        let mut groups = lock(&self.0);
+        groups.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            groups.retain(|_, group| 0 < group.strong_count());
+            let group = Arc::default();
+            groups.insert(key, Arc::downgrade(&group));
+            group
+        })
+    }
+}
+
+/// The ends of a stream that this host dials.
+pub(super) struct Pair {
+    pub(super) ports: Arc<Ports>,
+    pub(super) peer: Arc<Peer>,
+    pub(super) ours: ShardId,
+    pub(super) theirs: ShardId,
+    pub(super) events: Events,
+}
+
+/// Shards of a peer that share a call if they share a host.
+#[derive(Default)]
+pub(super) struct Group {
+    /// Oldest first. A call lasts as long as it has a stream.
+    calls: Mutex<Vec<Weak<Call>>>,
+    /// Held while a call is made. Those who wait for it can usually join that call.
+    dialling: tokio::sync::Mutex<()>,
+}
+
+impl Group {
+    /// Opens a stream, on an existing call if possible.
+    pub(super) async fn open(&self, pair: &Pair) -> Result<Attachment, Status> {
+        if let Some(joined) = self.join(pair) {
+            return Ok(joined);
+        }
+        let _turn = timeout(DIAL_WAIT, self.dialling.lock()).await;
+        if let Some(joined) = self.join(pair) {
+            return Ok(joined);
+        }
+        let (call, responses) = Call::dial(pair).await?;
+        // Many give up waiting while a peer does not respond, and are then all answered at once.
+        if let Some(joined) = self.join(pair) {
+            return Ok(joined);
+        }
+        let attachment = call.attach(&mut lock(&call.state), pair);
+        lock(&self.calls).push(Arc::downgrade(&call));
+        (pair.ports.spawn)(Box::pin(responses));
+        Ok(attachment)
+    }
+
+    fn join(&self, pair: &Pair) -> Option<Attachment> {
+        let mut calls = lock(&self.calls);
+        calls.retain(|call| 0 < call.strong_count());
+        calls.iter().rev().filter_map(Weak::upgrade).find_map(|call| {
+            let mut state = lock(&call.state);
+            state.shards.contains(pair.theirs).then(|| call.attach(&mut state, pair))
+        })
+    }
+}
+
+struct Call {
+    outbox: Outbox,
+    state: Mutex<State>,
+    /// Dropping it ends the task that reads the responses.
+    _alive: oneshot::Sender<()>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The peer's shards whose streams may join.
+    shards: ShardSet,
+    streams: BTreeMap<StreamId, Stream>,
+    next_id: StreamId,
+}
+
+struct Stream {
+    key: StreamKey,
+    /// Until the source has responded.
+    opening: Option<(Events, FrameSink)>,
+    open: Option<OpenStream>,
+    /// Dropping it tells the dialler that the stream has ended.
+    _alive: oneshot::Sender<()>,
+}
+
+impl Stream {
+    fn open(&mut self) -> Option<&OpenStream> {
+        if let Some((events, sink)) = self.opening.take() {
+            self.open = Some(OpenStream::new(self.key, events, sink));
+        }
+        self.open.as_ref()
+    }
+}
+
+impl Call {
+    /// Returns the call, and the task that reads its responses.
+    async fn dial(pair: &Pair) -> Result<(Arc<Self>, impl Future<Output = ()> + use<>), Status> {
+        let (outbox, outgoing) = mpsc::unbounded_channel();
+        let is_multiplexed = Arc::new(AtomicBool::new(false));
+        let may_close = Arc::clone(&is_multiplexed);
+        let requests = UnboundedReceiverStream::new(outgoing).map_while(move |(stream, message)| {
+            (message != Message::Close || may_close.load(Relaxed)).then(|| wire::to_request(stream, message))
+        });
+        let mut request = Request::new(requests);
+        let me = pair.ports.clusters.borrow().federation.topology.current_id();
+        let ends = [me.0.into(), pair.ours.0.into(), pair.peer.id.0.into(), pair.theirs.0.into()];
+        wire::write_ends(request.metadata_mut(), ends);
+        let response = pair.peer.admin().stream_workflow_replication_messages(request).await?;
+        let shards = ShardSet::read(response.metadata());
+        is_multiplexed.store(shards.is_some(), Relaxed);
+        let (_alive, dropped) = oneshot::channel();
+        let state = Mutex::new(State { shards: shards.unwrap_or_default(), ..State::default() });
+        let call = Arc::new(Self { outbox, state, _alive });
+        let responses = Self::read(Arc::downgrade(&call), response.into_inner(), dropped);
+        Ok((call, responses))
+    }
+
+    fn attach(self: &Arc<Self>, state: &mut State, pair: &Pair) -> Attachment {
+        let id = state.next_id;
+        state.next_id += 1;
+        let key = StreamKey { cluster: pair.peer.id, shard: pair.theirs, role: StreamRole::Target };
+        let (_alive, ended) = oneshot::channel();
+        let opening = Some((pair.events.clone(), FrameSink(id, self.outbox.clone())));
+        let stream = state.streams.entry(id).or_insert(Stream { key, opening, open: None, _alive });
+        if id == FIRST {
+            stream.open();
+        } else {
+            let _ = self.outbox.send((id, Message::Open { reader: pair.ours, source: pair.theirs }));
+        }
+        Attachment { call: Arc::clone(self), id, ended }
+    }
+
+    async fn read(call: Weak<Self>, mut responses: Streaming<Response>, mut dropped: oneshot::Receiver<()>) {
+        loop {
+            let response = tokio::select! {
+                biased;
+                _ = &mut dropped => return,
+                response = responses.message() => response,
+            };
+            let Some(call) = call.upgrade() else { return };
+            let mut state = lock(&call.state);
+            let response = response.inspect_err(|status| tracing::debug!(reason = status.message(), "a stream broke"));
+            let Ok(Some(response)) = response else {
+                *state = State::default();
+                return;
+            };
+            match wire::from_response(response) {
+                Some((id, Message::Frame(frame))) => {
+                    if let Some(open) = state.streams.get_mut(&id).and_then(Stream::open) {
+                        open.deliver(frame);
+                    }
+                }
+                // The shard may have moved to another host.
+                Some((id, Message::Close)) => {
+                    if let Some(stream) = state.streams.remove(&id) {
+                        state.shards.remove(stream.key.shard);
+                    }
+                }
+                Some((_, Message::Open { .. })) | None => {}
+            }
+        }
+    }
+}
+
+/// A stream's place in a call. Dropping it closes the stream.
+pub(super) struct Attachment {
+    call: Arc<Call>,
+    id: StreamId,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Attachment {
+    /// Waits until the peer has closed the stream, or the call has ended.
+    pub(super) async fn ended(mut self) {
+        let _ = (&mut self.ended).await;
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        lock(&self.call.state).streams.remove(&self.id);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // A panic cannot leave the state half updated.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// How long a stream waits for the call of another. That one's shard may be on a host that does not respond, and a peer
+/// that does not multiplex needs a call for each.
+const DIAL_WAIT: Duration = Duration::from_millis(500);
