@@ -21,7 +21,7 @@ pub use replicator_types::{
     time, version,
 };
 
-mod sorted_map;
+pub mod tables;
 
 pub mod queue;
 

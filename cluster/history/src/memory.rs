@@ -5,11 +5,11 @@
 //! more, those above their share must evict. An idle one among them is woken to do so.
 
 use std::sync::{
-    Arc,
+    Arc, Mutex, MutexGuard, PoisonError,
     atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
-use replicator::{queue::QueueLimits, shard::CacheStats, time::Timestamp};
+use replicator::{queue::QueueLimits, shard::CacheStats, tables::TablePool, time::Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The limits for all shards of a host, and their current use.
@@ -34,6 +34,7 @@ pub(crate) struct MemoryBudget {
     last_pressure: AtomicI64,
     /// Limits the reads that nobody waits for, so that they leave the store's connections to callers.
     background_reads: Arc<Semaphore>,
+    tables: Mutex<TablePool>,
 }
 
 /// The memory use of a host's shards.
@@ -58,6 +59,7 @@ impl MemoryBudget {
         Self {
             limit: AtomicUsize::new(DEFAULT_CACHE_LIMIT),
             task_limit: AtomicUsize::new(DEFAULT_TASK_LIMIT),
+            tables: Mutex::default(),
             shards: AtomicUsize::default(),
             workflows: AtomicUsize::default(),
             cached: AtomicUsize::default(),
@@ -131,6 +133,12 @@ pub(crate) struct MemoryShare {
 }
 
 impl MemoryShare {
+    /// The tables of namespaces that the shards have in common.
+    pub(crate) fn tables(&self) -> MutexGuard<'_, TablePool> {
+        // A panic cannot leave the pool half updated.
+        self.budget.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn new(budget: Arc<MemoryBudget>) -> Self {
         budget.shards.fetch_add(1, Relaxed);
         let pressure = budget.pressure.subscribe();
@@ -202,7 +210,7 @@ impl Drop for MemoryShare {
 const DEFAULT_CACHE_LIMIT: usize = 256 << 20;
 
 /// The default number of tasks of each kind that the shards of a host hold in memory.
-const DEFAULT_TASK_LIMIT: usize = 100_000;
+const DEFAULT_TASK_LIMIT: usize = 50_000;
 
 /// However many shards there are, each may hold this many, so that it does not read for every task.
 const MIN_SHARD_TASKS: usize = 32;

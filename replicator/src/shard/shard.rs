@@ -31,6 +31,7 @@ use crate::{
     queue::{QueueLimits, Queues},
     routing::Routings,
     stream::BacklogLimit,
+    tables::TablePool,
     time::Timestamp,
     version::Topology,
     workflow::transaction::limits::Limits,
@@ -182,6 +183,12 @@ impl Shard {
     /// Limits how much of its queues the shard holds in memory.
     pub fn set_queue_limits(&mut self, limits: QueueLimits) {
         self.queues.set_limits(limits);
+    }
+
+    /// Replaces the tables that have changed by equal ones of other shards. `pool` is called only if any has.
+    pub fn share_tables<P: core::ops::DerefMut<Target = TablePool>>(&mut self, pool: impl Fn() -> P) {
+        self.sender.share_tables(&pool);
+        self.receiver.share_tables(&pool);
     }
 
     /// The number of timers and transfer tasks in memory.

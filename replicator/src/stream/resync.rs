@@ -16,7 +16,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, ShardId, WorkflowId},
     io::{StreamKey, StreamRole},
-    sorted_map::SortedMap,
+    tables::Table,
     task::TaskKey,
     time::Timestamp,
 };
@@ -63,7 +63,7 @@ pub struct ResyncProgress {
 #[derive(Debug, Default)]
 pub struct Resyncs {
     /// Namespaces that have been fully resynced at least once.
-    completed: SortedMap<NamespaceId, ()>,
+    completed: Table<NamespaceId, ()>,
     /// The resyncs pending on each stream.
     pending: BTreeMap<(NamespaceId, StreamKey), PendingResync>,
     /// Namespaces for which a peer announced that a resync is needed, but for which the streams of the initial resync
@@ -82,6 +82,10 @@ struct PendingResync {
 }
 
 impl Resyncs {
+    pub(crate) fn table(&mut self) -> &mut Table<NamespaceId, ()> {
+        &mut self.completed
+    }
+
     /// Load from the shard's record, keeping whatever peers have sent since this host acquired the shard.
     pub fn restore(&mut self, record: &ShardRecord) {
         let id = |bytes: &Bytes| Some(NamespaceId::from_bytes(bytes.as_ref().try_into().ok()?));

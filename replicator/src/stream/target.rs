@@ -9,8 +9,8 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::StreamKey,
-    sorted_map::SortedMap,
     stream::resync::ResyncProgress,
+    tables::Table,
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -40,7 +40,7 @@ pub struct Target {
     /// Resync pages, in order. Each takes effect once everything below its watermark is durable.
     pending_resync_pages: VecDeque<(TaskId, ResyncProgress)>,
     /// Namespaces that are quiesced at the peer, and whose tasks are all durable here.
-    quiesced: SortedMap<NamespaceId, FailoverVersion>,
+    quiesced: Table<NamespaceId, FailoverVersion>,
     /// The peer's store incarnation, if it reports one.
     pub store_incarnation: Option<StoreIncarnation>,
     /// If the peer is resending tasks from a backup: the incarnation that wrote them, and the id that they are below.
@@ -97,13 +97,17 @@ impl Target {
             reported_quarantine: None,
             pending_quiesced: BTreeMap::new(),
             pending_resync_pages: VecDeque::new(),
-            quiesced: SortedMap::default(),
+            quiesced: Table::default(),
             store_incarnation: None,
             backup: None,
             has_shown_features: false,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
         }
+    }
+
+    pub(crate) fn table(&mut self) -> &mut Table<NamespaceId, FailoverVersion> {
+        &mut self.quiesced
     }
 
     /// How current this shard's view of the peer is.
@@ -121,7 +125,7 @@ impl Target {
         self.reported_quarantine = None;
         self.pending_quiesced.clear();
         self.pending_resync_pages.clear();
-        self.quiesced = SortedMap::default();
+        self.quiesced = Table::default();
         (self.done_tasks, self.reported_done_tasks) = (0, 0);
         // Tasks still being applied stay pending, so that a redelivery is recognised and not acknowledged early.
         self.pending.values_mut().for_each(|is_on_current_stream| *is_on_current_stream = false);
@@ -164,7 +168,11 @@ impl Target {
     pub fn take_durable_resync_pages(&mut self) -> Vec<ResyncProgress> {
         let low = self.low_watermark();
         let reached = self.pending_resync_pages.iter().take_while(|(high_watermark, _)| *high_watermark <= low).count();
-        self.pending_resync_pages.drain(..reached).map(|(_, progress)| progress).collect()
+        let pages = self.pending_resync_pages.drain(..reached).map(|(_, progress)| progress).collect();
+        if self.pending_resync_pages.is_empty() {
+            self.pending_resync_pages.shrink_to_fit();
+        }
+        pages
     }
 
     /// Record that a task is durable, or required no change.

@@ -19,6 +19,7 @@ use crate::{
     io::StreamKey,
     shard::work::{InboundOrigin, InboundTask},
     stream::{Target, resync::Resyncs},
+    tables::TablePool,
     version::Topology,
 };
 
@@ -44,6 +45,16 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
+    /// Shares the tables of resynced and of quiesced namespaces with other shards, if they have changed.
+    pub(crate) fn share_tables<P: core::ops::DerefMut<Target = TablePool>>(&mut self, pool: impl Fn() -> P) {
+        if self.resyncs.table().is_own() {
+            self.resyncs.table().share(&mut pool().namespaces);
+        }
+        for table in self.targets.values_mut().map(Target::table).filter(|table| table.is_own()) {
+            table.share(&mut pool().versions);
+        }
+    }
+
     /// Returns an inbound stream.
     pub(crate) fn target(&self, key: StreamKey) -> Option<&Target> {
         self.targets.get(&key)

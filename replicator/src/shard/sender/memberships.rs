@@ -24,7 +24,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
     ndc::RunClock,
-    sorted_map::SortedMap,
+    tables::Table,
     version::Topology,
     workflow::MutableState,
 };
@@ -32,7 +32,7 @@ use crate::{
 /// Which other clusters are members of each namespace, and which have left it.
 #[derive(Debug, Default)]
 pub(super) struct Memberships {
-    known: SortedMap<(NamespaceId, ClusterId), ()>,
+    pub(super) known: Table<(NamespaceId, ClusterId), ()>,
     /// Those of them that are not simply members.
     absent: BTreeMap<(NamespaceId, ClusterId), Membership>,
     /// Whether the record was written by an earlier release, which did not track departures. Any cluster that is not a

@@ -12,6 +12,7 @@ mod resyncs;
 mod sending;
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::DerefMut;
 
 use proto::meridian::persistence::v1::ShardRecord;
 
@@ -20,6 +21,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, StreamKey, StreamRole},
     stream::{BacklogLimit, ReplicationQueue, Source},
+    tables::TablePool,
     time::Timestamp,
     version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
 };
@@ -56,6 +58,13 @@ impl Sender {
     /// Limits the memory that the newest tasks use, in bytes.
     pub(crate) fn set_memory_limit(&mut self, bytes: usize) {
         self.queue.set_cache_limit(bytes);
+    }
+
+    /// Shares the table of memberships with other shards, if it has changed.
+    pub(crate) fn share_tables<P: DerefMut<Target = TablePool>>(&mut self, pool: impl Fn() -> P) {
+        if self.memberships.known.is_own() {
+            self.memberships.known.share(&mut pool().members);
+        }
     }
 
     /// The features that peers support.

@@ -58,11 +58,10 @@ impl ResyncSessions {
     /// Takes the pages that can be announced as complete, given that every task up to `sent` has been sent.
     pub(super) fn take_sent_pages(&mut self, key: StreamKey, sent: TaskId) -> Vec<Seeded> {
         let Some(session) = self.0.get_mut(&key) else { return Vec::new() };
-        session
-            .unannounced_pages
-            .extract_if(.., |(watermark, _)| watermark.0 <= sent.0 + 1)
-            .map(|(_, progress)| progress_to_wire(progress))
-            .collect()
+        let due = session.unannounced_pages.extract_if(.., |(watermark, _)| watermark.0 <= sent.0 + 1);
+        let pages = due.map(|(_, progress)| progress_to_wire(progress)).collect();
+        session.unannounced_pages.shrink_to_fit();
+        pages
     }
 
     /// Abandons the reads in flight, whose results will not be delivered.
