@@ -6,7 +6,7 @@ use super::{
     Shard,
     in_flight::InFlightWrite,
     tasks::is_local,
-    timers::{RECORD_WRITE_DELAY, RETRY_DELAY, Timer},
+    timers::{RETRY_DELAY, Timer, record_write_delay},
     work::Work,
 };
 use crate::{
@@ -51,7 +51,7 @@ impl Shard {
             self.schedule_frontier(now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
-                self.timers.set_if_unset(Timer::Record, now + RECORD_WRITE_DELAY);
+                self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.namespaces.count()));
             }
         }
         self.storage.on_committed(id);

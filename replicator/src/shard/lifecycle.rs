@@ -12,7 +12,7 @@ use super::{
     in_flight::InFlightWrite,
     restore::Restore,
     storage::ReadPurpose,
-    timers::{RETRY_DELAY, Timer},
+    timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer},
     work::Work,
 };
 use crate::{
@@ -195,6 +195,13 @@ impl Shard {
         }
     }
 
+    /// Begins an empty write, which fails if another host has acquired the shard.
+    pub(super) fn prove_ownership(&mut self) {
+        if let Some(transaction) = self.storage.new_transaction() {
+            self.storage.begin_write(transaction, InFlightWrite::without_task_ids());
+        }
+    }
+
     /// Drops all state that depends on owning the shard, and reacquires it under a new range.
     ///
     /// Requests whose write has an unknown outcome get an error that says so; their callers learn the outcome by
@@ -237,7 +244,8 @@ impl Shard {
     /// If the shard record is dirty, returns it with the last replication task that can be deleted. Only one record
     /// write is in flight at a time: writes may commit in any order, so the older record could overwrite the newer.
     pub(super) fn take_dirty_record(&mut self, now: Timestamp) -> Option<(Bytes, Option<TaskId>)> {
-        if self.timers.get(Timer::Record).is_none()
+        let is_small = self.namespaces.count() < LARGE_RECORD_NAMESPACES;
+        if !self.timers.get(Timer::Record).is_some_and(|due| is_small || due <= now)
             || self.storage.writes_in_flight().any(|in_flight| in_flight.record_gaps.is_some())
         {
             return None;
@@ -286,5 +294,5 @@ const PAGE_SIZE: usize = 1000;
 /// and the clock that started it may have been ahead.
 const STARTED_TASK_HORIZON: Duration = Duration::from_secs(20 * 60);
 
-/// A shard that has written nothing for this long writes its record, to check that it is still the owner.
+/// A shard that has written nothing for this long makes an empty write, to check that it is still the owner.
 const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);

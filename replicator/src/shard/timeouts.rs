@@ -85,7 +85,7 @@ impl Shard {
             Timer::LostTargets => self.recheck_other_namespaces(now),
             Timer::OwnershipCheck => {
                 self.postpone_ownership_check(now);
-                self.timers.set_if_unset(Timer::Record, now);
+                self.prove_ownership();
             }
             Timer::StoreAcks => self.timers.set_if_unset(Timer::Record, now),
             Timer::Record => {

@@ -103,8 +103,14 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delay before deferred reapplications are checked again.
 pub(super) const REAPPLY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Peers' progress is persisted with the next write, or in a write of its own after this delay.
-pub(super) const RECORD_WRITE_DELAY: Duration = Duration::from_secs(2);
+/// Peers' progress is persisted with the next write, or in a write of its own after this delay. The shard record grows
+/// with the namespaces, and a large one waits for the delay in any case.
+pub(super) fn record_write_delay(namespaces: usize) -> Duration {
+    Duration::from_secs(2 * (1 + namespaces / LARGE_RECORD_NAMESPACES).min(15) as u64)
+}
+
+/// With this many namespaces, the shard record is as large as a typical write.
+pub(super) const LARGE_RECORD_NAMESPACES: usize = 50;
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@ use crate::{
     io::{Failure, Output, Report, StreamKey},
     namespace::Namespace,
     queue::Selection,
-    shard::{Shard, in_flight::InFlightWrite, timers::Timer},
+    shard::{Shard, timers::Timer},
     stream::Target,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
@@ -74,8 +74,8 @@ impl Shard {
         self.begin_quiescing(now, namespace);
         if is_proving {
             self.timers.set(Timer::Record, now);
-        } else if let Some(transaction) = self.storage.new_transaction() {
-            self.storage.begin_write(transaction, InFlightWrite::without_task_ids());
+        } else {
+            self.prove_ownership();
         }
     }
 

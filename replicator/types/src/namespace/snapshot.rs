@@ -31,6 +31,12 @@ impl NamespaceSnapshot {
         self.0.contains_key(id)
     }
 
+    /// The number of namespaces.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// The ids, in order.
     pub fn keys(&self) -> impl Iterator<Item = &NamespaceId> {
         self.0.keys()
