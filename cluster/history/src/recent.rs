@@ -23,15 +23,15 @@ impl RecentBatches {
     /// Adds a durable batch. At most `limit` bytes are kept.
     pub(crate) fn add(&mut self, write: &HistoryWrite, limit: usize) {
         let key = (write.branch, write.node);
-        self.bytes += write.events.len();
+        self.bytes += size(&write.events);
         match self.batches.insert(key, (write.next, write.events.clone())) {
-            Some((_, replaced)) => self.bytes -= replaced.len(),
+            Some((_, replaced)) => self.bytes -= size(&replaced),
             None => self.order.push_back(key),
         }
-        while self.bytes > limit.min(MAX_BYTES) || self.order.len() > MAX_BATCHES {
+        while self.bytes > limit.min(MAX_BYTES) {
             let Some(oldest) = self.order.pop_front() else { break };
             if let Some((_, events)) = self.batches.remove(&oldest) {
-                self.bytes -= events.len();
+                self.bytes -= size(&events);
             }
         }
     }
@@ -57,7 +57,11 @@ impl RecentBatches {
     }
 }
 
+fn size(events: &Bytes) -> usize {
+    events.len() + BATCH_OVERHEAD
+}
+
 /// A few seconds of heavy load. Workers need these events with their next task.
 const MAX_BYTES: usize = 8 << 20;
-/// Bounds the overhead of many small batches.
-const MAX_BATCHES: usize = 32 << 10;
+/// What a batch takes besides its events. It is about as much as a typical batch has.
+const BATCH_OVERHEAD: usize = 384;
