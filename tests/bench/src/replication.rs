@@ -117,11 +117,7 @@ pub(crate) async fn register(a: &Server, b: &Server) -> anyhow::Result<()> {
 
 /// Register a namespace in the given clusters, active in `a`, and wait until `b` has it.
 pub(crate) async fn register_as(name: &str, clusters: &[&str], a: &Server, b: &Server) -> anyhow::Result<()> {
-    let clusters: Vec<_> = clusters.iter().map(|cluster| json!({"clusterName": cluster})).collect();
-    let request = json!({
-        "namespace": name, "isGlobalNamespace": true, "activeClusterName": "a",
-        "clusters": clusters, "workflowExecutionRetentionPeriod": "86400s",
-    });
+    let request = registration(name, clusters);
     let client = Raw::connect(a.address(0)).await?;
     client.call("RegisterNamespace", request).await.map_err(|refusal| anyhow::anyhow!("{refusal}"))?;
     let standby = Raw::connect(b.address(0)).await?.without_redirection();
@@ -130,6 +126,15 @@ pub(crate) async fn register_as(name: &str, clusters: &[&str], a: &Server, b: &S
     })
     .await;
     Ok(())
+}
+
+/// The request that registers a namespace which is active in cluster `a`.
+pub(crate) fn registration(name: &str, clusters: &[&str]) -> serde_json::Value {
+    let clusters: Vec<_> = clusters.iter().map(|cluster| json!({"clusterName": cluster})).collect();
+    json!({
+        "namespace": name, "isGlobalNamespace": true, "activeClusterName": "a",
+        "clusters": clusters, "workflowExecutionRetentionPeriod": "86400s",
+    })
 }
 
 /// Start runs at a steady rate. Returns the time from each start's response until the standby has the run, sorted.

@@ -2,22 +2,42 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use serde_json::{Value, json};
-use tests::pair;
+use tests::{pair, raw::Client, server::Server};
+use tokio::task::JoinSet;
 
 use super::{Misses, command, until, until_replicated};
-use crate::{replication::register_as, usage::Usage};
+use crate::{replication::registration, usage::Usage};
 
 pub(super) async fn measure(shards: usize, namespaces: usize, misses: &mut Misses) -> anyhow::Result<Value> {
     let began = Instant::now();
-    let servers = pair::start_with_shards("bench-scale-width", shards, "");
+    let mut servers = pair::start_with_shards("bench-scale-width", shards, "");
     let [a, b] = &servers;
     pair::join(a, b);
-    for number in 0..namespaces {
-        register_as(&format!("namespace-{number}"), &["a", "b"], a, if number + 1 == namespaces { b } else { a })
-            .await?;
+    let mut lanes = JoinSet::new();
+    for lane in 0..AT_ONCE {
+        let client = Client::connect(a.address(0)).await?;
+        lanes.spawn(async move {
+            for number in (lane..namespaces).step_by(AT_ONCE) {
+                let request = registration(&format!("namespace-{number}"), &["a", "b"]);
+                client.call("RegisterNamespace", request).await.map_err(|refusal| anyhow!("{refusal}"))?;
+            }
+            anyhow::Ok(())
+        });
     }
+    lanes.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
+    let registered = at_rest(&servers, began, "namespace-0", misses).await?;
+    servers.iter_mut().for_each(Server::kill);
+    let began = Instant::now();
+    servers.iter_mut().for_each(Server::restart);
+    let restarted = at_rest(&servers, began, &format!("namespace-{}", namespaces - 1), misses).await?;
+    Ok(json!({"shards": shards, "namespaces": namespaces, "registered": registered, "restarted": restarted}))
+}
+
+/// Waits until the clusters are at rest, measures them, and moves a namespace.
+async fn at_rest(servers: &[Server; 2], began: Instant, namespace: &str, misses: &mut Misses) -> anyhow::Result<Value> {
+    let [a, b] = servers;
     let usage = || servers.iter().map(|server| Usage::of(server.process().id())).collect::<anyhow::Result<Vec<_>>>();
     let over = async |time: Duration| {
         let before = usage()?;
@@ -38,14 +58,12 @@ pub(super) async fn measure(shards: usize, namespaces: usize, misses: &mut Misse
     let percent = Vec::from_iter(rest.iter().map(|usage| 100.0 * usage.cpu_seconds / REST.as_secs_f64()));
 
     let began = Instant::now();
-    let moved = command(a, "failover namespace-0 --to b").await?;
+    let moved = command(a, &format!("failover {namespace} --to b")).await?;
     let failover = began.elapsed().as_secs_f64();
     megabytes.iter().for_each(|megabytes| misses.at_most("the memory of a wide cluster", *megabytes, 400.0));
     percent.iter().for_each(|percent| misses.at_most("the percentage of a core at rest", *percent, 5.0));
     misses.at_most("the failover of a wide cluster", failover, 1.0);
     Ok(json!({
-        "shards": shards,
-        "namespaces": namespaces,
         "at_rest_after_seconds": at_rest_after,
         "megabytes": megabytes,
         "peak_megabytes": Vec::from_iter(rest.iter().map(|usage| usage.peak_bytes / 1e6)),
@@ -55,4 +73,6 @@ pub(super) async fn measure(shards: usize, namespaces: usize, misses: &mut Misse
     }))
 }
 
-const REST: Duration = Duration::from_secs(30);
+const REST: Duration = Duration::from_secs(15);
+/// Registrations in flight.
+const AT_ONCE: usize = 50;
