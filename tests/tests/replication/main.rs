@@ -19,6 +19,7 @@ mod resets;
 mod restore;
 mod restored_member;
 mod returns;
+mod scale;
 mod server_runs;
 mod worker_caches;
 mod workers;

@@ -33,4 +33,5 @@ mod tables;
 mod tasks;
 mod unknown_namespaces;
 mod updates;
+mod windows;
 mod world;

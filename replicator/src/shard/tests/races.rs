@@ -245,9 +245,9 @@ fn a_task_of_a_run_that_closed_in_the_same_turn_is_not_dispatched() {
     assert!(world.current(A).is_some_and(|state| !state.is_open()));
 }
 
-/// A task that must be redispatched shares its turn with a write that the store rejects.
+/// A task must be redispatched while its workflow has a write in flight, which the store then rejects.
 #[test]
-fn a_dispatch_in_a_turn_whose_write_failed_is_retried() {
+fn a_task_is_redispatched_although_a_write_of_its_workflow_fails() {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     let signal = |world: &mut World, id| {
@@ -258,11 +258,11 @@ fn a_dispatch_in_a_turn_whose_write_failed_is_retried() {
     };
     world.clusters[A].held = Some(vec![]);
     signal(&mut world, 901);
+    world.clusters[A].dispatches.clear();
     // Failing back under a newer version redispatches all pending tasks.
     world.failover(B, &[]);
     world.failover(A, &[A]);
     signal(&mut world, 902);
-    world.clusters[A].dispatches.clear();
     world.clusters[A].store.writes_left = Some(0);
     world.commit_held(A);
     world.tick(1_000);

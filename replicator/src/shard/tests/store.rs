@@ -32,6 +32,9 @@ pub(super) struct Store {
     pub(super) reads_before_damage: usize,
     /// The number of batches that were read.
     pub(super) batches_read: usize,
+    /// The number of reads of workflows, and of pages of queues.
+    pub(super) workflows_read: usize,
+    pub(super) pages_read: usize,
     /// The number of rejected writes.
     pub(super) refused: usize,
     /// The number of writes that succeed before all further ones fail.
@@ -51,7 +54,23 @@ impl Store {
         StoreIncarnation::from_number(1 + self.restored)
     }
 
+    /// Rewrites the rows of waiting workflow tasks as release 0.2 wrote them.
+    pub(super) fn downgrade_workflow_tasks(&mut self) {
+        for run in Vec::from_iter(self.runs.keys().cloned()) {
+            let mut state = self.state(&run).expect("it is stored");
+            let Some(known) = &mut state.local.outstanding.workflow_task else { continue };
+            let task = self.tasks.remove(&(Category::Transfer, known.key)).expect("it has a row");
+            (known.key.fire_time, known.offer) = (crate::time::Timestamp::ZERO, 0);
+            let kind = crate::task::TransferTask::Workflow { scheduled: known.scheduled, attempt: known.attempt };
+            let task = HistoryTask { key: known.key, kind: TaskKind::Transfer(kind), ..task };
+            self.tasks.insert((Category::Transfer, task.key), task);
+            self.runs.entry(run).and_modify(|(_, record, _)| *record = state.encode_record());
+        }
+    }
+
     pub(super) fn load(&mut self, load: Load) -> Loaded {
+        self.workflows_read += usize::from(matches!(load, Load::Current(_)));
+        self.pages_read += usize::from(matches!(load, Load::Tasks { .. }));
         match load {
             Load::AcquireShard { skip_ahead } => {
                 self.range = RangeId(self.range).next(skip_ahead).0;
