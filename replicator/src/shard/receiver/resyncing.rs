@@ -77,8 +77,12 @@ impl Shard {
             .values()
             .filter(|namespace| namespace.is_replicated() && namespace.is_on(me) && namespace.is_on(peer));
         let is_new = !self.receiver.acknowledged.contains_stream(key);
-        let has_failed_over = shared.clone().any(|namespace| !namespace.failover_history.is_empty());
-        if has_failed_over {
+        // The peer may have left a namespace since it wrote to it.
+        let was_shared = |namespace: &&Namespace| {
+            namespace.is_on(me)
+                && (namespace.is_on(peer) || self.sender.known_members(namespace.id).any(|of| of == key.cluster))
+        };
+        if self.namespaces.values().filter(was_shared).any(|namespace| !namespace.failover_history.is_empty()) {
             self.receiver.losses.of_mut(key.cluster).backlog_dropped = Some(now);
         }
         for namespace in shared.map(|namespace| namespace.id).collect::<Vec<_>>() {
@@ -125,6 +129,26 @@ impl Shard {
         self.timers.set_if_unset(Timer::Ack, now);
     }
 
+    /// Requests a resync from a cluster that has rejoined a namespace, if it has ever announced a gap. While it was no
+    /// member, the gap started no resync, and its departure cancelled one that was in progress.
+    pub(in crate::shard) fn resync_after_rejoin(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+        let may_have_written = self.namespaces.get(&id).is_some_and(|known| !known.failover_history.is_empty());
+        if may_have_written
+            && self.is_member(self.topology.current_id(), id)
+            && self.receiver.losses.backlog_dropped(cluster).is_some()
+        {
+            self.request_resync_from(now, id, cluster);
+            self.timers.set(Timer::Record, now);
+        }
+    }
+
+    fn request_resync_from(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+        for shard in self.topology.overlapping_shards(self.id, cluster) {
+            self.receiver.resyncs.start_for_gap(StreamKey { cluster, shard, role: StreamRole::Target }, id);
+            self.timers.set_if_unset(Timer::Ack, now);
+        }
+    }
+
     /// Requests a resync from the remaining members if a cluster has left a namespace before it had quiesced here. They
     /// may have more of its writes, which no cluster sends again.
     pub(in crate::shard) fn resync_writes_of_departed(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
@@ -140,11 +164,8 @@ impl Shard {
         {
             return;
         }
-        for peer in namespace.peers(&self.topology) {
-            for shard in self.topology.overlapping_shards(self.id, peer) {
-                self.receiver.resyncs.start_for_gap(StreamKey { cluster: peer, shard, role: StreamRole::Target }, id);
-                self.timers.set_if_unset(Timer::Ack, now);
-            }
+        for peer in Vec::from_iter(namespace.peers(&self.topology)) {
+            self.request_resync_from(now, id, peer);
         }
     }
 

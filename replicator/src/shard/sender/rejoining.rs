@@ -27,6 +27,7 @@ impl Shard {
             if !members.contains(&cluster) {
                 self.record_departure(now, id, cluster);
             } else if membership != Membership::Member && self.sender.memberships.rejoined.insert((id, cluster)) {
+                self.resync_after_rejoin(now, id, cluster);
                 joined.push(cluster);
             }
         }
