@@ -269,6 +269,16 @@ impl Shard {
         Some((record.encode_to_vec().into(), replicated))
     }
 
+    /// Marks the record as dirty after a change that every new namespace causes in every shard. A large record waits for
+    /// more such changes.
+    pub(super) fn write_record_soon(&mut self, now: Timestamp) {
+        if self.namespaces.count() < LARGE_RECORD_NAMESPACES {
+            self.timers.set(Timer::Record, now);
+        } else {
+            self.timers.set_no_later_than(Timer::Record, now + COALESCING_DELAY);
+        }
+    }
+
     /// Persists peers' progress in a write of its own, because no other write came to carry the record.
     pub(super) fn write_record(&mut self, now: Timestamp) {
         if self.storage.range().is_none() {
@@ -286,6 +296,9 @@ impl Shard {
 fn store_incarnation_of(record: &ShardRecord) -> Option<StoreIncarnation> {
     record.life.as_ref().try_into().ok().map(StoreIncarnation::from_bytes)
 }
+
+/// How long a large record waits for further namespaces.
+const COALESCING_DELAY: Duration = Duration::from_secs(5);
 
 /// Tombstones per read.
 const PAGE_SIZE: usize = 1000;

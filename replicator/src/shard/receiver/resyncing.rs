@@ -175,7 +175,7 @@ impl Shard {
             let namespace = progress.namespace;
             let (is_complete, intact_since) = (progress.is_complete, progress.intact_since);
             if self.receiver.resyncs.on_progress(key, progress) {
-                self.timers.set(Timer::Record, now);
+                self.write_record_soon(now);
                 if is_complete {
                     self.note_intact_peer(key, namespace, intact_since);
                     self.on_resync_complete(now, key, namespace);

@@ -50,7 +50,10 @@ impl Shard {
                 .memberships
                 .resync_requested
                 .retain(|(namespace, key)| *namespace != id || key.cluster != cluster);
-            self.timers.set(Timer::Record, now);
+            match membership {
+                Membership::Member => self.write_record_soon(now),
+                Membership::Left(_) | Membership::Resyncing(_) => self.timers.set(Timer::Record, now),
+            }
         }
     }
 

@@ -75,4 +75,4 @@ async fn at_rest(servers: &[Server; 2], began: Instant, namespace: &str, misses:
 
 const REST: Duration = Duration::from_secs(15);
 /// Registrations in flight.
-const AT_ONCE: usize = 50;
+const AT_ONCE: usize = 10;
