@@ -227,6 +227,19 @@ impl Activities {
         self.released.extend(tasks);
     }
 
+    /// Release the offers of the activities that wait for a worker. Matching drops an offer whose start is refused, so it
+    /// must be replaced even if the same write makes it valid again.
+    pub(in crate::workflow) fn release_offers(&mut self) {
+        let is_offered =
+            |activity: &Activity| activity.task.is_some_and(|task| !task.is_retry) && activity.started.is_none();
+        let offered =
+            Vec::from_iter(self.table.iter().filter(|(_, it)| is_offered(it)).map(|(scheduled, _)| *scheduled));
+        for scheduled in offered {
+            let task = self.table.get_mut(&scheduled).and_then(|activity| activity.task.take());
+            self.released.extend(task.map(|task| (scheduled, task)));
+        }
+    }
+
     /// Queued tasks whose activities are gone. Each is returned once.
     pub(in crate::workflow) fn take_released(&mut self) -> Vec<(EventId, ActivityTaskRef)> {
         core::mem::take(&mut self.released)

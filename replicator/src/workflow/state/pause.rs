@@ -40,6 +40,7 @@ impl MutableState {
         self.execution.options.pause = pause_from_attributes(at.time, attributes).flatten().map(Box::new);
         if self.is_paused() {
             self.workflow_task.forget_transient();
+            self.activities.release_offers();
         }
     }
 }
