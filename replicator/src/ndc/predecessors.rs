@@ -92,6 +92,7 @@ pub(super) fn inputs_that_took_effect(
         origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
             || was_consumed(draft, source, predecessors, event)
             || is_update_of_removed_predecessor(draft, event)
+            || is_update_of_stale_ancestor(draft, state, event)
     });
     had_effect.map(|event| origins(event)[0]).collect()
 }
@@ -128,6 +129,17 @@ fn is_update_of_removed_predecessor(draft: &Draft<'_>, event: &HistoryEvent) -> 
     let current = draft.current.and_then(|current| draft.runs.get(&current));
     !draft.runs.contains_key(&origin.run)
         && current.is_some_and(|run| run.state.chain.consumed_under(InputId::update(id)) == Some(origin.version))
+}
+
+/// Whether the event is an update that its own run passed on to the surviving chain. A backup may hold an open copy of a
+/// run that has since continued as new and been removed. A version writes only one branch of a run, so if the chain record
+/// gained the id under the event's version after that run began, the event took effect.
+fn is_update_of_stale_ancestor(draft: &Draft<'_>, source: &MutableState, event: &HistoryEvent) -> bool {
+    let Some(id) = event.attributes.as_ref().and_then(event::delivered_update_id) else { return false };
+    let has_id =
+        |state: &MutableState| state.chain.consumed_under(InputId::update(id)) == Some(FailoverVersion(event.version));
+    let current = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state);
+    current.is_some_and(|current| has_id(current) && !has_id(source) && current.descends_from(source) == Some(true))
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.
