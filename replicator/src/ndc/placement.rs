@@ -266,6 +266,18 @@ pub fn supersede_by_successor(
     promote_zombie(draft, successor) || is_new
 }
 
+/// Prepare the removal of an open current run that another cluster has closed and removed. Its successor has lost to it
+/// here, and must continue: it does so in every cluster that gets it later. Returns whether it became current.
+pub fn yield_to_successor(draft: &mut Draft<'_>, id: RunId, successor: RunId) -> bool {
+    if *draft.current != Some(id) || !draft.runs.get(&successor).is_some_and(|run| run.state.execution.is_zombie()) {
+        return false;
+    }
+    let Some(run) = draft.runs.get_mut(&id) else { return false };
+    make_zombie(run);
+    run.changes.regenerate_tasks = true;
+    promote_zombie(draft, successor)
+}
+
 /// Make `successor` current if the current run was closed differently in another cluster. The successor followed that
 /// run, though not directly. Returns whether it became current.
 pub fn promote_successor(draft: &mut Draft<'_>, successor: RunId) -> bool {

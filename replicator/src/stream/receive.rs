@@ -225,6 +225,12 @@ fn receive_expired(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Recei
         };
     }
     if shared == Some(last) || !draft.topology.is_mine(last.version) || draft.is_recovering {
+        let is_touched = |run: RunId| draft.runs.get(&run).is_some_and(|run| run.changes.is_touched());
+        if let Some(successor) = removal.successor.filter(|_| shared != Some(last) && !draft.is_recovering)
+            && (is_touched(id) || is_touched(successor) || placement::yield_to_successor(draft, id, successor))
+        {
+            return ReceiveOutcome::AfterWrite;
+        }
         return remove_run(draft, id, removal);
     }
     if run.changes.is_touched() {
