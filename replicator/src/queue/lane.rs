@@ -76,7 +76,7 @@ impl Lane {
         let index = self.windows.iter().position(|window| window.takes(workflow, offer)).unwrap_or_else(|| {
             let ramps = ramps_of(routings, workflow.namespace, offer);
             let share = share_of(&ramps, workflow);
-            let (namespace, sample, held) = (workflow.namespace, offer.clone(), BTreeSet::new());
+            let (namespace, sample, held) = (workflow.namespace, destination_of(offer), BTreeSet::new());
             self.windows.push(Window {
                 namespace,
                 sample,
@@ -151,6 +151,14 @@ impl Window {
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty() && self.horizon.is_none()
     }
+}
+
+/// An offer without its fairness key, which does not belong to the destination.
+fn destination_of(offer: &Offer) -> Offer {
+    let mut destination = offer.clone();
+    let priority = destination.directive.priority.get_or_insert_default();
+    (priority.fairness_key, priority.fairness_weight) = Default::default();
+    destination
 }
 
 fn ramps_of(routings: &Routings, namespace: NamespaceId, offer: &Offer) -> Vec<f32> {
