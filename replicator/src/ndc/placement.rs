@@ -10,10 +10,11 @@ use crate::{
     defects::{Defect, planted},
     divergence::Suppression,
     ids::RunId,
-    version::{FailoverVersion, Topology, VersionHistoryItem},
+    task::Removal,
+    version::{FailoverVersion, Feature, Topology, VersionHistoryItem},
     workflow::{
         MutableState,
-        conflicts::reapplied,
+        conflicts::reapplied::{self, CONTINUED_REMOTELY_REASON},
         identity::SERVER,
         request::terminate,
         state::execution::Phase,
@@ -203,18 +204,33 @@ pub fn must_terminate_zombie(draft: &Draft<'_>, id: RunId) -> bool {
 pub fn terminate_closed_remotely(
     draft: &mut Draft<'_>,
     id: RunId,
-    version: FailoverVersion,
+    removal: &Removal,
     shared: Option<VersionHistoryItem>,
 ) {
-    let (is_active, time) = (draft.require_active_for(id).is_ok(), draft.now);
+    let (is_active, time, version) = (draft.require_active_for(id).is_ok(), draft.now, removal.last().version);
+    let is_continued = removal.successor.is_some_and(|successor| is_continued_by(draft, id, successor));
     let Some(mut transition) = draft.transition(id) else { return };
     transition.run.state.execution.phase = Phase::Running;
     if !is_active {
         transition.version = transition.run.state.last_write_version();
     }
-    terminate_with_reason(&mut transition, CLOSED_REMOTELY_REASON);
+    terminate_with_reason(
+        &mut transition,
+        if is_continued { CONTINUED_REMOTELY_REASON } else { CLOSED_REMOTELY_REASON },
+    );
     transition.run.changes.regenerate_tasks = true;
     transition.run.state.local.suppressed_by = Some(Suppression { run: id, version, time, shared });
+}
+
+/// Whether `successor` will report the close of the run's chain to all that wait for it. An older peer would report the
+/// run's termination nevertheless.
+fn is_continued_by(draft: &Draft<'_>, id: RunId, successor: RunId) -> bool {
+    draft.runs.get(&id).zip(draft.runs.get(&successor)).is_some_and(|(run, next)| {
+        next.state.is_same_chain(&run.state)
+            && next.state.execution.close().is_none_or(|close| !close.lost)
+            && run.state.callbacks.waiting().iter().all(|callback| next.state.callbacks.has(None, callback))
+            && draft.require_feature(Feature::ChainConflicts).is_ok()
+    })
 }
 
 /// Terminate the current run if it is older than run `by`, which another cluster has closed and removed and which would

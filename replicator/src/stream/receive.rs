@@ -236,7 +236,7 @@ fn receive_expired(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Recei
     if run.changes.is_touched() {
         return ReceiveOutcome::AfterWrite;
     }
-    placement::terminate_closed_remotely(draft, id, version, shared);
+    placement::terminate_closed_remotely(draft, id, removal, shared);
     ReceiveOutcome::AfterWrite
 }
 

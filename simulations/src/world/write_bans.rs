@@ -87,5 +87,5 @@ impl World {
 fn ends_a_run(batch: &HistoryBatch) -> bool {
     matches!(batch.events().last().and_then(|event| event.attributes.as_ref()),
         Some(Attributes::WorkflowExecutionTerminatedEventAttributes(end))
-            if end.reason == reapplied::LOST_REASON || end.reason == CLOSED_REMOTELY_REASON)
+            if [reapplied::LOST_REASON, reapplied::CONTINUED_REMOTELY_REASON, CLOSED_REMOTELY_REASON].contains(&&*end.reason))
 }

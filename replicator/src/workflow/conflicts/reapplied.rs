@@ -221,3 +221,7 @@ pub fn reapplied_attributes(attributes: Attributes) -> Attributes {
 
 /// Termination reason for a run that lost to another run. Every cluster recognises this text.
 pub const LOST_REASON: &str = "lost to another run of the workflow: its namespace was active in two clusters";
+
+/// Termination reason for a run that another cluster has continued as another run, and removed since. Its chain goes on.
+pub const CONTINUED_REMOTELY_REASON: &str =
+    "another run has continued it in another cluster, which has removed it since; this cluster was away";

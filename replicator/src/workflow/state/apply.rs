@@ -262,7 +262,11 @@ impl MutableState {
 
     /// Whether this event closed the run and no other run continues it.
     fn closes_chain(&self, closed: &Attributes) -> bool {
-        self.closed_without_replacement(closed) && self.execution.close().is_some_and(|close| close.next_run.is_none())
+        let is_continued = matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a)
+            if a.identity == SERVER && a.reason == reapplied::CONTINUED_REMOTELY_REASON);
+        !is_continued
+            && self.closed_without_replacement(closed)
+            && self.execution.close().is_some_and(|close| close.next_run.is_none())
     }
 
     /// Whether this event closed the run without passing its inputs to another run, as a reset or a conflict does.
