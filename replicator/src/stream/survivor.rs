@@ -1,4 +1,4 @@
-//! Runs that survive a peer's deletion because they have progressed further here.
+//! Runs that survive a peer's removal because they have progressed further here.
 //!
 //! Clusters that removed such a run fetch it again, but only its winning branch, and they have dropped late tasks for
 //! its other branches. This cluster therefore sends them the whole run, and forwards such tasks when they arrive later.
@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use super::whole_run::{self, WholeRunTasks};
 use crate::{
     defects::{Defect, planted},
+    history::{HistoryBatch, event},
     ids::{ClusterId, RunId},
     io::BacklogTask,
     task::Removal,
@@ -46,17 +47,28 @@ pub fn forward_backfills(draft: &mut Draft<'_>) -> Vec<BacklogTask> {
     let mut rows = Vec::new();
     for run in draft.runs.values() {
         for (branch, batch) in &run.changes.backfill {
+            let mut recipients = peers(draft);
             if !was_removed(&run.state, VersionHistoryItem { event_id: batch.last(), version: batch.version() }) {
-                continue;
+                let writer =
+                    draft.topology.owner(batch.version()).filter(|_| may_expire_first(draft, &run.state, batch));
+                recipients.retain(|peer| Some(*peer) == writer);
             }
             let (history, batch) = (&run.state.histories.all()[*branch], core::slice::from_ref(batch));
-            for peer in peers(draft) {
+            for peer in recipients {
                 let tasks = whole_run::history_tasks(&run.state, history, batch, None, draft.now, peer);
                 rows.extend(whole_run::assign_ids(&run.state, tasks, draft.task_ids));
             }
         }
     }
     rows
+}
+
+/// Whether the batch closes a losing branch so long ago that its writer may remove the run before it receives the winning
+/// branch from this cluster. It keeps no tombstone once this cluster has acknowledged the close.
+fn may_expire_first(draft: &Draft<'_>, state: &MutableState, batch: &HistoryBatch) -> bool {
+    let close = batch.events().last().filter(|last| last.attributes.as_ref().is_some_and(event::closes_run));
+    let age = close.and_then(|close| close.event_time).map(|time| draft.now.since(time.into()));
+    draft.topology.is_mine(state.last_write_version()) && age.is_some_and(|age| age >= draft.namespace.retention / 2)
 }
 
 /// The other clusters of the namespace.
