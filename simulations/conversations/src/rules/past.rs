@@ -8,7 +8,7 @@ use std::{
 
 use replicator::{
     ids::{RunId, WorkflowKey},
-    io::{Call, Failure, Load, Output, Reply, Request, RequestId},
+    io::{Call, Failure, Frame, Load, Output, Reply, Request, RequestId},
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
     workflow::MutableState,
@@ -49,6 +49,8 @@ pub(crate) enum Disturbance {
     StreamLoss,
     /// A cluster asks a peer for events of a run that the peer has removed.
     RemovedRunFetch,
+    /// A shard announces its frontier, which the receiver stores after a delay.
+    Frontier,
 }
 
 #[derive(Default)]
@@ -135,6 +137,7 @@ impl Past {
             ClusterEvent::Emitted(Output::Load(_, Load::PeerHistory { from, run, .. })) => {
                 self.removed.contains(&(number_of(*from), run.run)).then_some(Disturbance::RemovedRunFetch)
             }
+            ClusterEvent::Emitted(Output::Frame(_, frame)) => has_frontier(frame).then_some(Disturbance::Frontier),
             ClusterEvent::Step(verb, rest) => {
                 self.last.extend(step_disturbances(verb, rest).iter().map(|kind| (*kind, now)));
                 let intercepts = matches!(*verb, "hold" | "pass" | "break" | "spoil");
@@ -292,4 +295,8 @@ impl PendingRequest {
             context,
         })
     }
+}
+
+fn has_frontier(frame: &Frame) -> bool {
+    matches!(frame, Frame::Tasks(it) if it.meridian.as_ref().is_some_and(|more| more.frontier.is_some()))
 }

@@ -29,6 +29,7 @@ impl Rule for QuiescentShard {
                 let is_idle = context.testbed.callers.is_empty() && context.here().outbound.is_empty();
                 self.before = (is_idle
                     && is_caught_up(context, 4_500)
+                    && context.is_free_of(&[Disturbance::Frontier], 2_100)
                     && !context.past.had(&[Disturbance::InjectedRecord])
                     && !self.is_blocked)
                     .then(|| empty_fields(context));
