@@ -51,7 +51,7 @@ impl Shard {
             self.schedule_frontier(now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
-                self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.namespaces.count()));
+                self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.id, self.namespaces.count()));
             }
         }
         self.storage.on_committed(id);

@@ -12,7 +12,7 @@ use super::{
     in_flight::InFlightWrite,
     restore::Restore,
     storage::ReadPurpose,
-    timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer},
+    timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer, staggered},
     work::Work,
 };
 use crate::{
@@ -275,7 +275,7 @@ impl Shard {
         if self.namespaces.count() < LARGE_RECORD_NAMESPACES {
             self.timers.set(Timer::Record, now);
         } else {
-            self.timers.set_no_later_than(Timer::Record, now + COALESCING_DELAY);
+            self.timers.set_no_later_than(Timer::Record, now + staggered(self.id, COALESCING_DELAY));
         }
     }
 

@@ -4,7 +4,7 @@
 
 use core::{fmt, time::Duration};
 
-use crate::time::Timestamp;
+use crate::{ids::ShardId, time::Timestamp};
 
 /// Defines [`Timer`] together with the list of its variants.
 macro_rules! timers {
@@ -105,8 +105,15 @@ pub(super) const REAPPLY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Peers' progress is persisted with the next write, or in a write of its own after this delay. The shard record grows
 /// with the namespaces, and a large one waits for the delay in any case.
-pub(super) fn record_write_delay(namespaces: usize) -> Duration {
-    Duration::from_secs(2 * (1 + namespaces / LARGE_RECORD_NAMESPACES).min(15) as u64)
+pub(super) fn record_write_delay(shard: ShardId, namespaces: usize) -> Duration {
+    let delay = Duration::from_secs(2 * (1 + namespaces / LARGE_RECORD_NAMESPACES).min(15) as u64);
+    if namespaces < LARGE_RECORD_NAMESPACES { delay } else { staggered(shard, delay) }
+}
+
+/// From half of a delay to one and a half times it, by shard. Thousands of large records that were written at the same
+/// time would all be in memory at once.
+pub(super) fn staggered(shard: ShardId, delay: Duration) -> Duration {
+    delay / 2 + delay * (shard.0 % 32) / 32
 }
 
 /// With this many namespaces, the shard record is as large as a typical write.

@@ -129,7 +129,7 @@ impl Shard {
         let extension = messages.meridian.unwrap_or_default();
         if let Some(frontier) = extension.frontier {
             self.receiver.frontiers.update((key.cluster, key.shard), frontier);
-            self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.namespaces.count()));
+            self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.id, self.namespaces.count()));
         }
         if extension.gap {
             return self.on_gap(now, key, high);
@@ -217,7 +217,7 @@ impl Shard {
                 && let Some(store_incarnation) = target.incarnation_of(TaskId(below.0.saturating_sub(1)))
             {
                 self.receiver.acknowledged.advance(target.key, store_incarnation, below);
-                self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.namespaces.count()));
+                self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.id, self.namespaces.count()));
             }
             if target.update_quarantine(first_quarantined, &quarantined_namespaces)
                 || new_watermark.is_some()

@@ -36,7 +36,7 @@ impl Shard {
             StreamEvent::Closed => {
                 if let Some(source) = self.sender.sources.get_mut(&key) {
                     source.close(self.storage.next_task_id());
-                    self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.namespaces.count()));
+                    self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.id, self.namespaces.count()));
                 }
             }
             StreamEvent::Frame(frame) => {
@@ -85,7 +85,7 @@ impl Shard {
         self.learn_features_from_ack(now, key, extension.as_ref());
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         if source.on_ack(now, TaskId(state.inclusive_low_watermark), done) {
-            self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.namespaces.count()));
+            self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.id, self.namespaces.count()));
             if let Some(last_deletable) = self.truncation_point(now) {
                 self.sender.queue.evict_through(last_deletable);
             }
