@@ -118,7 +118,7 @@ impl Driver {
     }
 
     /// Runs the shard until the process stops or the shard moves to another host.
-    pub(crate) async fn run(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
+    pub(crate) async fn run(mut self: Box<Self>, mut inbox: mpsc::UnboundedReceiver<Event>) {
         let mut clusters = self.ports.clusters.clone();
         // Handle the known namespaces first. If the store was restored from a backup, the shard has to know which
         // clusters to ask.

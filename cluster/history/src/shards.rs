@@ -207,7 +207,8 @@ impl Shards {
         let shard = if self.ports.claim.is_some() { shard.with_multiple_hosts() } else { shard };
         let (watches, share) = (Arc::clone(&self.watches), MemoryShare::new(Arc::clone(&self.budget)));
         let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
-        let driver = Driver::new(
+        // A future would have room for the driver at each place that it is moved to.
+        let driver = Box::new(Driver::new(
             shard,
             Arc::clone(&self.ports),
             Arc::clone(&recent),
@@ -215,7 +216,7 @@ impl Shards {
             share,
             Arc::clone(&self.scans),
             router,
-        );
+        ));
         // The shard's task has not started, so this cannot fail.
         let _ = events.send(Event::Namespaces(state.namespaces.clone(), None));
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));
