@@ -167,6 +167,12 @@ impl Cluster {
         families.loaded_task_queue_count.set(gauge(queues));
         families.pending_polls.set(gauge(polls));
         families.approximate_backlog_count.set(gauge(tasks));
+        families.task_queue_without_workers.reset();
+        for queue in self.matching.without_workers(MAX_QUEUES_IN_METRICS) {
+            let kind = if queue.kind == matching::QueueKind::Activity { "Activity" } else { "Workflow" };
+            let namespace = self.operations.namespace_name(queue.namespace);
+            families.task_queue_without_workers.with_label_values(&[&*namespace, &*queue.name, kind]).set(1);
+        }
         families.numshards_gauge.set(gauge(self.history.held().len()));
         families.shards_failing.set(gauge(self.history.failing().len()));
         families.shard_panics.inc_by(self.history.panic_count().saturating_sub(families.shard_panics.get()));
@@ -310,6 +316,9 @@ impl Cluster {
 fn gauge(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
+
+/// Users name task queues, so the number of their series needs a bound.
+const MAX_QUEUES_IN_METRICS: usize = 200;
 
 /// How long shards may take to stop, or to move to other hosts. They only complete their in-flight writes.
 pub(crate) const SHARD_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -125,11 +125,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects requests because too many are queued for its shards"
       - alert: MeridianNoWorkers
-        expr: sum by (cluster) (approximate_backlog_count) > 0 and sum by (cluster) (pending_polls) == 0
+        expr: max by (cluster, namespace, taskqueue, task_type) (task_queue_without_workers) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} tasks are queued in {{ $labels.cluster }}, and no worker is polling"
+          summary: "{{ $labels.task_type }} tasks wait in {{ $labels.taskqueue }} of {{ $labels.namespace }} in {{ $labels.cluster }}, and no worker polls it"
       - alert: MeridianListsBehind
         expr: max by (cluster, index) (visibility_lag_seconds) > 60
         labels: {severity: warning}

@@ -182,15 +182,15 @@ tests:
             exp_annotations: {summary: "a:9090 rejects requests because too many are queued for its shards"}
   - interval: 1m
     input_series:
-      - {series: 'approximate_backlog_count{cluster="a"}', values: 3x20}
-      - {series: 'pending_polls{cluster="a"}', values: 0x20}
+      - {series: 'task_queue_without_workers{cluster="a", namespace="shop", taskqueue="billing", task_type="Activity"}', values: 1x20}
+      - {series: 'pending_polls{cluster="a"}', values: 5x20}
     alert_rule_test:
       - {eval_time: 9m, alertname: MeridianNoWorkers}
       - eval_time: 11m
         alertname: MeridianNoWorkers
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: a}
-            exp_annotations: {summary: "3 tasks are queued in a, and no worker is polling"}
+          - exp_labels: {severity: warning, cluster: a, namespace: shop, taskqueue: billing, task_type: Activity}
+            exp_annotations: {summary: "Activity tasks wait in billing of shop in a, and no worker polls it"}
   - interval: 1m
     input_series:
       - {series: 'dynamic_config_update_failure{cluster="a", instance="a:9090"}', values: 0 1 1}

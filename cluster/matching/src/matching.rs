@@ -402,6 +402,13 @@ impl Matching {
         (state.queues.loaded(), state.queues.pending_polls(), state.queues.pending_tasks())
     }
 
+    /// Up to `limit` queues in which tasks wait and that no worker has polled lately; for metrics.
+    #[must_use]
+    pub fn without_workers(&self, limit: usize) -> Vec<QueueKey> {
+        let now = self.now();
+        self.lock().queues.without_workers(now).take(limit).cloned().collect()
+    }
+
     /// The current time, on the clock that deadlines use.
     #[must_use]
     pub fn now(&self) -> Timestamp {

@@ -108,6 +108,8 @@ pub struct Families {
     pub loaded_task_queue_count: IntGauge,
     /// Tasks that wait for a worker.
     pub approximate_backlog_count: IntGauge,
+    /// Task queues in which tasks wait and that no worker polls.
+    pub task_queue_without_workers: IntGaugeVec,
     /// Tasks of peers that became durable here.
     pub replication_tasks_applied: IntCounterVec,
     /// Tasks of peers that cannot be applied.
@@ -498,6 +500,12 @@ impl Families {
                 registry,
                 "approximate_backlog_count",
                 "Tasks that wait for a worker",
+            ),
+            task_queue_without_workers: gauge(
+                registry,
+                "task_queue_without_workers",
+                "Tasks wait in the queue, and no worker has polled it for 20 seconds",
+                &["namespace", "taskqueue", "task_type"],
             ),
             replication_tasks_applied: counter(
                 registry,

@@ -520,6 +520,14 @@ impl TaskQueues {
         self.stored.values().fold(self.tasks.len(), |sum, count| sum.saturating_add(*count))
     }
 
+    /// The queues in which tasks wait and that no worker has polled lately, except sticky ones, whose tasks fall back.
+    pub fn without_workers(&self, now: Timestamp) -> impl Iterator<Item = &QueueKey> {
+        let normal = self.queues.iter().filter(|(key, _)| key.kind != QueueKind::Sticky);
+        normal
+            .filter(move |(key, queue)| 0 < queue.backlog.len() && !queue.is_polled(now, key.kind))
+            .map(|(key, _)| &**key)
+    }
+
     /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Timestamp) {
         while let Some(((until, _), _)) = self.deferred.first_key_value()

@@ -176,6 +176,17 @@ fn offers_may_repeat() {
 }
 
 #[test]
+fn a_worker_of_one_queue_does_not_hide_that_another_has_none() {
+    let mut world = World::new();
+    world.offer("a");
+    world.poll(workflow("other"));
+    assert_eq!(Vec::from_iter(world.queues.without_workers(world.now)), [&workflow("q")]);
+    world.offer("b");
+    world.take(workflow("q"));
+    assert_eq!(world.queues.without_workers(world.now).count(), 0, "a task waits, but a worker has just polled");
+}
+
+#[test]
 fn another_attempt_replaces_the_one_before_wherever_that_is() {
     let mut world = World::new();
     world.offer_activity("a#1");
