@@ -16,7 +16,7 @@ use proto::{
         failover::v1::failover_service_server::FailoverServiceServer,
         internal::v1::{
             host_service_server::HostServiceServer, lookup_service_server::LookupServiceServer,
-            shard_service_server::ShardServiceServer,
+            member_host_service_server::MemberHostServiceServer, shard_service_server::ShardServiceServer,
         },
         membership::v1::membership_service_server::MembershipServiceServer,
         nexus::v1::nexus_service_server::NexusServiceServer,
@@ -41,7 +41,11 @@ use tonic::{
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    failover::{Failovers, handovers::Driver, quorum_member},
+    failover::{
+        Failovers,
+        handovers::Driver,
+        quorum_member::{self, MemberHost},
+    },
     multi_host::{AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy},
     network::{draining::Draining, reflection, security::PeerCredentials},
     operations::{Operations, drills::Drills, status::Lags},
@@ -122,6 +126,15 @@ impl Services {
         };
         let members = MembershipServiceServer::new(operations.clone());
 
+        let quorum = quorum_member::Service {
+            quorum: engine.quorum.clone(),
+            transport: engine.transport.clone(),
+            metadata: Some(metadata.clone()),
+            hosts: hosts.clone(),
+            is_internal: false,
+        };
+        (ports.spawn)(Box::pin(quorum.clone().readmit_restored_members()));
+
         let internal = HostHandler {
             frontend: frontend.clone(),
             history: history.clone(),
@@ -143,6 +156,7 @@ impl Services {
             .add_service(VerificationServiceServer::new(operations_here))
             .add_service(members.clone())
             .add_service(health_service.clone());
+        let internal = with_member_services(internal, &quorum, base, engine);
 
         let everywhere: Arc<dyn ReplicationEndpoint> = match hosts.clone() {
             None => runs,
@@ -164,13 +178,6 @@ impl Services {
         let failovers = Failovers { driver, hosts: hosts.clone() };
         // The quorum requests no handover before the first call.
         let _ = engine.handover_service.set(failovers.clone());
-        let quorum = quorum_member::Service {
-            quorum: engine.quorum.clone(),
-            transport: engine.transport.clone(),
-            metadata: Some(metadata.clone()),
-            is_multi_host: hosts.is_some(),
-        };
-        (ports.spawn)(Box::pin(quorum.clone().readmit_restored_members()));
         let drills = Drills::new(base.store.clone(), metadata.clusters().clone(), notifications);
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let routings = RoutingServiceServer::new(metadata.routings().clone());
@@ -196,6 +203,16 @@ impl Services {
             .add_service(health_service);
         Self { public: reflection::add_to(public), internal, health, lags: measured, operations, draining }
     }
+}
+
+/// Adds the services through which the other hosts reach the quorum member, while this host runs it.
+fn with_member_services(internal: Routes, public: &quorum_member::Service, base: &Base, engine: &Engine) -> Routes {
+    let service = quorum_member::Service { is_internal: true, ..public.clone() };
+    let host = MemberHost { quorum: engine.quorum.clone(), history: engine.history.clone(), store: base.store.clone() };
+    internal
+        .add_service(MemberServiceServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(QuorumServiceServer::new(service))
+        .add_service(MemberHostServiceServer::new(host))
 }
 
 /// The status that health checks return.

@@ -37,9 +37,9 @@ use crate::{
         Failovers,
         handovers::RunningHandovers,
         pause_reaper::{self, Drivers},
-        quorum_member::{self, Author, Quorum, Transport},
+        quorum_member::{self, Author, ClusterParts, Quorum, Transport},
     },
-    multi_host::{self as inside, AllShards, Claims, DemandAnnouncer, Follower, Offers, joining},
+    multi_host::{self as inside, Claims, DemandAnnouncer, Follower, Offers, joining},
     network::access_control,
     observability::metrics::Metrics,
     outbound::{
@@ -270,7 +270,9 @@ impl Engine {
                 })
             },
         };
-        let quorum = quorum_member::start(member_parts).await.map_err(StartError::Unavailable)?;
+        let cluster =
+            ClusterParts { namespaces: metadata.namespaces().clone(), history: history.clone(), hosts: hosts.clone() };
+        let quorum = quorum_member::start(member_parts, cluster).await.map_err(StartError::Unavailable)?;
         Ok(Self {
             history,
             matching,
@@ -292,9 +294,6 @@ impl Engine {
         metadata.namespaces().listen(Box::new(move |namespace| subscriber.put_namespace(namespace))).await;
         let subscriber = self.running.clone();
         metadata.namespaces().listen(Box::new(move |namespace| subscriber.changed(namespace))).await;
-        quorum_member::follow(&self.quorum, metadata.namespaces(), &ports.spawn).await;
-        let shards = AllShards { local: self.history.clone(), hosts: base.hosts.clone(), spawn: ports.spawn.clone() };
-        quorum_member::watch_health(&self.quorum, base.store.clone(), shards, &ports.spawn);
         let drivers = Drivers { running: self.running.clone(), hosts: base.hosts.clone() };
         pause_reaper::start(metadata, drivers, ports.now.clone(), &ports.spawn).await;
     }
@@ -302,13 +301,9 @@ impl Engine {
     /// Acquires the shards: all of them, or this host's share.
     async fn begin(&self, base: &Base, ports: &Ports) {
         let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), base.metadata.clone());
+        metadata.set_arbiter(quorum_member::arbiter(self.quorum.clone(), self.transport.clone(), metadata.clone()));
         match self.multi_host.clone() {
             None => {
-                metadata.set_arbiter(quorum_member::arbiter(
-                    self.quorum.clone(),
-                    self.transport.clone(),
-                    metadata.clone(),
-                ));
                 metadata.start();
                 // A cluster that was disconnected would otherwise dispatch tasks that another cluster completed long
                 // ago.

@@ -24,10 +24,12 @@ pub struct LeaseState {
     /// The store was restored from a backup, and the quorum has not readmitted the cluster yet. So decisions made since
     /// the backup are unknown.
     pub is_awaiting_readmission: bool,
-    /// The incarnation of the process that runs the member.
+    /// The incarnation under which the cluster holds its namespaces.
     pub incarnation: u64,
     /// When the lease that a majority has granted expires.
     pub lease: Option<MonotonicTime>,
+    /// In a multi-host cluster: when this host's copy of the state expires.
+    pub copy_expires_at: Option<MonotonicTime>,
     /// Namespaces for which the cluster has stepped down, and at which revision.
     pub stepped_down: BTreeMap<NamespaceId, u64>,
     /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
@@ -49,6 +51,8 @@ pub enum Denied {
     Restored,
     /// A synchronous replica is required, and there is none.
     NoSyncReplica,
+    /// This host cannot reach the host that runs the cluster's member.
+    CopyExpired,
 }
 
 impl LeaseState {
@@ -58,6 +62,17 @@ impl LeaseState {
     ///
     /// The reason why it may not.
     pub fn check(
+        &self,
+        cluster: &ClusterName,
+        namespace: NamespaceId,
+        version: FailoverVersion,
+        now: MonotonicTime,
+    ) -> Result<(), Denied> {
+        self.check_decisions(cluster, namespace, version, now)?;
+        if self.copy_expires_at.is_some_and(|until| until <= now) { Err(Denied::CopyExpired) } else { Ok(()) }
+    }
+
+    fn check_decisions(
         &self,
         cluster: &ClusterName,
         namespace: NamespaceId,
@@ -82,18 +97,19 @@ impl LeaseState {
             return Ok(());
         }
         let Governed { active_cluster, ownership, .. } = governed;
-        match ownership {
+        let is_held = match ownership {
+            Ownership::Held(incarnation) => *incarnation == self.incarnation,
+            // A multi-host cluster may have to wait for a lost host before it accepts. It serves meanwhile, which is safe
+            // because its step-downs are always durable.
+            Ownership::Unleased => self.copy_expires_at.is_some(),
+            Ownership::Vacant => false,
+        };
+        match governed.policy.durability {
             _ if active_cluster != cluster => Err(Denied::Elsewhere(active_cluster.clone())),
-            Ownership::Held(incarnation) if *incarnation == self.incarnation => match self.lease {
-                Some(until) if now < until => match governed.policy.durability {
-                    Durability::RemoteOrWait if !self.sync_replicated.contains(&namespace) => {
-                        Err(Denied::NoSyncReplica)
-                    }
-                    _ => Ok(()),
-                },
-                _ => Err(Denied::CutOff),
-            },
-            _ => Err(Denied::FailingOver),
+            _ if !is_held => Err(Denied::FailingOver),
+            _ if self.lease.is_none_or(|until| until <= now) => Err(Denied::CutOff),
+            Durability::RemoteOrWait if !self.sync_replicated.contains(&namespace) => Err(Denied::NoSyncReplica),
+            _ => Ok(()),
         }
     }
 }

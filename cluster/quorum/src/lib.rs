@@ -45,6 +45,8 @@ mod stored;
 
 pub mod lease_state;
 
+mod delegation;
+
 pub mod member;
 
 pub use command::{Action, Command};
@@ -52,7 +54,7 @@ pub use decisions::{Decisions, Governed, MemberId, Ownership, Peer};
 pub use evaluation::Finding;
 pub use journal::{JournalEntry, Kind};
 pub use lease_state::{Denied, LeaseState};
-pub use member::{Identity, Member, Output};
+pub use member::{Confirmation, Identity, Member, Output};
 pub use policy::{Durability, Mode, Policy};
 pub use reports::{ClusterFault, NamespaceStatus, Report, SyncReplica};
 pub use stored::belonged_to_group;

@@ -4,6 +4,7 @@
 //! output waits until the state that it depends on is durable. Lease grants and transient requests do not wait: a
 //! starting member assumes that it may have issued grants.
 
+mod delegating;
 mod leading;
 mod leasing;
 mod outbox;
@@ -16,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use prost::Message as _;
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
 use raft::{Config, RawNode, StateRole, eraftpb::Entry};
 use replicator_types::{
@@ -25,10 +27,12 @@ use replicator_types::{
     version::{ClusterName, FailoverVersion},
 };
 
+pub use self::delegating::Confirmation;
 use self::{outbox::Outbox, sync_replica::SyncReplicaState};
 use crate::{
     command::{Action, Command, Failover},
     decisions::{Decisions, MemberId, Ownership, Peer},
+    delegation::Delegations,
     entry,
     evaluation::Finding,
     lease_state::LeaseState,
@@ -37,7 +41,7 @@ use crate::{
     pending_failover::PendingFailover,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
     stored::{self, Stored},
-    timing::{ELECTION_TICKS, HEARTBEAT_TICKS, MonotonicTime, RENEWAL_INTERVAL, TICK},
+    timing::{CLAIM, DRIFT, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE, MonotonicTime, RENEWAL_INTERVAL, TICK},
     wire::{Malformed, namespace_of},
 };
 
@@ -52,6 +56,9 @@ pub struct Identity {
     /// The store was restored from a backup, and the quorum may govern namespaces for which this cluster believes that
     /// it is active.
     pub is_restored: bool,
+    /// The cluster has several hosts, which take turns to run the member. The driver must complete the first
+    /// [`Output::Write`] before anything else, because it fences the previous host.
+    pub is_multi_host: bool,
 }
 
 /// An action for the driver to perform.
@@ -97,7 +104,17 @@ pub struct Member {
     is_restored: bool,
     group: u64,
     /// The process incarnation.
+    process: u64,
+    /// The incarnation under which the cluster holds its namespaces: that of the process, or in a multi-host cluster the
+    /// member's id, so that another host continues without a log entry.
     incarnation: u64,
+    /// The hosts' copies of the lease state; `None` in a single-host cluster.
+    delegations: Option<Delegations>,
+    /// The step-downs that are durable, and those of the write in flight.
+    stored_step_downs: (BTreeMap<NamespaceId, u64>, BTreeMap<NamespaceId, u64>),
+    /// Whether the report describes the cluster. A host that takes the member over must not report that the cluster
+    /// knows no namespace.
+    may_report: bool,
     node: RawNode<Log>,
     entropy: Entropy,
     now: MonotonicTime,
@@ -139,13 +156,13 @@ impl Member {
     /// If the stored state cannot be parsed.
     pub fn new(identity: Identity, persisted: Option<&[u8]>, seed: u64, now: MonotonicTime) -> Result<Self, Malformed> {
         let mut entropy = Entropy::new(seed);
-        let Identity { mut me, store_incarnation, is_restored } = identity;
+        let Identity { mut me, store_incarnation, is_restored, is_multi_host } = identity;
         let persisted = persisted
             .map(Stored::read)
             .transpose()?
             .filter(|persisted| persisted.store_incarnation == store_incarnation);
         let is_new = persisted.is_none();
-        let Stored { id, group, log, stepped_down, forced, .. } =
+        let Stored { id, group, log, stepped_down, forced, settled_index, .. } =
             persisted.unwrap_or_else(|| Stored::new(me.id, store_incarnation));
         me.id = id;
         let decisions = log.decisions.clone();
@@ -162,27 +179,33 @@ impl Member {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger).map_err(|_| Malformed("the log of the quorum"))?;
         let mut outbox = Outbox::new(decisions.clone());
-        let incarnation = entropy.next_u64() | 1;
+        let process = entropy.next_u64() | 1;
         // State from an earlier store incarnation is the evidence of data loss, so it is kept until a group readmits
         // the member.
-        if is_new && !is_restored {
+        if if is_new { !is_restored } else { is_multi_host } {
             outbox.mark_changed();
         }
         outbox.push_after_write(Output::Decided(decisions));
+        // The previous host may run the member until its claim expires.
+        let alone_at = if is_multi_host { now + CLAIM + DRIFT } else { now };
         let mut member = Self {
+            incarnation: if is_multi_host { me.id.0 } else { process },
             me,
             store_incarnation,
             is_restored,
             group,
-            incarnation,
+            process,
+            delegations: is_multi_host.then(|| Delegations::new(settled_index, alone_at + LEASE)),
+            stored_step_downs: Default::default(),
+            may_report: !is_multi_host,
             node,
             entropy,
             now,
             wall: Timestamp::ZERO,
             ticked: now,
             renewed: None,
-            grants: LeaseGrants::new(now),
-            lease: Lease::new(incarnation),
+            grants: LeaseGrants::new(alone_at),
+            lease: Lease::new(process),
             blocked_takeovers: BTreeMap::new(),
             inviter: None,
             reports: Reports::default(),
@@ -257,7 +280,8 @@ impl Member {
             is_awaiting_readmission: self.is_restored && self.outbox.decided.index == 0,
             incarnation: self.incarnation,
             lease: self.lease.until(self.voters()).filter(|_| self.group != 0),
-            stepped_down: self.stepped_down.iter().map(|(namespace, (revision, _))| (*namespace, *revision)).collect(),
+            copy_expires_at: None,
+            stepped_down: self.step_downs().collect(),
             forced: self.forced.clone(),
             sync_replicated: self.sync_replicated(),
         }
@@ -286,12 +310,17 @@ impl Member {
         decisions.members.insert(self.me.id, self.me.clone());
         log.decisions = Arc::new(decisions);
         let persisted = self.stored();
-        let identity = Identity { me: self.me.clone(), store_incarnation: self.store_incarnation, is_restored: false };
+        let (me, store_incarnation) = (self.me.clone(), self.store_incarnation);
+        let identity =
+            Identity { me, store_incarnation, is_restored: false, is_multi_host: self.delegations.is_some() };
         let (seed, now) = (self.entropy.next_u64(), self.now);
         let mut founded = Self::new(identity, Some(&persisted), seed, now).expect("the state was just encoded");
         founded.wall = self.wall;
         founded.records = std::mem::take(&mut self.records);
         founded.own_report = std::mem::take(&mut self.own_report);
+        if let Some(delegations) = self.delegations.take() {
+            (founded.process, founded.delegations) = (self.process, Some(delegations));
+        }
         founded.outbox.mark_changed();
         // This member is the only candidate.
         _ = founded.node.campaign();
@@ -333,6 +362,7 @@ impl Member {
     /// Updates this cluster's health, and its status for each namespace that it knows.
     pub fn handle_state(&mut self, fault: Option<ClusterFault>, statuses: BTreeMap<NamespaceId, NamespaceStatus>) {
         (self.own_report.fault, self.own_report.statuses) = (fault, statuses);
+        self.may_report = true;
         self.count_shard_check();
     }
 
@@ -360,6 +390,7 @@ impl Member {
 
     /// Reports that the pending write is durable.
     pub fn handle_written(&mut self) {
+        self.stored_step_downs.0 = std::mem::take(&mut self.stored_step_downs.1);
         self.outbox.written();
     }
 
@@ -430,6 +461,8 @@ impl Member {
                 let Some(ownership) = ours.map(|governed| governed.ownership) else { return Ok(()) };
                 self.step_down_for(namespace, asked.revision);
                 match ownership {
+                    // The leader asks again.
+                    _ if !self.is_step_down_settled(namespace, asked.revision) => {}
                     // No need to wait for the write: another process incarnation would not serve the namespace before
                     // the quorum knows of it.
                     Ownership::Held(_) => self.send_now(from, Body::Yielded(asked.clone())),
@@ -458,14 +491,28 @@ impl Member {
 
     /// Encodes the persistent state.
     fn stored(&self) -> Vec<u8> {
-        let stepped_down = self.stepped_down.iter().map(|(namespace, (revision, _))| (*namespace, *revision));
-        stored::write(self.me.id, self.store_incarnation, self.group, self.node.store(), stepped_down, &self.forced)
+        let (id, log) = (self.me.id, self.node.store());
+        let mut stored = stored::write(id, self.store_incarnation, self.group, log, self.step_downs(), &self.forced);
+        if self.delegations.is_some() {
+            // No two hosts write the same bytes, so each recognizes its own write.
+            (stored.writer, stored.settled_index) = (self.process, self.settled_index());
+        }
+        stored.encode_to_vec()
+    }
+
+    /// The namespaces for which this cluster has stepped down, each with its revision.
+    fn step_downs(&self) -> impl Iterator<Item = (NamespaceId, u64)> {
+        self.stepped_down.iter().map(|(namespace, (revision, _))| (*namespace, *revision))
     }
 
     /// The next output.
     pub fn poll(&mut self) -> Option<Output> {
+        self.settle();
         let output = match self.outbox.take()? {
-            outbox::Next::Write => return Some(Output::Write(self.stored().into())),
+            outbox::Next::Write => {
+                self.stored_step_downs.1 = self.step_downs().collect();
+                return Some(Output::Write(self.stored().into()));
+            }
             outbox::Next::Output(output) => output,
         };
         if let Output::Decided(decisions) = &output {

@@ -28,6 +28,8 @@ pub(crate) struct Stored {
     pub(crate) stepped_down: BTreeMap<NamespaceId, u64>,
     /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub(crate) forced: BTreeMap<NamespaceId, FailoverVersion>,
+    /// In a multi-host cluster: the log index that every host has applied.
+    pub(crate) settled_index: u64,
 }
 
 impl Stored {
@@ -40,6 +42,7 @@ impl Stored {
             log: Log::default(),
             stepped_down: BTreeMap::new(),
             forced: BTreeMap::new(),
+            settled_index: 0,
         }
     }
 
@@ -72,6 +75,7 @@ impl Stored {
             log,
             stepped_down,
             forced,
+            settled_index: stored.settled_index,
         })
     }
 }
@@ -82,7 +86,7 @@ pub fn belonged_to_group(stored: &[u8]) -> bool {
     Stored::read(stored).is_ok_and(|stored| stored.group != 0)
 }
 
-/// Encodes a member's state.
+/// The message form of what every member stores.
 pub(crate) fn write(
     id: MemberId,
     store_incarnation: u64,
@@ -90,7 +94,7 @@ pub(crate) fn write(
     log: &Log,
     stepped_down: impl Iterator<Item = (NamespaceId, u64)>,
     forced: &BTreeMap<NamespaceId, FailoverVersion>,
-) -> Vec<u8> {
+) -> wire::Stored {
     let taken = |(namespace, version): (&NamespaceId, &FailoverVersion)| wire::Accept {
         namespace_id: namespace_bytes(*namespace),
         failover_version: version.0,
@@ -99,7 +103,7 @@ pub(crate) fn write(
     let given_up = |(namespace, revision)| wire::Yield { namespace_id: namespace_bytes(namespace), revision };
     let (index, term) = log.applied;
     let applied = snapshot(&log.decisions, index, term, &log.members);
-    let stored = wire::Stored {
+    wire::Stored {
         id: id.0,
         life: store_incarnation,
         group,
@@ -112,6 +116,6 @@ pub(crate) fn write(
         entries: entries_out(&log.entries),
         yielded: stepped_down.map(given_up).collect(),
         forced: forced.iter().map(taken).collect(),
-    };
-    stored.encode_to_vec()
+        ..wire::Stored::default()
+    }
 }

@@ -43,6 +43,10 @@ pub const LEASE: Duration = Duration::from_secs(3);
 /// more accurate; a machine that is paused as a whole, including its clock, is outside this bound.
 pub const DRIFT: Duration = Duration::from_millis(60);
 
+/// In a multi-host cluster: for how long a host may run the member after it began its last successful heartbeat in the
+/// store. A new host assumes that the previous one is still running for this long.
+pub const CLAIM: Duration = Duration::from_secs(2);
+
 /// How often a cluster renews its lease and sends its report.
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 

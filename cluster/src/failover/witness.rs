@@ -103,8 +103,13 @@ pub async fn start_on(
         namespaces: None,
         hand_over: Arc::new(|_, _| {}),
     };
-    let service =
-        Service { quorum: quorum_member::start(parts).await?, transport, metadata: None, is_multi_host: false };
+    let service = Service {
+        quorum: quorum_member::start_witness(parts).await?,
+        transport,
+        metadata: None,
+        hosts: None,
+        is_internal: false,
+    };
     (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_service_status("", ServingStatus::Serving).await;

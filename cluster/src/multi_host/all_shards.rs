@@ -41,9 +41,14 @@ impl Lacking {
     /// At least how many tasks of the namespace are quarantined, given that so many are listed. Shards list only those
     /// that they hold in memory.
     pub(crate) fn quarantined(&self, listed: usize) -> usize {
-        let mut caveats = self.status.iter().flat_map(|status| &status.caveats);
-        listed.max(caveats.any(|caveat| caveat.kind() == CaveatKind::Quarantined).into())
+        quarantined_at_least(self.status.as_ref(), listed)
     }
+}
+
+/// See [`Lacking::quarantined`].
+pub(crate) fn quarantined_at_least(status: Option<&NamespaceStatus>, listed: usize) -> usize {
+    let mut caveats = status.iter().flat_map(|status| &status.caveats);
+    listed.max(caveats.any(|caveat| caveat.kind() == CaveatKind::Quarantined).into())
 }
 
 impl AllShards {

@@ -17,7 +17,7 @@ mod run_calls;
 mod shard_service;
 
 pub(crate) use self::{
-    all_shards::{AllShards, broadcast_progress, is_driven_elsewhere},
+    all_shards::{AllShards, broadcast_progress, is_driven_elsewhere, quarantined_at_least},
     claims::Claims,
     follow::{Follower, NAMESPACE_REPLICATION_SINGLETON},
     host_service::HostHandler,

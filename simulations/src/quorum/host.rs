@@ -118,8 +118,12 @@ impl Host {
             versions: self.versions,
             joined: 0,
         };
-        let identity =
-            Identity { me, store_incarnation: self.store_incarnation, is_restored: self.store_incarnation > 1 };
+        let identity = Identity {
+            me,
+            store_incarnation: self.store_incarnation,
+            is_restored: self.store_incarnation > 1,
+            is_multi_host: false,
+        };
         let member = Member::new(identity, self.disk.as_deref(), seed, self.clock(now));
         let mut member = member.expect("the member can read its own state");
         if self.versions.is_some() {

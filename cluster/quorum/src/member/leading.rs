@@ -277,7 +277,9 @@ impl Member {
                     };
                     if active == self.me.id {
                         self.step_down_for(namespace, revision);
-                        if let Some(pending) = self.pending_failovers.get_mut(&namespace) {
+                        if self.is_step_down_settled(namespace, revision)
+                            && let Some(pending) = self.pending_failovers.get_mut(&namespace)
+                        {
                             // The next tick proposes the failover.
                             (pending.stepped_down, pending.tried) = (Some(revision), None);
                         }
@@ -342,7 +344,7 @@ mod tests {
     /// A witness that is the only voter. Members 1 to 3 are clusters `a` to `c`, and the namespace is active in `a`.
     fn leader() -> Member {
         let me = Peer { id: MemberId(9), name: "w".into(), address: "w:1".into(), versions: None, joined: 0 };
-        let identity = Identity { me, store_incarnation: 1, is_restored: false };
+        let identity = Identity { me, store_incarnation: 1, is_restored: false, is_multi_host: false };
         let mut leader = Member::new(identity, None, 7, MonotonicTime::default()).unwrap();
         assert!(leader.bootstrap());
         for (number, name) in [(1, "a"), (2, "b"), (3, "c")] {

@@ -16,12 +16,15 @@ use crate::{
 impl Member {
     /// Requests a lease renewal, and sends this member's report.
     pub(super) fn renew(&mut self) {
-        self.own_report.applied = self.outbox.decided.index;
+        self.own_report.applied = self.settled_index();
         let clusters = self.decisions().members.values().filter(|peer| peer.versions.is_some());
         let granted =
             clusters.map(|peer| peer.name.clone()).filter(|name| self.grants.blocks_takeover(name, u64::MAX, self.now));
         self.own_report.granted_to = granted.collect();
-        self.reports.record(self.me.id, self.now, self.own_report.clone());
+        let reports = self.may_report || self.decisions().namespaces.is_empty();
+        if reports {
+            self.reports.record(self.me.id, self.now, self.own_report.clone());
+        }
         let others: Vec<_> = self.decisions().members.keys().copied().filter(|id| *id != self.me.id).collect();
         let renewal = wire::Renewal {
             cluster: self.me.name.to_string(),
@@ -37,7 +40,9 @@ impl Member {
             if asks && self.is_voter(other) {
                 self.send_now(other, Body::Renewal(renewal.clone()));
             }
-            self.send_now(other, Body::Report((&self.own_report).into()));
+            if reports {
+                self.send_now(other, Body::Report((&self.own_report).into()));
+            }
         }
     }
 
@@ -84,6 +89,12 @@ impl Member {
         }
         let decisions = self.decisions().clone();
         for (id, governed) in &decisions.namespaces {
+            // The time to take a namespace over counts from when the quorum can know of the step-down.
+            if !self.is_step_down_settled(*id, governed.revision)
+                && let Some((_, since)) = self.stepped_down.get_mut(id).filter(|(at, _)| *at == governed.revision)
+            {
+                *since = self.now;
+            }
             let Some((active, version)) = self.records.get(id) else { continue };
             // Once the cluster has accepted, the namespace may be taken over. So the need for a lease must survive a
             // restart.
@@ -160,7 +171,8 @@ impl Member {
         }
         let Some(leader) = self.leader().map(|leader| leader.id) else { return };
         let due = |proposal: &Proposal| proposal.sent.is_none_or(|sent| RETRY_INTERVAL <= self.now.since(sent));
-        let due: Vec<Proposal> = self.proposals.values().filter(|proposal| due(proposal)).cloned().collect();
+        let due = self.proposals.values().filter(|proposal| due(proposal) && self.may_send(proposal));
+        let due: Vec<Proposal> = due.cloned().collect();
         for proposal in due {
             if let Some(known) = self.proposals.get_mut(&proposal.command.ticket) {
                 known.sent = Some(self.now);
@@ -208,9 +220,13 @@ mod tests {
     #[test]
     fn a_cluster_accepts_a_lease_only_when_a_restart_would_not_forget_that_it_needs_one() {
         let me = Peer { versions: Some(Versions { initial: ClusterId(1), increment: 10 }), ..peer(1, "a") };
-        let mut member =
-            Member::new(Identity { me, store_incarnation: 1, is_restored: false }, None, 7, MonotonicTime::default())
-                .unwrap();
+        let mut member = Member::new(
+            Identity { me, store_incarnation: 1, is_restored: false, is_multi_host: false },
+            None,
+            7,
+            MonotonicTime::default(),
+        )
+        .unwrap();
         member.bootstrap();
         let (id, version) = (NamespaceId::from_bytes([1; 16]), FailoverVersion(1));
         let governed = Governed {
@@ -235,7 +251,8 @@ mod tests {
 
     #[test]
     fn a_grant_counts_from_its_response_however_long_ago_the_last_tick_was() {
-        let identity = Identity { me: peer(1, "witness"), store_incarnation: 1, is_restored: false };
+        let identity =
+            Identity { me: peer(1, "witness"), store_incarnation: 1, is_restored: false, is_multi_host: false };
         let mut member = Member::new(identity, None, 7, MonotonicTime::default()).unwrap();
         member.bootstrap();
         Arc::make_mut(&mut member.node.mut_store().decisions).members.insert(MemberId(2), peer(2, "a"));

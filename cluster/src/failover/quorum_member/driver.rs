@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -12,10 +12,10 @@ use std::{
 use bytes::Bytes;
 use frontend::Clock;
 use metadata::Namespaces;
-use proto::meridian::quorum::v1 as wire;
+use proto::meridian::{internal::v1::RenewLeaseResponse, quorum::v1 as wire};
 use quorum::{
-    Action, ClusterFault, Identity, LeaseState, Member, MemberId, MonotonicTime, NamespaceStatus, Output, Peer,
-    timing::TICK,
+    Action, ClusterFault, Confirmation, Identity, LeaseState, Member, MemberId, MonotonicTime, NamespaceStatus, Output,
+    Peer, timing::TICK,
 };
 use replicator::{
     ids::{NamespaceId, StoreIncarnation},
@@ -26,9 +26,10 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, sleep, sleep_until},
 };
+use tonic::Status;
 use tracing::{error, info, warn};
 
-use super::{MonotonicClock, Quorum, follower, transport::Transport};
+use super::{MonotonicClock, follower, transport::Transport};
 
 /// An input to the member.
 pub(crate) enum Event {
@@ -52,6 +53,8 @@ pub(crate) enum Event {
     Force(NamespaceId, FailoverVersion),
     /// The cluster was restored, and has been removed from the group that its backup belonged to.
     Removed,
+    /// A host of this cluster renews its copy of the lease state.
+    Renew(u128, Confirmation, oneshot::Sender<RenewLeaseResponse>),
     /// The cluster's health.
     Health(Option<ClusterFault>, BTreeMap<NamespaceId, NamespaceStatus>),
     /// The shards wait for the requested synchronous replica of a namespace.
@@ -74,6 +77,7 @@ pub(crate) struct GroupView {
 }
 
 /// The member's dependencies.
+#[derive(Clone)]
 pub(crate) struct Parts {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) me: Peer,
@@ -88,42 +92,110 @@ pub(crate) struct Parts {
     pub(crate) hand_over: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
 }
 
-/// Starts the member.
-///
-/// # Errors
-///
-/// If the store is unavailable, or the stored state cannot be decoded.
-pub(crate) async fn start(parts: Parts) -> Result<Quorum, Unavailable> {
+/// A handle to a member that runs in this process.
+#[derive(Clone)]
+pub(super) struct LocalMember {
+    events: mpsc::UnboundedSender<Event>,
+    /// Closed when the member stops.
+    pub(super) lease_state: watch::Receiver<Arc<LeaseState>>,
+    /// Whether any call may need a lease check.
+    pub(super) governs: Arc<AtomicBool>,
+}
+
+impl LocalMember {
+    /// Sends an event. A member that has stopped needs none.
+    pub(super) fn send(&self, event: Event) {
+        let _ = self.events.send(event);
+    }
+
+    /// Sends an event, and waits for the reply.
+    pub(super) async fn call<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> Result<T, Status> {
+        let (reply_to, reply) = oneshot::channel();
+        self.send(event(reply_to));
+        reply
+            .await
+            .map_err(|_| Status::unavailable("this cluster's quorum member has stopped in this process; see the log"))
+    }
+
+    /// Submits a proposal and waits for its result. Returns a log index that includes the decision.
+    pub(super) async fn propose(
+        &self,
+        requester: String,
+        reason: String,
+        action: Action,
+        has_stepped_down: bool,
+    ) -> Result<u64, Status> {
+        let verdict = self.call(|reply| Event::Propose { requester, reason, action, has_stepped_down, reply }).await?;
+        verdict.map_err(Status::failed_precondition)?;
+        Ok(self.lease_state.borrow().decisions.index)
+    }
+}
+
+/// Until when this host of a multi-host cluster may run the member. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct ClaimExpiry(Arc<Mutex<MonotonicTime>>);
+
+impl ClaimExpiry {
+    pub(super) fn get(&self) -> MonotonicTime {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set(&self, until: MonotonicTime) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
+    }
+}
+
+/// Reads the member and the version of its document from the store.
+pub(super) async fn load(parts: &Parts, is_multi_host: bool) -> Result<(Member, Option<i64>), Unavailable> {
     let store_incarnation = parts.store.store_incarnation().await?;
-    let stored = parts.store.document(DOCUMENT).await?;
-    let (version, bytes) = stored.map_or((None, None), |(version, bytes)| (Some(version), Some(bytes)));
+    let (version, bytes) = parts.store.document(DOCUMENT).await?.unzip();
     let identity = Identity {
         me: parts.me.clone(),
         store_incarnation: store_incarnation.number(),
         // Whether the cluster joined a quorum after the backup is learned from the other clusters (`restore`).
         is_restored: store_incarnation != StoreIncarnation::FIRST
             && bytes.as_deref().is_some_and(quorum::belonged_to_group),
+        is_multi_host,
     };
-    let monotonic = parts.monotonic.clone();
-    let member = Member::new(identity, bytes.as_deref(), parts.seed, MonotonicTime(monotonic()));
+    let member = Member::new(identity, bytes.as_deref(), parts.seed, MonotonicTime((parts.monotonic)()));
     let member =
         member.map_err(|malformed| Unavailable(format!("cannot decode the quorum member's state: {malformed}")))?;
+    Ok((member, version))
+}
+
+/// Starts the member. In a multi-host cluster it stops when `claim` expires.
+///
+/// # Errors
+///
+/// If the store is unavailable, or the stored state cannot be decoded.
+pub(super) async fn start(parts: Parts, claim: Option<ClaimExpiry>) -> Result<LocalMember, Unavailable> {
+    let (mut member, mut version) = load(&parts, claim.is_some()).await?;
+    if claim.is_some()
+        && let Some(Output::Write(bytes)) = member.poll()
+    {
+        let fenced = write(&*parts.store, version, &bytes).await?;
+        version = Some(fenced.ok_or_else(|| Unavailable("the previous host was still writing".into()))?);
+        member.handle_written();
+    }
     let (events, inbox) = mpsc::unbounded_channel();
     let lease_state = Arc::new(member.lease_state());
     let (lease_sender, lease_receiver) = watch::channel(lease_state.clone());
     let governs = Arc::new(AtomicBool::new(governs(&lease_state)));
-    let quorum = Quorum {
-        cluster: parts.me.name.clone(),
-        events: events.clone(),
-        lease_state: lease_receiver,
-        governs: governs.clone(),
-        monotonic: monotonic.clone(),
-    };
+    let handle = LocalMember { events, lease_state: lease_receiver, governs };
     let spawn = parts.spawn.clone();
-    let logged = lease_state.decisions.index;
-    let driver = Driver { member, parts, version, events, lease_sender, governs, waiters: BTreeMap::new(), logged };
+    let driver = Driver {
+        member,
+        parts,
+        claim,
+        version,
+        handle: handle.clone(),
+        lease_sender,
+        sequence: 0,
+        waiters: BTreeMap::new(),
+        logged: lease_state.decisions.index,
+    };
     spawn(Box::pin(driver.run(inbox)));
-    Ok(quorum)
+    Ok(handle)
 }
 
 /// Whether the cluster must check its lease before it serves a call.
@@ -134,11 +206,13 @@ fn governs(lease_state: &LeaseState) -> bool {
 struct Driver {
     member: Member,
     parts: Parts,
+    claim: Option<ClaimExpiry>,
     /// The version of the member's document in the store.
     version: Option<i64>,
-    events: mpsc::UnboundedSender<Event>,
+    handle: LocalMember,
     lease_sender: watch::Sender<Arc<LeaseState>>,
-    governs: Arc<AtomicBool>,
+    /// The member's sequence number when the lease state was last published.
+    sequence: u64,
     /// The callers that wait for the result of a proposal, by ticket.
     waiters: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
     /// The last log index whose journal entries have been logged, by this process or an earlier one.
@@ -157,16 +231,22 @@ impl Driver {
                     _ => sleep_until(next).await,
                 }
             };
-            tokio::select! {
+            let event = tokio::select! {
                 biased;
-                () = tick => {
-                    next = Instant::now() + TICK;
-                    self.member.handle_time(MonotonicTime((self.parts.monotonic)()), (self.parts.clock)());
+                () = tick => None,
+                Some(event) = inbox.recv() => Some(event),
+            };
+            let now = MonotonicTime((self.parts.monotonic)());
+            if self.claim.as_ref().is_some_and(|claim| claim.get() <= now) {
+                return;
+            }
+            if let Some(event) = event {
+                if !self.handle(event) {
+                    return;
                 }
-                event = inbox.recv() => match event {
-                    Some(event) => if !self.handle(event) { return },
-                    None => return,
-                }
+            } else {
+                next = Instant::now() + TICK;
+                self.member.handle_time(now, (self.parts.clock)());
             }
             self.process_outputs();
         }
@@ -201,12 +281,16 @@ impl Driver {
             }
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
             Event::Removed => self.member.handle_removal(),
+            Event::Renew(host, known, reply) => {
+                _ = reply.send(self.member.handle_host(MonotonicTime((self.parts.monotonic)()), host, known));
+            }
             Event::Health(fault, statuses) => self.member.handle_state(fault, statuses),
             Event::SyncReplicaSet(namespace) => self.member.handle_sync_replica_set(namespace),
             Event::Written(Some(version)) => {
                 self.version = Some(version);
                 self.member.handle_written();
             }
+            Event::Written(None) if self.claim.is_some() => return false,
             Event::Written(None) => {
                 error!("another process owns this cluster's quorum member; stopping the member in this process");
                 return false;
@@ -238,13 +322,8 @@ impl Driver {
                 }
                 Output::SetSyncReplica(namespace, sync_replica) => {
                     if let Some(namespaces) = self.parts.namespaces.clone() {
-                        let events = self.events.clone();
-                        (self.parts.spawn)(Box::pin(follower::set_sync_replica(
-                            namespaces,
-                            events,
-                            namespace,
-                            sync_replica,
-                        )));
+                        let set = follower::set_sync_replica(namespaces, self.handle.clone(), namespace, sync_replica);
+                        (self.parts.spawn)(Box::pin(set));
                     }
                 }
                 Output::HandOver { namespace, to, reason } => {
@@ -253,18 +332,20 @@ impl Driver {
                 }
             }
         }
+        self.publish_lease_state();
     }
 
-    fn publish_lease_state(&self) {
+    fn publish_lease_state(&mut self) {
         let lease_state = self.member.lease_state();
-        if **self.lease_sender.borrow() != lease_state {
-            self.governs.store(governs(&lease_state), Ordering::Relaxed);
+        let sequence = std::mem::replace(&mut self.sequence, self.member.sequence());
+        if **self.lease_sender.borrow() != lease_state || sequence != self.sequence {
+            self.handle.governs.store(governs(&lease_state), Ordering::Relaxed);
             self.lease_sender.send_replace(Arc::new(lease_state));
         }
     }
 
     fn write(&self, bytes: Bytes) {
-        let (store, events, expected) = (self.parts.store.clone(), self.events.clone(), self.version);
+        let (store, member, expected) = (self.parts.store.clone(), self.handle.clone(), self.version);
         (self.parts.spawn)(Box::pin(async move {
             let written = loop {
                 match write(&*store, expected, &bytes).await {
@@ -273,8 +354,7 @@ impl Driver {
                 }
                 sleep(WRITE_RETRY_INTERVAL).await;
             };
-            // The member may have stopped.
-            let _ = events.send(Event::Written(written));
+            member.send(Event::Written(written));
         }));
     }
 

@@ -1,35 +1,69 @@
 //! Applies the quorum's decisions to the namespace records of this cluster.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use metadata::Namespaces;
 use quorum::{Governed, LeaseState};
 use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, handover::change},
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 use store::Spawner;
-use tokio::{
-    sync::{mpsc, watch},
-    time::sleep,
-};
+use tokio::{sync::watch, time::sleep};
 use tracing::warn;
 
-use super::{Quorum, driver::Event};
+use super::driver::{Event, LocalMember};
 
-/// Starts reporting namespace records to the member, and applying the failovers that the quorum decides.
-pub(crate) async fn start(quorum: &Quorum, namespaces: &Namespaces, spawn: &Spawner) {
-    let events = quorum.events.clone();
-    let listener = move |namespace: &Arc<Namespace>| {
-        if namespace.is_global {
-            let event = Event::Record(namespace.id, namespace.active.clone(), namespace.failover_version);
-            // If the member has stopped, the event is not needed.
-            let _ = events.send(event);
+/// Connects the namespace records to the member, whenever this process runs it. Clones share all state.
+#[derive(Clone)]
+pub(super) struct Follower {
+    namespaces: Namespaces,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The active cluster and failover version of each global namespace.
+    records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
+    member: Option<LocalMember>,
+}
+
+impl Follower {
+    pub(super) async fn new(namespaces: &Namespaces) -> Self {
+        let state = Arc::<Mutex<State>>::default();
+        let follower = Self { namespaces: namespaces.clone(), state: state.clone() };
+        let listener = move |namespace: &Arc<Namespace>| {
+            if namespace.is_global {
+                let (mut state, active, version) = (lock(&state), &namespace.active, namespace.failover_version);
+                state.records.insert(namespace.id, (active.clone(), version));
+                state
+                    .member
+                    .iter()
+                    .for_each(|member| member.send(Event::Record(namespace.id, active.clone(), version)));
+            }
+        };
+        namespaces.listen(Box::new(listener)).await;
+        follower
+    }
+
+    /// Starts reporting the records to a member, and applying the failovers that the quorum decides.
+    pub(super) fn attach(&self, member: &LocalMember, spawn: &Spawner) {
+        let mut state = lock(&self.state);
+        for (id, (active, version)) in &state.records {
+            member.send(Event::Record(*id, active.clone(), *version));
         }
-    };
-    namespaces.listen(Box::new(listener)).await;
-    spawn(Box::pin(follow(quorum.lease_state.clone(), namespaces.clone())));
+        state.member = Some(member.clone());
+        spawn(Box::pin(follow(member.lease_state.clone(), self.namespaces.clone())));
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: Namespaces) {
@@ -55,9 +89,9 @@ async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: N
 }
 
 /// Sets or clears a namespace's synchronous replica: the cluster that must have every write before it is acknowledged.
-pub(crate) async fn set_sync_replica(
+pub(super) async fn set_sync_replica(
     namespaces: Namespaces,
-    events: mpsc::UnboundedSender<Event>,
+    member: LocalMember,
     id: NamespaceId,
     sync_replica: Option<ClusterName>,
 ) {
@@ -76,8 +110,7 @@ pub(crate) async fn set_sync_replica(
             }
         }
     }
-    // The member may have stopped.
-    let _ = events.send(Event::SyncReplicaSet(id));
+    member.send(Event::SyncReplicaSet(id));
 }
 
 /// Writes a decision to the namespace record. Returns whether it was written, or never can be.

@@ -5,13 +5,18 @@
 //! records, and `health` reports the cluster's health to it. After a restore from a backup, `restore` rules on how each
 //! namespace resumes. The rest of the cluster uses [`Quorum`] to submit proposals and to learn which namespaces it may
 //! serve.
+//!
+//! In a multi-host cluster, one host at a time runs the member (`hosting`). The others call it (`host_service`).
 
 mod author;
 mod driver;
 mod follower;
 mod health;
+mod host_service;
+mod hosting;
 mod restore;
 mod service;
+mod store_probe;
 mod transport;
 
 use std::{
@@ -23,22 +28,28 @@ use std::{
 };
 
 use frontend::{Lease, NoLease};
+use hosts::Host;
 use metadata::Namespaces;
-use quorum::{Action, Denied, LeaseState, Mode, MonotonicTime, Ownership, Policy, command::Failover};
+use proto::meridian::{
+    internal::v1::{ProposeRequest, ReportRemovalRequest, member_host_service_client::MemberHostServiceClient},
+    quorum::v1::{GetQuorumRequest, GetQuorumResponse, quorum_service_client::QuorumServiceClient},
+};
+use quorum::{Action, Command, Denied, LeaseState, Mode, MonotonicTime, Ownership, Policy, command::Failover};
 use replicator::{
     ids::NamespaceId,
     namespace::{Federation, Namespace, Refusal, handover::change},
+    time::{Timestamp, duration},
     version::{ClusterName, FailoverVersion},
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::{sync::watch, time::timeout};
 use tonic::Status;
 
-use self::driver::Event;
+use self::driver::{Event, LocalMember};
 pub(crate) use self::{
     author::Author,
-    driver::{Parts, start},
-    follower::start as follow,
-    health::start as watch_health,
+    driver::Parts,
+    host_service::MemberHost,
+    hosting::{ClusterParts, start, start_witness},
     restore::arbiter,
     service::Service,
     transport::Transport,
@@ -64,14 +75,55 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct Quorum {
     cluster: ClusterName,
-    events: mpsc::UnboundedSender<Event>,
+    /// Where the member runs; `None` while this host does not know.
+    location: watch::Receiver<Option<Location>>,
     lease_state: watch::Receiver<Arc<LeaseState>>,
     /// Whether any call may need a lease check.
     governs: Arc<AtomicBool>,
     monotonic: MonotonicClock,
 }
 
+/// The host that runs the member.
+#[derive(Clone)]
+enum Location {
+    Here(LocalMember),
+    Elsewhere(Host),
+}
+
+/// How long a call waits for a host to run the member, or for this host to learn a decision.
+const LOCATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Waits for the response of the host that runs the member.
+async fn response_of<T>(
+    host: &Host,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, Status> {
+    match host.await_response(call).await {
+        Ok(response) => Ok(response.into_inner()),
+        Err(hosts::HostCallError::Refused(status)) => Err(status),
+        Err(_) => {
+            Err(Status::unavailable("lost contact with the process that runs the quorum member; check the outcome"))
+        }
+    }
+}
+
 impl Quorum {
+    /// Waits briefly until some host runs the member.
+    async fn locate(&self) -> Result<Location, Status> {
+        let mut location = self.location.clone();
+        let found = timeout(LOCATION_TIMEOUT, location.wait_for(Option::is_some)).await;
+        let found = found.ok().and_then(|found| found.ok()?.clone());
+        found.ok_or_else(|| Status::unavailable("no process of this cluster runs its quorum member yet, try again"))
+    }
+
+    /// The member, if this process runs it.
+    fn local_member(&self) -> Result<LocalMember, Status> {
+        match &*self.location.borrow() {
+            Some(Location::Here(member)) => Ok(member.clone()),
+            _ => Err(Status::unavailable("this cluster's quorum member is moving to another process, try again")),
+        }
+    }
+
     /// Returns the check by which the frontend learns whether the cluster may serve a namespace.
     pub(crate) fn lease(&self, namespaces: &Namespaces) -> Lease {
         let (quorum, namespaces) = (self.clone(), namespaces.clone());
@@ -96,7 +148,12 @@ impl Quorum {
     fn check(&self, namespace: &Namespace) -> Result<(), NoLease> {
         let now = MonotonicTime((self.monotonic)());
         let lease_state = self.lease_state.borrow();
-        lease_state.check(&self.cluster, namespace.id, namespace.failover_version, now).map_err(|denied| {
+        let checked = lease_state.check(&self.cluster, namespace.id, namespace.failover_version, now);
+        // No policy can exist for a local namespace.
+        if checked == Err(Denied::CopyExpired) && !namespace.is_global {
+            return Ok(());
+        }
+        checked.map_err(|denied| {
             let (name, cluster) = (&namespace.name, &self.cluster);
             match denied {
                 Denied::Elsewhere(active) => {
@@ -114,6 +171,12 @@ impl Quorum {
                 },
                 Denied::NoSyncReplica => NoLease {
                     text: format!("namespace {name} has no synchronous replica, which its policy requires, try again"),
+                    active: None,
+                },
+                Denied::CopyExpired => NoLease {
+                    text: format!(
+                        "this process of cluster {cluster} has lost contact with the others or with the database, try again"
+                    ),
                     active: None,
                 },
                 Denied::Restored => NoLease {
@@ -200,7 +263,7 @@ impl Quorum {
     ///
     /// If the namespace record cannot be changed.
     async fn force(&self, namespaces: &Namespaces, namespace: &Namespace) -> Result<FailoverVersion, Status> {
-        let here = self.cluster.clone();
+        let (here, member) = (self.cluster.clone(), self.local_member()?);
         let take = move |old: &Namespace, now, federation: &Federation| {
             let next = federation.topology.next_version(&here, FailoverVersion(old.failover_version.0 + 1));
             let version = next.expect("it is a known cluster");
@@ -208,7 +271,7 @@ impl Quorum {
                 .ok_or_else(|| Refusal::InvalidArgument("another failover happened in the meantime".into()))
         };
         let taken = namespaces.change(namespace.name.clone(), take).await?;
-        let _ = self.events.send(Event::Force(taken.id, taken.failover_version));
+        member.send(Event::Force(taken.id, taken.failover_version));
         Ok(taken.failover_version)
     }
 
@@ -221,15 +284,24 @@ impl Quorum {
         if self.lease_state.borrow().decisions.members.is_empty() {
             return Err(Status::failed_precondition("there is no quorum"));
         }
-        let (reply, view) = oneshot::channel();
-        let view = self.call_member(Event::Inspect(reply), view).await?;
-        let voters = view.members.iter().filter(|(_, votes, ..)| *votes);
-        let present = voters
-            .clone()
-            .filter(|(_, _, last_contact, _)| last_contact.is_some_and(|ago| ago < CONTACT_TIMEOUT))
-            .count();
+        let view = timeout(LOCATION_TIMEOUT, self.describe()).await;
+        let view = view.map_err(|_| Status::unavailable("the quorum member does not respond"))??;
+        let voters = view.members.iter().filter(|member| member.is_voter);
+        let contacts = voters.clone().filter_map(|member| member.heard.as_ref());
+        let present = contacts.filter(|ago| duration(Some(ago)) < CONTACT_TIMEOUT).count();
         let spare = present.saturating_sub(voters.count() / 2 + 1);
-        Ok(QuorumStatus { has_leader: view.leader.is_some(), spare, lease: view.lease.unwrap_or_default() })
+        Ok(QuorumStatus { has_leader: !view.leader.is_empty(), spare, lease: duration(view.lease.as_ref()) })
+    }
+
+    /// The decisions and the members, as this cluster's member sees them.
+    async fn describe(&self) -> Result<GetQuorumResponse, Status> {
+        match self.locate().await? {
+            Location::Here(member) => service::describe(&member).await,
+            Location::Elsewhere(host) => {
+                let mut client = QuorumServiceClient::new(host.channel()).max_decoding_message_size(usize::MAX);
+                response_of(&host, client.get_quorum(GetQuorumRequest {})).await
+            }
+        }
     }
 
     /// Submits a proposal and waits for its result.
@@ -240,21 +312,32 @@ impl Quorum {
         action: Action,
         has_stepped_down: bool,
     ) -> Result<(), Status> {
-        let (reply, verdict) = oneshot::channel();
-        let event = Event::Propose {
-            requester: requester.to_owned(),
-            reason: reason.to_owned(),
-            action,
-            has_stepped_down,
-            reply,
+        let (requester, reason) = (requester.to_owned(), reason.to_owned());
+        let index = match self.locate().await? {
+            Location::Here(member) => member.propose(requester, reason, action, has_stepped_down).await?,
+            Location::Elsewhere(host) => {
+                let command = Command { at: Timestamp::ZERO, requester, reason, ticket: 0, action };
+                let request = ProposeRequest { command: Some((&command).into()), has_stepped_down };
+                response_of(&host, MemberHostServiceClient::new(host.channel()).propose(request)).await?.index
+            }
         };
-        self.call_member(event, verdict).await?.map_err(Status::failed_precondition)
+        let mut lease_state = self.watch();
+        match timeout(LOCATION_TIMEOUT, lease_state.wait_for(|state| index <= state.decisions.index)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Status::unavailable("the quorum has decided, but this process has not learned the decision yet")),
+        }
     }
 
-    async fn call_member<T>(&self, event: Event, reply: oneshot::Receiver<T>) -> Result<T, Status> {
-        let gone = || Status::unavailable("this cluster's quorum member has stopped; see the log");
-        self.events.send(event).map_err(|_| gone())?;
-        reply.await.map_err(|_| gone())
+    /// Tells the member of a restored cluster that its former group has removed it.
+    async fn report_removal(&self) -> Result<(), Status> {
+        match self.locate().await? {
+            Location::Here(member) => member.send(Event::Removed),
+            Location::Elsewhere(host) => {
+                let mut client = MemberHostServiceClient::new(host.channel());
+                response_of(&host, client.report_removal(ReportRemovalRequest {})).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Sets the policy of a namespace.

@@ -16,11 +16,7 @@ use quorum::{Action, Governed, LeaseState, Mode, Ownership};
 use replicator::{namespace::Namespace, version::ClusterName};
 use tonic::Code;
 
-use super::{
-    Quorum,
-    driver::{Event, GroupView},
-    transport::Transport,
-};
+use super::{Quorum, driver::GroupView, transport::Transport};
 
 /// Returns the arbiter that rules on the namespaces of `metadata`.
 pub(crate) fn arbiter(quorum: Quorum, transport: Transport, metadata: Metadata) -> Arbiter {
@@ -91,7 +87,7 @@ impl Restore {
         match (lease_state.is_awaiting_readmission, is_removed) {
             (false, _) => Ok(()),
             (true, false) => Err(NOT_READMITTED.into()),
-            (true, true) => self.quorum.events.send(Event::Removed).map_err(|_| "the quorum member has stopped".into()),
+            (true, true) => self.quorum.report_removal().await.map_err(|status| status.message().to_owned()),
         }
     }
 
@@ -103,7 +99,7 @@ impl Restore {
         let request = GreetRequest { cluster: self.quorum.cluster.to_string() };
         let response = match self.transport.greet_with(peer.name.as_str(), &peer.address, request).await {
             Ok(response) => response.membership(),
-            // The peer is Temporal, release 0.1, or a multi-host cluster.
+            // The peer is Temporal, release 0.1, or a multi-host cluster of release 0.2.
             Err(status) if status.code() == Code::Unimplemented => Membership::Unspecified,
             Err(status) => {
                 return Err(format!("cannot ask cluster {} about the quorum: {}", peer.name, status.message()));

@@ -2,28 +2,27 @@
 
 use std::time::Duration;
 
+use hosts::{Host, Hosts};
 use metadata::Metadata;
 use proto::meridian::quorum::v1::{
     AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
     MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
     SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellRequest, TellResponse,
-    member_service_server::MemberService, quorum_service_server::QuorumService,
+    member_service_client::MemberServiceClient, member_service_server::MemberService,
+    quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
 };
 use quorum::{
     Action, Peer, Policy,
     timing::{DRIFT, LEASE, TICK},
 };
 use replicator::time::proto_duration;
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    Author, Quorum,
-    driver::{Event, GroupView},
-    restore,
+    Author, Location, Quorum,
+    driver::{Event, GroupView, LocalMember},
+    health, response_of, restore,
     transport::Transport,
 };
 
@@ -34,14 +33,54 @@ pub(crate) struct Service {
     pub(crate) transport: Transport,
     /// The namespaces and clusters; `None` for a witness.
     pub(crate) metadata: Option<Metadata>,
-    /// Whether the cluster has several processes.
-    pub(crate) is_multi_host: bool,
+    /// The other hosts, if the cluster has several processes.
+    pub(crate) hosts: Option<Hosts>,
+    /// Whether the callers are those hosts, whose calls are not forwarded again.
+    pub(crate) is_internal: bool,
+}
+
+/// The decisions and the members, as a member in this process sees them.
+pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, Status> {
+    let group_view = member.call(Event::Inspect).await?;
+    let decisions = member.lease_state.borrow().decisions.clone();
+    let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| MemberStatus {
+        name: decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string()),
+        is_voter,
+        heard: last_contact.map(proto_duration),
+        trouble: fault.unwrap_or_default(),
+    });
+    Ok(GetQuorumResponse {
+        group: group_view.group,
+        members: members.collect(),
+        decisions: Some((&*decisions).into()),
+        leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
+        lease: group_view.lease.map(proto_duration),
+        findings: group_view.findings,
+    })
 }
 
 impl Service {
     async fn group_view(&self) -> Result<GroupView, Status> {
-        let (reply, group_view) = oneshot::channel();
-        self.quorum.call_member(Event::Inspect(reply), group_view).await
+        self.quorum.local_member()?.call(Event::Inspect).await
+    }
+
+    /// The host to which a call for the member must be forwarded, if any.
+    async fn member_host(&self) -> Result<Option<Host>, Status> {
+        match self.quorum.locate().await? {
+            Location::Elsewhere(host) if !self.is_internal => Ok(Some(host)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Fails if a process of this cluster would acknowledge writes without a lease.
+    async fn check_releases(&self) -> Result<(), Status> {
+        let Some(hosts) = &self.hosts else { return Ok(()) };
+        match health::outdated_host(hosts).await {
+            Some(address) => Err(Status::failed_precondition(format!(
+                "the process at {address} runs an earlier release: upgrade it before its cluster joins a quorum"
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn metadata(&self) -> Result<&Metadata, Status> {
@@ -54,7 +93,7 @@ impl Service {
     pub(crate) async fn readmit_restored_members(self) {
         loop {
             sleep(PROBE_INTERVAL).await;
-            let Ok(group_view) = self.group_view().await else { return };
+            let Ok(group_view) = self.group_view().await else { continue };
             for silent in group_view.silent {
                 let Ok(greeting) = self.transport.greet(silent.name.as_str(), &silent.address).await else { continue };
                 let Some(Ok(peer)) = greeting.member.as_ref().map(Peer::try_from) else { continue };
@@ -73,18 +112,29 @@ impl Service {
 #[async_trait]
 impl MemberService for Service {
     async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
-        if self.is_multi_host {
-            return Err(Status::unimplemented("a multi-host cluster cannot be a quorum member yet"));
+        if let Some(host) = self.member_host().await? {
+            let mut client = MemberServiceClient::new(host.channel());
+            return response_of(&host, client.greet(request.into_inner())).await.map(Response::new);
+        }
+        if request.get_ref().cluster.is_empty() {
+            self.check_releases().await?;
         }
         let group_view = self.group_view().await?;
-        let lease_state = self.quorum.lease_state.borrow().clone();
+        let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
         let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
         Ok(Response::new(GreetResponse { member: Some((&group_view.me).into()), group: group_view.group, membership }))
     }
 
     async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {
-        // If the member has stopped, the packets are dropped; the sender retries.
-        let _ = self.quorum.events.send(Event::Packets(request.into_inner().packets));
+        let location = self.quorum.location.borrow().clone();
+        // Packets may be dropped; the sender retransmits them.
+        match location {
+            Some(Location::Here(member)) => member.send(Event::Packets(request.into_inner().packets)),
+            Some(Location::Elsewhere(host)) if !self.is_internal => {
+                _ = timeout(FORWARD_TIMEOUT, MemberServiceClient::new(host.channel()).tell(request.into_inner())).await;
+            }
+            _ => {}
+        }
         Ok(Response::new(TellResponse {}))
     }
 }
@@ -92,30 +142,22 @@ impl MemberService for Service {
 #[async_trait]
 impl QuorumService for Service {
     async fn get_quorum(&self, _: Request<GetQuorumRequest>) -> Result<Response<GetQuorumResponse>, Status> {
-        let group_view = self.group_view().await?;
-        let decisions = self.quorum.lease_state.borrow().decisions.clone();
-        let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| MemberStatus {
-            name: decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string()),
-            is_voter,
-            heard: last_contact.map(proto_duration),
-            trouble: fault.unwrap_or_default(),
-        });
-        Ok(Response::new(GetQuorumResponse {
-            group: group_view.group,
-            members: members.collect(),
-            decisions: Some((&*decisions).into()),
-            leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
-            lease: group_view.lease.map(proto_duration),
-            findings: group_view.findings,
-        }))
+        match self.is_internal {
+            true => describe(&self.quorum.local_member()?).await.map(Response::new),
+            false => self.quorum.describe().await.map(Response::new),
+        }
     }
 
     async fn add_member(&self, request: Request<AddMemberRequest>) -> Result<Response<AddMemberResponse>, Status> {
         let author = Author::of(&request);
-        let AddMemberRequest { cluster, address } = request.into_inner();
-        if self.is_multi_host {
-            return Err(Status::unimplemented("a multi-host cluster cannot be a quorum member yet"));
+        if let Some(host) = self.member_host().await? {
+            let request = author.attach_to(Request::new(request.into_inner()));
+            return response_of(&host, QuorumServiceClient::new(host.channel()).add_member(request))
+                .await
+                .map(Response::new);
         }
+        let AddMemberRequest { cluster, address } = request.into_inner();
+        self.check_releases().await?;
         let (greeted, address) = match (cluster.as_str(), address.as_str()) {
             ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
             ("", address) => (self.transport.greet_witness(address).await, address.to_owned()),
@@ -140,8 +182,7 @@ impl QuorumService for Service {
             return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
         }
         if group_view.group == 0 {
-            let (reply, bootstrapped) = oneshot::channel();
-            self.quorum.call_member(Event::Bootstrap(reply), bootstrapped).await?;
+            self.quorum.local_member()?.call(Event::Bootstrap).await?;
         }
         // The address that the operator gave overrides the one that the member reports.
         let peer = Peer { address, ..peer };
@@ -213,6 +254,10 @@ impl QuorumService for Service {
     }
 
     async fn take_over(&self, request: Request<TakeOverRequest>) -> Result<Response<TakeOverResponse>, Status> {
+        if let Some(host) = self.member_host().await? {
+            let mut client = QuorumServiceClient::new(host.channel());
+            return response_of(&host, client.take_over(request.into_inner())).await.map(Response::new);
+        }
         let metadata = self.metadata()?;
         let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
         let here = metadata.clusters().view().current().clone();
@@ -246,3 +291,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often unresponsive members are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the host that runs the member may take to accept packets.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);

@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -89,25 +92,37 @@ impl Transport {
     }
 
     fn channel(&self, name: &str, address: &str) -> PeerChannel {
-        let known = self.clusters.as_ref().and_then(|clusters| clusters.view().peers.get(&name.into()).cloned());
-        match known {
-            Some(peer) => peer.channel,
-            None => PeerChannel::new((self.connect)(address), Signature::new(name.into(), self.sign.clone())),
-        }
+        self.peer(name).map_or_else(|| self.dial(name, address), |peer| peer.channel)
+    }
+
+    /// A channel with a connection of its own.
+    fn dial(&self, name: &str, address: &str) -> PeerChannel {
+        let address = self.peer(name).map_or_else(|| address.to_owned(), |peer| peer.address);
+        PeerChannel::new((self.connect)(&address), Signature::new(name.into(), self.sign.clone()))
+    }
+
+    fn peer(&self, name: &str) -> Option<metadata::Peer> {
+        self.clusters.as_ref()?.view().peers.get(&name.into()).cloned()
     }
 
     fn lane(&self, to: &Peer) -> mpsc::Sender<Packet> {
         let (sender, mut waiting) = mpsc::channel(MAX_QUEUED_PACKETS);
         let (transport, to, in_flight) = (self.clone(), to.clone(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
+        let failed = Arc::new(AtomicU64::new(0));
         (self.spawn)(Box::pin(async move {
+            // A connection may lead to a frozen frontend, which keeps it open. After a timeout, a new one may reach another.
+            let (mut connections, mut redialled) = (1, None);
             while let Some(first) = waiting.recv().await {
+                let Ok(permit) = in_flight.clone().acquire_owned().await else { return };
                 let mut packets = vec![first];
                 while let Ok(next) = waiting.try_recv() {
                     packets.push(next);
                 }
-                let Ok(permit) = in_flight.clone().acquire_owned().await else { return };
-                let mut client = MemberServiceClient::new(transport.channel(to.name.as_str(), &to.address));
-                let name = to.name.clone();
+                if failed.load(Ordering::Relaxed) == connections {
+                    (connections, redialled) = (connections + 1, Some(transport.dial(to.name.as_str(), &to.address)));
+                }
+                let channel = redialled.clone().unwrap_or_else(|| transport.channel(to.name.as_str(), &to.address));
+                let (mut client, name, failed) = (MemberServiceClient::new(channel), to.name.clone(), failed.clone());
                 // A slow response must not block later packets.
                 (transport.spawn)(Box::pin(async move {
                     match timeout(CALL_TIMEOUT, client.tell(TellRequest { packets })).await {
@@ -115,7 +130,10 @@ impl Transport {
                         Ok(Err(status)) => {
                             debug!(member = %name, status = status.message(), "cannot send quorum packets")
                         }
-                        Err(_) => debug!(member = %name, "timed out sending quorum packets"),
+                        Err(_) => {
+                            failed.fetch_max(connections, Ordering::Relaxed);
+                            debug!(member = %name, "timed out sending quorum packets");
+                        }
                     }
                     drop(permit);
                 }));
