@@ -1,16 +1,35 @@
 //! The configuration of a simulated cluster.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+};
 
-use config::{Config, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog};
+use config::{Config, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog, Services};
 
 /// The address at which callers and peers reach a cluster, whichever of its hosts serves them.
 pub(crate) fn address(name: &str) -> String {
     format!("{name}.simulated:7233")
 }
 
+/// The configuration of the process `number` of a cluster that has `hosts` of them. `cluster` is its index, from 0.
+pub(crate) fn process(name: &str, cluster: usize, shards: u32, (number, hosts): (usize, usize)) -> Config {
+    let ip = Ipv4Addr::new(10, 0, cluster as u8, number as u8 + 1);
+    let socket = |port| SocketAddr::from((ip, port));
+    let host = (hosts > 1).then(|| config::Host {
+        services: Services::ALL,
+        internal: socket(7234),
+        gossip: socket(6933),
+        http: None,
+        broadcast: ip.into(),
+        max_join: None,
+        failure_detection: None,
+    });
+    Config { host, ..single_process(name, cluster, shards, socket(7233)) }
+}
+
 /// The configuration of a single-process cluster. `number` is its index, from 0.
-pub(crate) fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
+fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
     Config {
         log: Log { level: Level::Error, format: Format::Text, stdout: false },
         archival: config::Archival::default(),

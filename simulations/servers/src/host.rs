@@ -3,13 +3,14 @@
 
 use std::{
     any::Any,
-    future::{Future, pending},
+    future::{Future, pending, poll_fn},
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
+    task::ready,
     time::Duration,
 };
 
@@ -31,7 +32,7 @@ use simulations::random::Random;
 use tokio::{
     sync::Notify,
     task::AbortHandle,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 use tonic::service::Routes;
 
@@ -48,17 +49,27 @@ use crate::{
 pub(crate) struct Background {
     tasks: Arc<Mutex<Vec<AbortHandle>>>,
     ledger: Ledger,
+    /// Until when no task runs.
+    frozen_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Background {
     pub(crate) fn new(ledger: &Ledger) -> Self {
-        Self { tasks: Arc::default(), ledger: ledger.clone() }
+        Self { tasks: Arc::default(), ledger: ledger.clone(), frozen_until: Arc::default() }
     }
 
     /// Spawns a task. A panic in it violates an invariant.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let ledger = self.ledger.clone();
+        let (ledger, frozen_until) = (self.ledger.clone(), self.frozen_until.clone());
         let task = tokio::spawn(async move {
+            let (mut task, mut thaw) = (pin!(task), None);
+            let task = poll_fn(|context| {
+                let until = *frozen_until.lock().unwrap_or_else(PoisonError::into_inner);
+                if let Some(until) = until.filter(|until| Instant::now() < *until) {
+                    ready!(thaw.insert(Box::pin(sleep_until(until))).as_mut().poll(context));
+                }
+                task.as_mut().poll(context)
+            });
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
                 ledger.report_violation("nothing panics", panic_message(&*panic));
             }
@@ -221,6 +232,14 @@ impl Host {
         if let Some(process) = process {
             self.network.remove_site(self.site);
             process.background.kill();
+        }
+    }
+
+    /// Suspends the process, as SIGSTOP does. Its clocks go on, and its connections stay open.
+    pub(crate) fn freeze(&self, time: Duration) {
+        if let Some(process) = &*self.process() {
+            *process.background.frozen_until.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some(Instant::now() + time);
         }
     }
 

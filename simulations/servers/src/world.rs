@@ -1,7 +1,6 @@
 //! Sets up and runs a world.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -9,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use config::{Config, Services};
+use config::Config;
 use replicator::ids::NamespaceId;
 use simulations::random::Random;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -214,18 +213,7 @@ fn addresses() -> Vec<String> {
 }
 
 fn config(plan: &Plan, cluster: usize, number: usize) -> Config {
-    let ip = Ipv4Addr::new(10, 0, cluster as u8, number as u8 + 1);
-    let socket = |port| SocketAddr::from((ip, port));
-    let host = (plan.hosts[cluster] > 1).then(|| config::Host {
-        services: Services::ALL,
-        internal: socket(7234),
-        gossip: socket(6933),
-        http: None,
-        broadcast: ip.into(),
-        max_join: None,
-        failure_detection: None,
-    });
-    Config { host, ..configuration::single_process(name(cluster), cluster, plan.shards[cluster], socket(7233)) }
+    configuration::process(name(cluster), cluster, plan.shards[cluster], (number, plan.hosts[cluster]))
 }
 
 const QUIESCENCE_INVARIANT: &str = "the world becomes quiescent after the faults end";

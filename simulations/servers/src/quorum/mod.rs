@@ -1,6 +1,6 @@
 //! Worlds in which whole clusters and witnesses form a quorum, with one namespace in automatic mode.
 //!
-//! Members crash, stall and are partitioned. An operator restores clusters from backups of any age, removes and adds
+//! Members crash, stall and are partitioned, and so do single processes of a multi-host cluster. An operator restores clusters from backups of any age, removes and adds
 //! members, and fails the namespace over. The operator never pauses automation or bypasses the quorum.
 
 mod calls;
@@ -9,7 +9,6 @@ mod writers;
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -22,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use self::{
     calls::{CallResult, Calls},
-    plan::{CLUSTERS, Fault, NAMES, Plan, Stage, Step},
+    plan::{CLUSTERS, Fault, HostFault, NAMES, Plan, Stage, Step},
     writers::Writers,
 };
 use crate::{
@@ -39,7 +38,7 @@ pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) network: Network,
     /// By member.
-    machines: BTreeMap<usize, (Host, Arc<Storage>)>,
+    machines: BTreeMap<usize, (Vec<Host>, Arc<Storage>)>,
     /// The latest backup of each cluster.
     backups: Mutex<BTreeMap<usize, Tables>>,
     calls: Calls,
@@ -56,9 +55,12 @@ impl World {
             let seen = writers.clone();
             let seen = Box::new(move |transaction: &_, tables: &_| seen.committed(transaction, tables));
             let disk = Arc::new(Storage::new(Random::of(seed, "disk", member as u64), seen));
-            let host =
-                Host::new((member, 0), config(&plan, member), disk.clone(), &network, &ledger, Clock::new(0), seed);
-            (member, (if member < CLUSTERS { host } else { host.into_witness() }, disk))
+            let host = |number| {
+                let config = config(&plan, member, number);
+                let host = Host::new((member, number), config, disk.clone(), &network, &ledger, Clock::new(0), seed);
+                if member < CLUSTERS { host } else { host.into_witness() }
+            };
+            (member, ((0..plan.hosts_of(member)).map(host).collect(), disk))
         };
         let machines = plan.members.iter().copied().map(machine).collect();
         let channel =
@@ -78,7 +80,7 @@ impl World {
     }
 
     async fn simulate(&self) {
-        self.machines.values().for_each(|(host, _)| host.start());
+        self.machines.values().flat_map(|(hosts, _)| hosts).for_each(Host::start);
         if let Err(reason) = self.prepare().await {
             return self.ledger.report_violation("a quorum can be set up", reason);
         }
@@ -137,9 +139,14 @@ impl World {
     }
 
     fn begin_writing(&self) {
-        for (cluster, channel) in self.calls.0.iter().cloned().enumerate() {
+        // Connections are spread over a cluster's hosts.
+        let clusters =
+            (0..self.plan.clusters).flat_map(|cluster| std::iter::repeat_n(cluster, self.plan.hosts[cluster]));
+        for (writer, cluster) in clusters.enumerate() {
+            let address = configuration::address(NAMES[cluster]);
+            let channel = self.network.channel(Site::Callers(cluster), &address, self.background.clone());
             let (writers, background) = (self.writers.clone(), self.background.clone());
-            let mut random = Random::of(self.plan.seed, "writer", cluster as u64);
+            let mut random = Random::of(self.plan.seed, "writer", writer as u64);
             self.background.spawn(async move {
                 loop {
                     let (writers, channel) = (writers.clone(), channel.clone());
@@ -163,11 +170,11 @@ impl World {
                     continue;
                 }
                 Step::Restore(cluster, time) => {
-                    let (host, disk) = &self.machines[&cluster];
-                    host.crash();
+                    let (hosts, disk) = &self.machines[&cluster];
+                    hosts.iter().for_each(Host::crash);
                     disk.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[&cluster]);
                     sleep(time).await;
-                    host.start();
+                    hosts.iter().for_each(Host::start);
                     ("operator: restored", Ok(()))
                 }
                 Step::Toggle(member) if quorum.members.iter().all(|known| known.name != NAMES[member]) => {
@@ -188,9 +195,14 @@ impl World {
     async fn inject(&self, at: Duration, fault: Fault, time: Duration) {
         sleep(at).await;
         self.ledger.note(format!("{fault:?} for {time:?}"));
-        let cut = |from, to| self.network.cut(Site::Host(from, 0), Site::Host(to, 0), time);
+        let cut = |from: usize, to: usize| {
+            for one in &self.machines[&from].0 {
+                self.machines[&to].0.iter().for_each(|other| self.network.cut(one.site, other.site, time));
+            }
+        };
         match fault {
-            Fault::Crash(member) => self.machines[&member].0.crash(),
+            Fault::Crash(member) => self.machines[&member].0.iter().for_each(Host::crash),
+            Fault::Host(cluster, number, fault) => self.inject_into_host(cluster, number, fault, time).await,
             Fault::Stall(member) => self.machines[&member].1.stall(time),
             Fault::Cut(from, to) => cut(from, to),
             Fault::Isolate(member) => {
@@ -205,10 +217,34 @@ impl World {
             Fault::Stall(_) => "fault: disk stalls",
             Fault::Cut(..) => "fault: cut one way",
             Fault::Isolate(_) => "fault: member cut off",
+            Fault::Host(.., HostFault::Crash) => "fault: host crashes",
+            Fault::Host(.., HostFault::Restart) => "fault: host restarts",
+            Fault::Host(.., HostFault::Freeze) => "fault: host freezes",
+            Fault::Host(.., HostFault::Partition) => "fault: host cut off from its neighbours",
         });
         sleep(time).await;
-        if let Fault::Crash(member) = fault {
-            self.machines[&member].0.start();
+        match fault {
+            Fault::Crash(member) => self.machines[&member].0.iter().for_each(Host::start),
+            Fault::Host(cluster, number, HostFault::Crash | HostFault::Restart) => {
+                self.machines[&cluster].0[number].start()
+            }
+            _ => {}
+        }
+    }
+
+    async fn inject_into_host(&self, cluster: usize, number: usize, fault: HostFault, time: Duration) {
+        let hosts = &self.machines[&cluster].0;
+        let host = &hosts[number];
+        match fault {
+            HostFault::Crash => host.crash(),
+            HostFault::Restart => host.stop().await,
+            HostFault::Freeze => host.freeze(time),
+            HostFault::Partition => {
+                for other in hosts.iter().filter(|other| other.site != host.site) {
+                    self.network.cut(host.site, other.site, time);
+                    self.network.cut(other.site, host.site, time);
+                }
+            }
         }
     }
 
@@ -232,6 +268,10 @@ impl World {
         }
         for failover in decisions.journal.iter().filter(|entry| entry.kind() == Kind::Moved) {
             self.ledger.count("quorum: moved");
+            if self.plan.must_stay {
+                let text = format!("it failed over to {}: {}", failover.to, failover.why);
+                self.ledger.report_violation("the loss of one process moves no namespace", text);
+            }
             if failover.who != "the quorum" && !self.plan.has_failovers() {
                 let text = format!("{} failed it over to {}: {}", failover.who, failover.to, failover.why);
                 self.ledger.report_violation("only the quorum and operators fail a namespace over", text);
@@ -242,13 +282,8 @@ impl World {
 }
 
 /// Every cluster's configuration names the others, so that one whose backup has no peers consults them.
-fn config(plan: &Plan, member: usize) -> Config {
-    let mut config = configuration::single_process(
-        NAMES[member],
-        member,
-        plan.shards,
-        SocketAddr::from(([10, 0, member as u8, 1], 7233)),
-    );
+fn config(plan: &Plan, member: usize, number: usize) -> Config {
+    let mut config = configuration::process(NAMES[member], member, plan.shards, (number, plan.hosts_of(member)));
     let others = NAMES[..plan.clusters].iter().filter(|name| **name != NAMES[member]);
     config.cluster.peers = others.map(|name| ((*name).to_owned(), configuration::address(name))).collect();
     Config { redirection: Redirection::Noop, ..config }
@@ -284,8 +319,9 @@ mod tests {
     /// Time is simulated.
     #[tokio::test(start_paused = true)]
     async fn the_plan_of_a_forced_failover_does_not_wait_for_a_silent_cluster() {
-        let world = World::new(1);
-        world.machines.values().for_each(|(host, _)| host.start());
+        let is_single = |seed: &u64| Plan::from_seed(*seed).hosts == [1; CLUSTERS];
+        let world = World::new((1..).find(is_single).expect("some worlds have single hosts"));
+        world.machines.values().flat_map(|(hosts, _)| hosts).for_each(Host::start);
         world.prepare().await.expect("a quorum");
         let (active, _) = world.calls.active_cluster(0).await.expect("a namespace");
         let (from, to) = if active == NAMES[0] { (0, 1) } else { (1, 0) };

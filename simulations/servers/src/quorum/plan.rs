@@ -15,6 +15,8 @@ pub(super) struct Plan {
     pub(super) clusters: usize,
     /// Clusters and witnesses. All are members at first.
     pub(super) members: Vec<usize>,
+    /// The number of processes of each cluster.
+    pub(super) hosts: [usize; CLUSTERS],
     /// The cluster that founds the quorum, and so leads it at first.
     pub(super) founder: usize,
     /// How many of the first clusters are in the policy's order. The others may leave the quorum.
@@ -31,6 +33,8 @@ pub(super) struct Plan {
     pub(super) steps: Vec<(Duration, Step)>,
     /// The concurrent faults, each with its start and duration.
     pub(super) faults: Vec<(Duration, Fault, Duration)>,
+    /// Whether the faults are only losses of single processes, which must not move the namespace.
+    pub(super) must_stay: bool,
 }
 
 /// The stages of the operator's setup.
@@ -70,6 +74,18 @@ pub(super) enum Fault {
     Cut(usize, usize),
     /// A disk stalls.
     Stall(usize),
+    /// Something happens to one process of a cluster.
+    Host(usize, usize, HostFault),
+}
+
+/// A fault of one process of a multi-host cluster.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum HostFault {
+    Crash,
+    Restart,
+    Freeze,
+    /// It reaches none of its neighbours, but the database, its clients and the other members.
+    Partition,
 }
 
 impl Plan {
@@ -80,9 +96,11 @@ impl Plan {
         let clusters = members.iter().filter(|member| **member < CLUSTERS).count();
         let stages = [Stage::Alone, Stage::Joined, Stage::Shared, Stage::Founded, Stage::Governed];
         let ordered = 2 + random.index(clusters - 1);
-        Self {
+        let plan = Self {
             seed,
             clusters,
+            hosts: [1; CLUSTERS],
+            must_stay: false,
             members: members.to_vec(),
             founder: random.index(clusters),
             ordered,
@@ -99,7 +117,50 @@ impl Plan {
             backups: [(); CLUSTERS].map(|()| *random.pick(&stages)),
             steps: (0..=random.below(3)).map(|_| step(&mut random, clusters, &members[ordered..])).collect(),
             faults: (0..random.below(4)).map(|_| fault(&mut random, members)).collect(),
+        };
+        let mut random = Random::of(seed, "hosts of a quorum", 0);
+        if random.chance(600_000) { plan.with_hosts(&mut random) } else { plan }
+    }
+
+    /// Gives the clusters several processes, and adds faults of those.
+    fn with_hosts(mut self, random: &mut Random) -> Self {
+        self.hosts = [2 + random.index(2), 1 + random.index(3), 1 + random.index(2)];
+        self.shards = *random.pick(&[1, 2, 4]);
+        let several = Vec::from_iter((0..self.clusters).filter(|cluster| 1 < self.hosts[*cluster]));
+        let host_fault = |random: &mut Random, hosts: [usize; CLUSTERS], kinds: &[HostFault]| {
+            let cluster = *random.pick(&several);
+            Fault::Host(cluster, random.index(hosts[cluster]), *random.pick(kinds))
+        };
+        let kinds = [HostFault::Crash, HostFault::Restart, HostFault::Freeze, HostFault::Partition];
+        if random.chance(250_000) {
+            // One process after the other is lost, and nothing else happens.
+            (self.steps, self.disk_profile.refused, self.disk_profile.unknown_outcome) = (Vec::new(), 0, 0);
+            let turn = |turn: u32| {
+                let fault = host_fault(random, self.hosts, &kinds[..3]);
+                (
+                    Duration::from_secs(6) + turn * Duration::from_secs(20),
+                    fault,
+                    random.duration(Range::millis(500, 9_000)),
+                )
+            };
+            self.faults = (0..2).map(turn).collect();
+            self.must_stay = true;
+            return self;
         }
+        for _ in 0..=random.below(3) {
+            let fault = host_fault(random, self.hosts, &kinds);
+            self.faults.push((
+                random.duration(Range::millis(0, 15_000)),
+                fault,
+                random.duration(Range::millis(500, 9_000)),
+            ));
+        }
+        self
+    }
+
+    /// The number of processes of a member.
+    pub(super) fn hosts_of(&self, member: usize) -> usize {
+        self.hosts.get(member).copied().unwrap_or(1)
     }
 
     /// Whether the operator fails the namespace over.
