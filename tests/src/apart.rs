@@ -164,7 +164,7 @@ impl Apart {
             let shards = cli::meridian(&["cluster", "shards", "--address", &self.addresses()[0], "-o", "json"]);
             let shards: Value = serde_json::from_str(&shards.out).map_err(|_| shards.err)?;
             let owners = shards["owners"].as_array().map(Vec::as_slice).unwrap_or_default();
-            for host in (0..self.hosts.len()).filter(|host| self.hosts[*host].0 == "history") {
+            for host in (0..self.hosts.len()).filter(|host| self.hosts[*host].0.contains("history")) {
                 let address = self.internal_address(host);
                 let part =
                     owners.iter().find(|owner| owner["address"] == *address).and_then(|it| it["shards"].as_array());
@@ -232,7 +232,7 @@ impl<'a> Start<'a> {
         let Self { cluster, name, services, global, base, is_probed } = self;
         let hosts = services.iter().zip(0..).map(|(service, number)| {
             let config = change(config(cluster, service, &sql(number), base, base + PORTS * number) + global);
-            let port = (*service == "frontend" && is_probed).then_some(base + PORTS * number);
+            let port = (service.contains("frontend") && is_probed).then_some(base + PORTS * number);
             (*service, Server::meridian_service(&format!("{name}-{number}-{service}"), &config, service, port))
         });
         Apart { hosts: hosts.collect(), database: database.to_owned(), base }
@@ -262,7 +262,8 @@ const REFRESH: &str = "    refreshInterval: 200ms\n";
 fn config(cluster: &str, service: &str, sql: &str, first: u16, port: u16) -> String {
     let version = if cluster == "a" { 1 } else { 2 };
     let (internal, gossip, metrics) = (port + INTERNAL, port + 20, port + METRICS);
-    let own = match service {
+    // A process with several services listens on the ports of the first.
+    let own = match service.split(',').next().unwrap_or(service) {
         "frontend" => format!("  internal-frontend: {{rpc: {{grpcPort: {internal}, bindOnLocalHost: true}}}}"),
         other => {
             format!("  {other}: {{rpc: {{grpcPort: {internal}, membershipPort: {gossip}, bindOnLocalHost: true}}}}")

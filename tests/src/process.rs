@@ -78,9 +78,18 @@ impl Process {
     ///
     /// When it does not exit.
     pub fn stop(&mut self) -> ExitStatus {
-        let asked = Command::new("kill").args(["-TERM", &self.id().to_string()]).status();
-        assert!(asked.is_ok_and(|status| status.success()), "send SIGTERM to {}", self.id());
+        self.signal("-TERM");
         wait::until("the process to end", || self.ended().ok_or("it runs"))
+    }
+
+    /// Sends a signal, given as an option of `kill`.
+    ///
+    /// # Panics
+    ///
+    /// When it cannot be sent.
+    pub fn signal(&self, signal: &str) {
+        let sent = Command::new("kill").args([signal, &self.id().to_string()]).status();
+        assert!(sent.is_ok_and(|status| status.success()), "kill {signal} {}", self.id());
     }
 
     /// The last lines of the log.

@@ -1,7 +1,7 @@
 //! A multi-process cluster on PostgreSQL, under load. Its hosts are killed, suspended and restarted one after another.
 //! Everything that was acknowledged is there afterwards exactly once, and every workflow finishes.
 
-use std::{collections::BTreeSet, process::Command, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::{Value, json};
 use tests::{
@@ -10,7 +10,6 @@ use tests::{
     load::{Load, RetryingClient},
     raw::Client,
     request::{self, merged},
-    server::Server,
     wait,
     written::{self, Written},
 };
@@ -68,11 +67,11 @@ async fn a_host_that_was_stopped_writes_nothing_that_others_did_not_expect() {
         let owned = || written::owned(&cluster, database, &cluster.user(host));
         assert_eq!(!owned().is_empty(), cluster.hosts[host].0 == "history");
         let inside = Client::connect(&cluster.internal_address(host)).await.expect("connect").internal();
-        signal(&cluster.hosts[host].1, "-STOP");
+        cluster.hosts[host].1.process().signal("-STOP");
         let calls: JoinSet<_> = idle.iter().map(|id| ask(inside.clone(), request::signal(id))).collect();
         load.more(3 * ACKS_PER_STEP).await;
         wait::until_eq(&BTreeSet::new(), owned);
-        signal(&cluster.hosts[host].1, "-CONT");
+        cluster.hosts[host].1.process().signal("-CONT");
         let _ = calls.join_all().await;
         let lost = [("error_type", "persistence_ShardOwnershipLostError")];
         refused += cluster.metrics(host).sum("persistence_error_with_type", &lost);
@@ -156,7 +155,7 @@ async fn polls_of_a_frontend_that_is_gone_are_given_nothing() {
     let waiting = poll.clone();
     let _polled = tokio::spawn(async move { first.call("PollWorkflowTaskQueue", waiting).await });
     wait::until_eq(&Ok(1.0), || Ok::<_, String>(cluster.metrics_yet(3)?.sum("pending_polls", &[])));
-    signal(&cluster.hosts[0].1, "-STOP");
+    cluster.hosts[0].1.process().signal("-STOP");
     wait::until("it to be known to be gone", || {
         let members = cli::meridian(&["cluster", "members", "--address", &matching]).ok();
         if members.contains(&gone) { Err(members) } else { Ok(()) }
@@ -197,11 +196,6 @@ async fn end(load: tests::load::Running, cluster: &Apart) {
     for address in cluster.addresses() {
         ledger.check(&Client::connect(&address).await.expect("connect")).await;
     }
-}
-
-fn signal(server: &Server, signal: &str) {
-    let sent = Command::new("kill").args([signal, &server.process().id().to_string()]).status();
-    assert!(sent.is_ok_and(|status| status.success()), "send {signal}");
 }
 
 #[expect(clippy::print_stdout, reason = "says where a test was when it failed")]

@@ -14,6 +14,7 @@ mod partition;
 mod promotion;
 mod quorum;
 mod regions;
+mod regions_quorum;
 mod requirements;
 mod resets;
 mod restore;

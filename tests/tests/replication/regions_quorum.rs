@@ -1,0 +1,121 @@
+//! Two multi-process clusters on PostgreSQL and a witness form a quorum, under load and with synchronous replication.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use tests::{
+    cli,
+    load::{Load, Running},
+    quorum::Witness,
+    raw::Client,
+    regions::Regions,
+    request, wait,
+};
+
+const HOSTS: [&str; 4] = ["history,matching,frontend"; 4];
+
+/// The number of acknowledgements between two faults.
+const ACKS_PER_STEP: usize = 12;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_loses_all_its_processes_is_replaced_and_no_write_is_lost() {
+    let (mut regions, _witness) = start("regions-quorum-killed", &HOSTS).await;
+    let load = Load::on(&regions.addresses());
+    load.more(ACKS_PER_STEP).await;
+    until_confirmed_by_b(&regions);
+    regions.clusters[0].hosts.iter_mut().for_each(|(_, host)| host.kill());
+    wait::until_eq(&vec![json!("b")], || moves(&regions, 1));
+    load.more(ACKS_PER_STEP).await;
+    check(load, &regions, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_loss_of_the_process_that_runs_the_member_moves_no_namespace() {
+    let (mut regions, _witness) = start("regions-quorum-stays", &HOSTS).await;
+    let load = Load::on(&regions.addresses());
+    for fault in ["kill", "stop", "freeze"] {
+        load.more(ACKS_PER_STEP).await;
+        let lost = wait::until("one process to run the member", || match member_hosts(&regions)[..] {
+            [host] => Ok(host),
+            ref hosts => Err(hosts.to_vec()),
+        });
+        let host = &mut regions.clusters[0].hosts[lost].1;
+        match fault {
+            "kill" => host.kill(),
+            "stop" => assert!(host.stop().success()),
+            _ => host.process().signal("-STOP"),
+        }
+        wait::until("another process to run the member", || {
+            member_hosts(&regions).into_iter().find(|host| *host != lost).ok_or("none does")
+        });
+        load.more(ACKS_PER_STEP).await;
+        let host = &mut regions.clusters[0].hosts[lost].1;
+        // The log must not show the process as the one that runs the member.
+        fs::write(host.folder().join("log"), "").expect("truncate the log");
+        if fault == "freeze" { host.process().signal("-CONT") } else { host.restart() }
+    }
+    assert_eq!(moves(&regions, 1), [Value::Null; 0]);
+
+    // A graceful failover needs every process to step down.
+    tokio::task::block_in_place(|| regions.hand_over("b").join().expect("it moves"));
+    load.more(ACKS_PER_STEP).await;
+    check(load, &regions, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_cannot_serve_is_replaced_although_its_member_runs() {
+    let (mut regions, _witness) = start("regions-quorum-crippled", &["frontend", "history", "matching"]).await;
+    regions.clusters[0].hosts[1].1.kill();
+    wait::until_eq(&vec![json!("b")], || moves(&regions, 1));
+    let journal = at(&regions, 1, &["quorum", "journal"]).ok();
+    assert!(journal.contains("cluster a: none of its processes runs the history service"), "{journal}");
+    let client = Client::connect(&regions.clusters[0].addresses()[0]).await.expect("connect");
+    wait::until_async("the frontend that is left to forward", async || {
+        client.call("StartWorkflowExecution", request::start("after", "queue")).await.map_err(|it| it.to_string())
+    })
+    .await;
+}
+
+/// Forms the quorum, and waits until `b` is the synchronous replica of the namespace.
+async fn start(name: &str, services: &[&'static str]) -> (Regions, Witness) {
+    let regions = Regions::start(name, scratch_postgres::shared(), services).await;
+    let witness = Witness::start(&format!("{name}-witness"));
+    regions.until_ready("b");
+    let _ = at(&regions, 0, &["quorum", "add", "b"]).ok();
+    let _ = at(&regions, 0, &["quorum", "add", "--witness", witness.address()]).ok();
+    let _ = at(&regions, 0, &["policy", "default", "--mode", "automatic", "--durability", "remote"]).ok();
+    until_confirmed_by_b(&regions);
+    (regions, witness)
+}
+
+fn at(regions: &Regions, cluster: usize, arguments: &[&str]) -> cli::Outcome {
+    cli::meridian(&[arguments, &["--address", &regions.clusters[cluster].addresses()[0]]].concat())
+}
+
+fn until_confirmed_by_b(regions: &Regions) {
+    let policy = || at(regions, 0, &["policy", "default", "-o", "json"]).json();
+    wait::until_eq(&json!("b"), || policy()["policies"][0]["confirmed_by"].clone());
+}
+
+/// The targets of the failovers in a cluster's journal.
+fn moves(regions: &Regions, cluster: usize) -> Vec<Value> {
+    let journal = at(regions, cluster, &["quorum", "journal", "-o", "json"]).json();
+    let entries = journal["deeds"].as_array().expect("deeds").iter();
+    entries.filter(|entry| entry["deed"] == "moved").map(|entry| entry["to"].clone()).collect()
+}
+
+/// The hosts of `a` that run the member, according to their logs.
+fn member_hosts(regions: &Regions) -> Vec<usize> {
+    let runs_member = |host: &usize| {
+        let log = fs::read_to_string(regions.clusters[0].hosts[*host].1.folder().join("log")).unwrap_or_default();
+        let last = log.lines().rfind(|line| line.contains("the cluster's quorum member"));
+        last.is_some_and(|line| line.contains("this process runs"))
+    };
+    (0..regions.clusters[0].hosts.len()).filter(runs_member).collect()
+}
+
+async fn check(load: Running, regions: &Regions, cluster: usize) {
+    let ledger = load.end().await;
+    let client = Client::connect(&regions.clusters[cluster].addresses()[0]).await.expect("connect");
+    ledger.check(&client.without_redirection()).await;
+}
