@@ -42,6 +42,7 @@ def tool(name):
     """A program that tests/packaging/provision.sh installs, or the system has. Without it the test is skipped."""
     folders = [
         "python/bin",
+        "packaging/kubernetes/bin",
         "packaging/go",
         "packaging/debian/usr/bin",
         "packaging/debian/bin",

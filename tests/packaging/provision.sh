@@ -8,16 +8,22 @@ cd "$(dirname "$0")"
 provision=$PWD/../.provision/packaging
 # Recreating Python's folder also removes the stamp.
 stamp=$PWD/../.provision/python/packaging.stamp
-wanted=$(cksum provision.sh requirements.txt dockerfile/* helm/*)
+wanted=$(cksum provision.sh requirements.txt dockerfile/*; command -v micromamba || true)
 if [ "$(cat "$stamp" 2>/dev/null)" = "$wanted" ]; then exit; fi
 mkdir -p "$provision/debian" "$provision/go" "$provision/debs"
 
-# What renders charts in Helm, the reader of compose files that Docker has inside, and its parser of Dockerfiles.
+# The reader of compose files that Docker has inside, and its parser of Dockerfiles.
 GOBIN=$provision/go go install github.com/compose-spec/compose-go/v2/cmd@v2.14.0
 mv "$provision/go/cmd" "$provision/go/compose-spec"
-for program in helm dockerfile; do
-    (cd "$program" && go build -buildvcs=false -mod=readonly -o "$provision/go/$program" .)
-done
+(cd dockerfile && go build -buildvcs=false -mod=readonly -o "$provision/go/dockerfile" .)
+
+# Helm, and the control plane of Kubernetes.
+if command -v micromamba >/dev/null; then
+    rm -rf "$provision/kubernetes"
+    micromamba create --quiet --yes --root-prefix "$provision/cache" --prefix "$provision/kubernetes" --channel conda-forge \
+        kubernetes-helm=4.2 kubernetes-server=1.34 etcd=3.4
+    rm -rf "$provision/cache"
+fi
 
 # The schemas of Kubernetes.
 ../.provision/python/bin/pip install --quiet --disable-pip-version-check --no-deps --requirement requirements.txt

@@ -1,4 +1,4 @@
-"""The chart, rendered by Helm's own packages, against the schemas of Kubernetes and the server's own."""
+"""The chart, rendered by Helm, against the schemas of Kubernetes and the server's own."""
 
 import os
 import tempfile
@@ -6,9 +6,9 @@ import unittest
 from pathlib import Path
 
 import yaml
+from chart import CHART, named, rendered
 from machine import REPOSITORY, composed, image, meridian, run, tool
 
-CHART = REPOSITORY / "deploy/chart"
 HOST = "server.config.persistence.default.sql.host=db"
 PAIR = ["--values", CHART / "examples/two-clusters.yaml", "--set"]
 SERVICES = ["frontend", "history", "matching", "worker"]
@@ -16,23 +16,12 @@ SERVICES = ["frontend", "history", "matching", "worker"]
 ADDED = "monitoring.coreos.com/v1"
 
 
-def rendered(*arguments):
-    """The objects of an installation."""
-    text = run(tool("helm"), "template", "prod", CHART, *arguments)
-    return [read for read in yaml.safe_load_all(text) if read]
-
-
-def named(objects, kind, end):
-    (found,) = (read for read in objects if read["kind"] == kind and read["metadata"]["name"].endswith(end))
-    return found
-
-
 class Chart(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def test_helm_finds_nothing_wrong(self):
-        run(tool("helm"), "lint", CHART, "--set", HOST)
+        run(tool("helm"), "lint", "--strict", CHART, "--set", HOST)
 
     def test_kubernetes_knows_every_object_and_field(self):
         monitored = ["--set", "server.metrics.podMonitor.enabled=true,server.metrics.prometheusRule.enabled=true"]

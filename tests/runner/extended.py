@@ -34,9 +34,7 @@ def packaging(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     folder = ROOT / "tests/packaging"
     files = sorted(set(folder.glob("test_*.py")) - {folder / "test_upgrade.py"})
     steps = [suites.python(file, suites.under_test(build)) for file in files]
-    steps += [
-        Step(f"packaging go vet {name}", ["go", "vet", "."], folder=folder / name) for name in ("dockerfile", "helm")
-    ]
+    steps.append(Step("packaging go vet dockerfile", ["go", "vet", "."], folder=folder / "dockerfile"))
     if steps := list(filter(is_wanted, steps)):
         report.require(Step("provision the tools of packaging", [folder / "provision.sh"]))
     for step in steps:
