@@ -15,6 +15,9 @@ connect:
   # More variables for `temporal`, such as TEMPORAL_API_KEY from a secret.
   env: []
 
+# The labels of nodes over which the pods of each kind spread. Name only labels that the nodes have, or nothing spreads.
+topologyKeys: [topology.kubernetes.io/zone, kubernetes.io/hostname]
+
 server:
   image: {repository: meridian, tag: "", pullPolicy: IfNotPresent}
   imagePullSecrets: []
@@ -83,6 +86,8 @@ schema:
 web:
   enabled: true
   image: temporalio/ui:2.42.1
+  # The number of the user in that image.
+  runAsUser: 1000
   replicaCount: 1
   service: {type: ClusterIP, port: 8080}
   additionalEnv: []

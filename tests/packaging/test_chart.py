@@ -128,6 +128,14 @@ class Chart(unittest.TestCase):
             budget.pop("selector")
             self.assertEqual(budget, {"minAvailable": 2} if service == "history" else {"maxUnavailable": 1})
 
+    def test_pods_spread_over_zones(self):
+        objects = rendered(*PAIR, "currentCluster=east")
+        for workload in (read for read in objects if "template" in read.get("spec", {})):
+            pod = workload["spec"]["template"]
+            zones, _ = pod["spec"]["topologySpreadConstraints"]
+            self.assertEqual(zones["topologyKey"], "topology.kubernetes.io/zone")
+            self.assertLessEqual(zones["labelSelector"]["matchLabels"].items(), pod["metadata"]["labels"].items())
+
     def test_bad_values_are_named(self):
         for values, said in [
             ("web.enabled=true", "server.config.persistence.default.sql.host is missing"),

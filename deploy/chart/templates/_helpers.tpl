@@ -15,10 +15,6 @@ app.kubernetes.io/managed-by: {{ .root.Release.Service }}
 helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{- end }}
 
-{{- define "meridian.image" -}}
-{{ .Values.server.image.repository }}:{{ .Values.server.image.tag | default .Chart.AppVersion }}
-{{- end }}
-
 {{/* The address of this installation's frontend within the Kubernetes cluster. */}}
 {{- define "meridian.frontend" -}}
 {{ include "meridian.name" . }}-frontend.{{ .Release.Namespace }}.svc:{{ .Values.server.frontend.service.port }}

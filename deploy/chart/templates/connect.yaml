@@ -17,7 +17,7 @@ spec:
       labels: {{- include "meridian.labels" $about | nindent 8 }}
     spec:
       restartPolicy: OnFailure
-      automountServiceAccountToken: false
+      {{- include "meridian.pod" $about | nindent 6 }}
       containers:
         - name: connect
           image: {{ .Values.connect.image | quote }}
@@ -39,7 +39,7 @@ spec:
             - {name: TEMPORAL_TLS_SERVER_NAME, value: {{ .Values.currentCluster | quote }}}
             {{- end }}
             {{- with .Values.connect.env }}{{ toYaml . | nindent 12 }}{{ end }}
-          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          {{- include "meridian.confined" . | nindent 10 }}
           {{- if $secret }}
           volumeMounts: [{name: tls, mountPath: /tls}]
           {{- end }}

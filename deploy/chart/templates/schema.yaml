@@ -15,21 +15,15 @@ spec:
       labels: {{- include "meridian.labels" $about | nindent 8 }}
     spec:
       restartPolicy: OnFailure
-      automountServiceAccountToken: false
-      {{- with .Values.server.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, seccompProfile: {type: RuntimeDefault}}
+      {{- include "meridian.pod" $about | nindent 6 }}
       containers:
         - name: schema
-          image: {{ include "meridian.image" . | quote }}
-          imagePullPolicy: {{ .Values.server.image.pullPolicy }}
+          {{- include "meridian.container" . | nindent 10 }}
           args: [schema]
           env:
             - {name: MERIDIAN_SCHEMA_UPDATE, value: {{ .Values.schema.update | quote }}}
             {{- include "meridian.databaseEnv" . | nindent 12 }}
             {{- with .Values.server.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           {{- with .Values.server.additionalVolumeMounts }}
           volumeMounts: {{- toYaml . | nindent 12 }}
           {{- end }}

@@ -35,22 +35,13 @@ spec:
         {{- end }}
         {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
-      {{- with $server.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      automountServiceAccountToken: false
+      {{- include "meridian.pod" $about | nindent 6 }}
+      {{- include "meridian.placement" $own | nindent 6 }}
       # The process drains on shutdown.
       terminationGracePeriodSeconds: 90
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: meridian
-          image: {{ include "meridian.image" $root | quote }}
-          imagePullPolicy: {{ $server.image.pullPolicy }}
+          {{- include "meridian.container" $root | nindent 10 }}
           env:
             - {name: SERVICES, value: {{ $component }}}
             - {name: MERIDIAN_TEMPLATE, value: /etc/meridian/chart/template.yaml}
@@ -69,10 +60,6 @@ spec:
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           resources: {{- toYaml $own.resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/meridian/chart}
@@ -92,21 +79,6 @@ spec:
         {{- end }}
         {{- end }}
         {{- with $own.additionalVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
-      {{- with $own.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $own.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $own.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "meridian.selector" $about | nindent 14 }}
 {{- with $own.podDisruptionBudget }}
 ---
 apiVersion: policy/v1

@@ -1,5 +1,5 @@
 {{- if .Values.web.enabled }}
-{{- $about := dict "root" . "component" "web" }}
+{{- $about := dict "root" . "component" "web" "user" (.Values.web.runAsUser | default 1000) }}
 {{- $secret := .Values.server.tls.frontend.secret }}
 apiVersion: apps/v1
 kind: Deployment
@@ -14,7 +14,7 @@ spec:
     metadata:
       labels: {{- include "meridian.labels" $about | nindent 8 }}
     spec:
-      automountServiceAccountToken: false
+      {{- include "meridian.pod" $about | nindent 6 }}
       containers:
         - name: web
           image: {{ .Values.web.image | quote }}
@@ -29,6 +29,7 @@ spec:
             {{- with .Values.web.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports: [{name: http, containerPort: 8080}]
           readinessProbe: {httpGet: {path: /healthz, port: http}}
+          # Some versions of the image write their configuration when they start.
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           {{- if $secret }}
           volumeMounts: [{name: tls, mountPath: /tls}]
