@@ -43,7 +43,7 @@ server:
     # global.authorization, as in the configuration of the server.
     authorization: {}
     dcRedirectionPolicy: all-apis-forwarding
-  # frontend.rps: [{value: 5000}]
+  # Such as `frontend.rps: [{value: 5000}]`. A change restarts nothing.
   dynamicConfig: {}
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager creates them.
   tls:

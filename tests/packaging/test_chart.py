@@ -136,6 +136,14 @@ class Chart(unittest.TestCase):
             self.assertEqual(zones["topologyKey"], "topology.kubernetes.io/zone")
             self.assertLessEqual(zones["labelSelector"]["matchLabels"].items(), pod["metadata"]["labels"].items())
 
+    def test_only_the_static_configuration_restarts_pods(self):
+        def deployments(*arguments):
+            return [read for read in rendered("--set", HOST, *arguments) if read["kind"] == "Deployment"]
+
+        limit = 'server.dynamicConfig={"frontend.rps": [{"value": 5}]}'
+        self.assertEqual(deployments("--set-json", limit), deployments())
+        self.assertNotEqual(deployments("--set", "server.config.logLevel=debug"), deployments())
+
     def test_bad_values_are_named(self):
         for values, said in [
             ("web.enabled=true", "server.config.persistence.default.sql.host is missing"),

@@ -1,8 +1,3 @@
-{{- $root := . }}
-{{- $config := .Values.server.config }}
-{{- $sql := $config.persistence.default.sql }}
-{{- $tls := .Values.server.tls }}
-{{- $cluster := include "meridian.cluster" . | fromYaml }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -11,71 +6,5 @@ metadata:
 data:
   dynamic.yaml: |
     {{- toYaml .Values.server.dynamicConfig | nindent 4 }}
-  # The container's entry point substitutes the values that only the pod knows.
   template.yaml: |
-    log: {stdout: true, level: {{ $config.logLevel | quote }}}
-    persistence:
-      defaultStore: default
-      numHistoryShards: {{ $config.numHistoryShards }}
-      datastores:
-        default:
-          sql:
-            pluginName: {{ $sql.driver | quote }}
-            databaseName: {{ $sql.database | quote }}
-            connectAddr: "${DB_ADDRESS}"
-            user: {{ $sql.user | quote }}
-            password: "${DB_PASSWORD}"
-            maxConns: {{ $sql.maxConns }}
-            maxConnLifetime: {{ $sql.maxConnLifetime | quote }}
-            {{- with $sql.tls }}
-            tls: {{- toYaml . | nindent 14 }}
-            {{- end }}
-    global:
-      membership:
-        broadcastAddress: "${TEMPORAL_BROADCAST_ADDRESS}"
-        {{- if $tls.internode.secret }}
-        gossipKeyFile: /etc/meridian/tls/internode/gossip.key
-        {{- end }}
-      metrics: {prometheus: {listenAddress: "0.0.0.0:9090"}}
-      {{- with $config.authorization }}
-      authorization: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      tls:
-        {{- if $tls.internode.secret }}
-        internode:
-          server: {{- include "meridian.certificate" "internode" | nindent 12 }}
-            clientCaFiles: [/etc/meridian/tls/internode/ca.crt]
-            requireClientAuth: true
-          client:
-            rootCaFiles: [/etc/meridian/tls/internode/ca.crt]
-            serverName: {{ required "server.tls.internode.serverName is missing: a name in the certificate of the processes" $tls.internode.serverName | quote }}
-        {{- end }}
-        {{- if $tls.frontend.secret }}
-        frontend:
-          server: {{- include "meridian.certificate" "frontend" | nindent 12 }}
-            clientCaFiles: [/etc/meridian/tls/frontend/ca.crt]
-            requireClientAuth: {{ $tls.frontend.requireClientAuth }}
-        remoteClusters:
-          {{- range .Values.clusters }}
-          {{- if ne .name $cluster.name }}
-          {{ .address | quote }}:
-            server: {{- include "meridian.certificate" "frontend" | nindent 14 }}
-            client: {rootCaFiles: [/etc/meridian/tls/frontend/ca.crt]}
-          {{- end }}
-          {{- end }}
-        {{- end }}
-    services:
-      frontend: {rpc: {grpcPort: {{ $root.Values.server.frontend.service.port }}, membershipPort: 6933, httpPort: {{ $root.Values.server.frontend.service.httpPort }}, bindOnIP: 0.0.0.0}}
-      internal-frontend: {rpc: {grpcPort: 7236, bindOnIP: 0.0.0.0}}
-      history: {rpc: {grpcPort: 7234, membershipPort: 6934, httpPort: 7244, bindOnIP: 0.0.0.0}}
-      matching: {rpc: {grpcPort: 7235, membershipPort: 6935, httpPort: 7245, bindOnIP: 0.0.0.0}}
-      worker: {rpc: {grpcPort: 7239, membershipPort: 6939, httpPort: 7249, bindOnIP: 0.0.0.0}}
-    clusterMetadata:
-      enableGlobalNamespace: true
-      failoverVersionIncrement: 100
-      masterClusterName: {{ $cluster.name | quote }}
-      currentClusterName: {{ $cluster.name | quote }}
-      clusterInformation:
-        {{ $cluster.name | quote }}: {enabled: true, initialFailoverVersion: {{ $cluster.version }}, rpcAddress: {{ $cluster.address | quote }}}
-    dcRedirectionPolicy: {policy: {{ $config.dcRedirectionPolicy | quote }}}
-    dynamicConfigClient: {filepath: /etc/meridian/chart/dynamic.yaml}
+    {{- include "meridian.config" . | trim | nindent 4 }}

@@ -28,7 +28,8 @@ spec:
         {{- include "meridian.labels" $about | nindent 8 }}
         {{- with $own.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        checksum/config: {{ include (print $root.Template.BasePath "/config.yaml") $root | sha256sum }}
+        # Without the dynamic configuration, which a running server reads again.
+        checksum/config: {{ include "meridian.config" $root | sha256sum }}
         {{- if $server.metrics.annotations.enabled }}
         prometheus.io/scrape: "true"
         prometheus.io/port: "9090"
