@@ -14,6 +14,9 @@ PAIR = ["--values", CHART / "examples/two-clusters.yaml", "--set"]
 SERVICES = ["frontend", "history", "matching", "worker"]
 # Kubernetes has no schemas of what operators add to it.
 ADDED = "monitoring.coreos.com/v1"
+# Sections of the values whose keys are those of Kubernetes, or are checked by the server.
+FOREIGN = {"affinity", "annotations", "nodeSelector", "podAnnotations", "podLabels", "resources"}
+FOREIGN |= {"authorization", "dynamicConfig"}
 
 
 class Chart(unittest.TestCase):
@@ -144,6 +147,18 @@ class Chart(unittest.TestCase):
         self.assertEqual(deployments("--set-json", limit), deployments())
         self.assertNotEqual(deployments("--set", "server.config.logLevel=debug"), deployments())
 
+    def test_an_unknown_key_is_refused_in_every_section(self):
+        def sections(values, path):
+            for key, below in values.items():
+                if isinstance(below, dict) and key not in FOREIGN:
+                    yield f"{path}/{key}"
+                    yield from sections(below, f"{path}/{key}")
+
+        paths = list(sections(yaml.safe_load((CHART / "values.yaml").read_text()), ""))
+        unknown = [f"{path[1:].replace('/', '.')}.unknown=1" for path in paths]
+        said = run(tool("helm"), "template", "prod", CHART, "--set", ",".join(unknown), fails=True)
+        self.assertEqual([path for path in paths if f"at '{path}': additional properties" not in said], [])
+
     def test_bad_values_are_named(self):
         for values, said in [
             ("web.enabled=true", "server.config.persistence.default.sql.host is missing"),
@@ -155,6 +170,7 @@ class Chart(unittest.TestCase):
             (f"{HOST},server.tls.fronted.secret=s", "fronted"),
             (f"{HOST},server.TLS.frontend.secret=s", "TLS"),
             (f"{HOST},server.frontend.tls.secret=s", "/server/frontend"),
+            (f"{HOST},server.history.service.port=1", "/server/history/service"),
             (f"{HOST},server.tls.internode.secret=s", "server.tls.internode.serverName is missing"),
         ]:
             with self.subTest(values=values):
