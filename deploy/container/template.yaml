@@ -49,12 +49,14 @@ persistence:
         username: "${ES_USER}"
         password: "${ES_PWD}"
         indices: {visibility: "${ES_VIS_INDEX}"}
+        tls: {enabled: true, enableHostVerification: true, caFile: "${MERIDIAN_ES_CA}"}
     second: # ${ES_ADDRESS} ${ES_SEC_VIS_INDEX}
       elasticsearch:
         url: {scheme: "${ES_SCHEME:-http}", host: "${ES_ADDRESS}"}
         username: "${ES_USER}"
         password: "${ES_PWD}"
         indices: {visibility: "${ES_SEC_VIS_INDEX}"}
+        tls: {enabled: true, enableHostVerification: true, caFile: "${MERIDIAN_ES_CA}"}
 global:
   membership:
     broadcastAddress: "${TEMPORAL_BROADCAST_ADDRESS}"

@@ -115,6 +115,11 @@ class Container(unittest.TestCase):
         self.assertIn("ES_VERSION has no effect on the server", said)
         run(meridian(), "validate-config", self.folder / "shown.yaml")
         self.assertIn('hosts: "one,two"', (self.folder / "shown.yaml").read_text())
+        run(REPOSITORY / "deploy/tls/certificates.sh", self.folder)
+        said = self.enter("autosetup", **environment, ES_SCHEME="https", MERIDIAN_ES_CA=str(self.folder / "ca.pem"))
+        self.assertRegex(said, r"schema setup https://search:9200/next\?caFile=%2F\S+ca.pem ")
+        run(meridian(), "validate-config", self.folder / "shown.yaml")
+        self.assertEqual((self.folder / "shown.yaml").read_text().count("ca.pem"), 2)
 
     def test_scripts_are_sound(self):
         run(tool("shellcheck"), CONTAINER / "entrypoint", REPOSITORY / "tests/packaging/fresh.sh")
