@@ -27,19 +27,46 @@ server:
     numHistoryShards: 512
     persistence:
       default:
+        # sql or cassandra
+        driver: sql
         sql:
           # postgres12 or mysql8
           driver: postgres12
           host: ""
-          port: 5432
+          # Default: 5432 or 3306.
+          port: null
           database: temporal
           user: temporal
           # A secret that has the password under the key `password`.
           existingSecret: ""
           maxConns: 20
           maxConnLifetime: 1h
-          # As in the configuration of the server: enabled, enableHostVerification, caFile...
+          # enabled, enableHostVerification, caFile, certFile and keyFile. Mount the files with `additionalVolumes`.
           tls: {}
+        # Needs a visibility store. `existingSecret` and `tls` are as for SQL.
+        cassandra:
+          hosts: []
+          port: 9042
+          keyspace: temporal
+          datacenter: ""
+          # Of a keyspace that the chart creates.
+          replicationFactor: 3
+          user: ""
+          existingSecret: ""
+          tls: {}
+      visibility:
+        # Elasticsearch or OpenSearch. Without a host, the default store serves visibility.
+        elasticsearch:
+          host: ""
+          port: 9200
+          scheme: https
+          # Default: the system's CAs.
+          caFile: ""
+          index: temporal_visibility_v1_dev
+          # Written but not read: see docs/visibility.md.
+          secondaryIndex: ""
+          user: ""
+          existingSecret: ""
     # global.authorization, as in the configuration of the server.
     authorization: {}
     dcRedirectionPolicy: all-apis-forwarding

@@ -1,5 +1,6 @@
 """The chart, rendered by Helm, against the schemas of Kubernetes and the server's own."""
 
+import json
 import os
 import tempfile
 import unittest
@@ -9,7 +10,8 @@ import yaml
 from chart import CHART, named, rendered
 from machine import REPOSITORY, composed, image, meridian, run, tool
 
-HOST = "server.config.persistence.default.sql.host=db"
+STORES = "server.config.persistence"
+HOST = f"{STORES}.default.sql.host=db"
 PAIR = ["--values", CHART / "examples/two-clusters.yaml", "--set"]
 SERVICES = ["frontend", "history", "matching", "worker"]
 # Kubernetes has no schemas of what operators add to it.
@@ -38,16 +40,34 @@ class Chart(unittest.TestCase):
                     run(tool("kubernetes-validate"), "--strict", "--kubernetes-version", version, file)
 
     def test_the_server_starts_with_its_configuration(self):
-        tls = self.certificates()
         for arguments in [["--set", HOST], [*PAIR, "currentCluster=west"]]:
             objects = rendered(*arguments)
-            config = named(objects, "ConfigMap", "-config")["data"]
-            (self.folder / "dynamic.yaml").write_text(config["dynamic.yaml"])
-            template = config["template.yaml"].replace("/etc/meridian/tls", str(tls))
-            (self.folder / "template.yaml").write_text(template.replace("/etc/meridian/chart", str(self.folder)))
             for service in SERVICES:
-                said = self.validated(named(objects, "Deployment", f"-{service}"), service)
-                self.assertIn("a server can start with it", said)
+                self.configured(objects, service)
+
+    def test_mysql_has_its_port_and_password(self):
+        store = f"{STORES}.default.sql"
+        objects = rendered("--set", f"{HOST},{store}.driver=mysql8,{store}.existingSecret=login")
+        sql = self.configured(objects, "history")["persistence"]["datastores"]["default"]["sql"]
+        self.assertEqual((sql["connectAddr"], sql["password"]), ("db:3306", "login/password"))
+        self.assertIn("schema setup mysql://temporal:login%2Fpassword@db:3306/temporal", self.prepared(objects))
+
+    def test_cassandra_and_a_search_engine_are_prepared_and_configured(self):
+        authority = str(self.folder / "ca.pem")
+        cassandra = {"hosts": ["one", "two"], "user": "me", "existingSecret": "ring", "datacenter": "east"}
+        cassandra["tls"] = {"enabled": True, "caFile": authority}
+        search = {"host": "search", "index": "runs", "secondaryIndex": "next", "caFile": authority}
+        search |= {"user": "you", "existingSecret": "index"}
+        stores = {"default": {"driver": "cassandra", "cassandra": cassandra}, "visibility": {"elasticsearch": search}}
+        objects = rendered("--set-json", f"{STORES}={json.dumps(stores)}")
+        persistence = self.configured(objects, "history")["persistence"]
+        self.assertEqual(persistence["datastores"]["default"]["cassandra"]["password"], "ring/password")
+        for key, index in [("visibilityStore", "runs"), ("secondaryVisibilityStore", "next")]:
+            store = persistence["datastores"][persistence[key]]["elasticsearch"]
+            self.assertEqual((store["indices"]["visibility"], store["password"]), (index, "index/password"))
+            self.assertIn(f"https://you:index%2Fpassword@search:9200/{index}?caFile=", self.prepared(objects))
+        keyspace = "cassandra://me:ring%2Fpassword@one:9042,two:9042/temporal?datacenter=east&tls=true"
+        self.assertIn(f"schema setup --replicas 3 {keyspace}", self.prepared(objects))
 
     def test_an_installation_runs_with_its_services_apart(self):
         root = image(self.folder)
@@ -84,30 +104,47 @@ class Chart(unittest.TestCase):
             self.assertRegex(said, rf"127\.0\.1\.\d.* {service}")
         self.assertIn("RunId", said)
 
-    def validated(self, deployment, service):
-        """What the server says of the configuration that a pod would have."""
-        (container,) = deployment["spec"]["template"]["spec"]["containers"]
-        environment = {variable["name"]: variable.get("value", "10.0.0.1") for variable in container["env"]}
-        self.assertEqual(environment["SERVICES"], service)
-        shown = self.folder / "meridian"
-        shown.write_text(
-            f'#!/bin/sh\nexec {meridian()} validate-config "$TEMPORAL_SERVER_CONFIG_FILE_PATH" "$2" "$3"\n'
-        )
-        shown.chmod(0o755)
-        environment |= {"PATH": f"{self.folder}:{os.environ['PATH']}", "TMPDIR": str(self.folder)}
-        environment["MERIDIAN_TEMPLATE"] = str(self.folder / "template.yaml")
-        return run(REPOSITORY / "deploy/container/entrypoint", env=environment)
+    def entered(self, workload, program):
+        """What the entry point of a pod prints if `meridian` is this script. A secret's value is `NAME/KEY`."""
+        (container,) = workload["spec"]["template"]["spec"]["containers"]
+        environment = {"PATH": f"{self.folder}:{os.environ['PATH']}", "TMPDIR": str(self.folder)}
+        for variable in container["env"]:
+            secret = variable.get("valueFrom", {}).get("secretKeyRef")
+            value = f"{secret['name']}/{secret['key']}" if secret else variable.get("value", "10.0.0.1")
+            environment[variable["name"]] = self.moved(value)
+        (self.folder / "meridian").write_text(f"#!/bin/sh\n{program}\n")
+        (self.folder / "meridian").chmod(0o755)
+        return run(REPOSITORY / "deploy/container/entrypoint", *container.get("args", []), env=environment)
+
+    def moved(self, text):
+        return text.replace("/etc/meridian/", f"{self.folder}/")
+
+    def prepared(self, objects):
+        """The commands of the job that prepares the stores."""
+        return self.entered(named(objects, "Job", "-schema"), 'echo "$* $MERIDIAN_STORE has no tables yet"')
+
+    def configured(self, objects, component):
+        """The configuration that a pod would have. The server accepts it, and uses every key."""
+        (self.folder / "chart").mkdir(exist_ok=True)
+        for file, text in named(objects, "ConfigMap", "-config")["data"].items():
+            (self.folder / "chart" / file).write_text(self.moved(text))
+        self.certificates()
+        shown = self.folder / "shown.yaml"
+        check = f'shift; cp "$TEMPORAL_SERVER_CONFIG_FILE_PATH" {shown}; {meridian()} validate-config {shown} "$@"'
+        said = self.entered(named(objects, "Deployment", f"-{component}"), check)
+        self.assertIn("a server can start with it", said)
+        self.assertNotRegex(said, "is not a known key|has no effect on the server")
+        return yaml.safe_load(shown.read_text())
 
     def certificates(self):
         """Secrets as the pods see them."""
         run(REPOSITORY / "deploy/tls/certificates.sh", self.folder)
         for section in ["frontend", "internode"]:
             secret = self.folder / "tls" / section
-            secret.mkdir(parents=True)
+            secret.mkdir(parents=True, exist_ok=True)
             for name, file in [("tls.crt", "a.pem"), ("tls.key", "a.key"), ("ca.crt", "ca.pem")]:
                 (secret / name).write_bytes((self.folder / file).read_bytes())
             (secret / "gossip.key").write_text("0123456789abcdef" * 4)
-        return self.folder / "tls"
 
     def test_two_installations_can_meet(self):
         known = {}
@@ -170,6 +207,8 @@ class Chart(unittest.TestCase):
             (f"{HOST},server.tls.fronted.secret=s", "fronted"),
             (f"{HOST},server.TLS.frontend.secret=s", "TLS"),
             (f"{HOST},server.frontend.tls.secret=s", "/server/frontend"),
+            (f"{STORES}.default.driver=cassandra", "Cassandra needs a visibility store"),
+            (f"{STORES}.default.driver=cassandra,{STORES}.visibility.elasticsearch.host=s", "hosts is missing"),
             (f"{HOST},server.history.service.port=1", "/server/history/service"),
             (f"{HOST},server.tls.internode.secret=s", "server.tls.internode.serverName is missing"),
         ]:

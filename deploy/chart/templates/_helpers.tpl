@@ -35,26 +35,6 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{- toYaml $found }}
 {{- end }}
 
-{{/* The environment variables for the container's entry point. */}}
-{{- define "meridian.databaseEnv" -}}
-{{- $sql := .Values.server.config.persistence.default.sql }}
-{{- $kind := ternary "MYSQL" "POSTGRES" (eq $sql.driver "mysql8") }}
-- {name: DB, value: {{ $sql.driver | quote }}}
-- {name: DB_PORT, value: {{ $sql.port | quote }}}
-- {name: DBNAME, value: {{ $sql.database | quote }}}
-- {name: {{ $kind }}_SEEDS, value: {{ required "server.config.persistence.default.sql.host is missing: the host of the database" $sql.host | quote }}}
-- {name: {{ $kind }}_USER, value: {{ $sql.user | quote }}}
-{{- if $sql.existingSecret }}
-- name: {{ $kind }}_PWD
-  valueFrom: {secretKeyRef: {name: {{ $sql.existingSecret | quote }}, key: password}}
-{{- end }}
-{{- range $key, $name := dict "enabled" "SQL_TLS_ENABLED" "enableHostVerification" "SQL_HOST_VERIFICATION" "caFile" "SQL_CA" "certFile" "SQL_CERT" "keyFile" "SQL_CERT_KEY" }}
-{{- if hasKey $sql.tls $key }}
-- {name: {{ $name }}, value: {{ index $sql.tls $key | toString | quote }}}
-{{- end }}
-{{- end }}
-{{- end }}
-
 {{- define "meridian.certificate" -}}
 certFile: /etc/meridian/tls/{{ . }}/tls.crt
 keyFile: /etc/meridian/tls/{{ . }}/tls.key

@@ -2,26 +2,10 @@
 {{- define "meridian.config" -}}
 {{- $root := . }}
 {{- $config := .Values.server.config }}
-{{- $sql := $config.persistence.default.sql }}
 {{- $tls := .Values.server.tls }}
 {{- $cluster := include "meridian.cluster" . | fromYaml }}
 log: {stdout: true, level: {{ $config.logLevel | quote }}}
-persistence:
-  defaultStore: default
-  numHistoryShards: {{ $config.numHistoryShards }}
-  datastores:
-    default:
-      sql:
-        pluginName: {{ $sql.driver | quote }}
-        databaseName: {{ $sql.database | quote }}
-        connectAddr: "${DB_ADDRESS}"
-        user: {{ $sql.user | quote }}
-        password: "${DB_PASSWORD}"
-        maxConns: {{ $sql.maxConns }}
-        maxConnLifetime: {{ $sql.maxConnLifetime | quote }}
-        {{- with $sql.tls }}
-        tls: {{- toYaml . | nindent 10 }}
-        {{- end }}
+persistence: {{- include "meridian.persistence" . | nindent 2 }}
 global:
   membership:
     broadcastAddress: "${TEMPORAL_BROADCAST_ADDRESS}"

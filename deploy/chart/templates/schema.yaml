@@ -22,7 +22,7 @@ spec:
           args: [schema]
           env:
             - {name: MERIDIAN_SCHEMA_UPDATE, value: {{ .Values.schema.update | quote }}}
-            {{- include "meridian.databaseEnv" . | nindent 12 }}
+            {{- include "meridian.storesEnv" . | nindent 12 }}
             {{- with .Values.server.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- with .Values.server.additionalVolumeMounts }}
           volumeMounts: {{- toYaml . | nindent 12 }}

@@ -48,7 +48,7 @@ spec:
             - {name: MERIDIAN_TEMPLATE, value: /etc/meridian/chart/template.yaml}
             - name: TEMPORAL_BROADCAST_ADDRESS
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            {{- include "meridian.databaseEnv" $root | nindent 12 }}
+            {{- include "meridian.storesEnv" $root | nindent 12 }}
             {{- with $own.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             - {name: {{ ternary "grpc" "internode" (eq $component "frontend") }}, containerPort: {{ index $grpc $component }}}
