@@ -19,6 +19,8 @@ connect:
 topologyKeys: [topology.kubernetes.io/zone, kubernetes.io/hostname]
 
 server:
+  # multi-process: a Deployment for each service. single-process: one pod, with the settings of `frontend`.
+  layout: multi-process
   image: {repository: meridian, tag: "", pullPolicy: IfNotPresent}
   imagePullSecrets: []
   config:
@@ -30,7 +32,7 @@ server:
         # sql or cassandra
         driver: sql
         sql:
-          # postgres12 or mysql8
+          # postgres12, mysql8 (also for MariaDB) or, in the layout single-process, sqlite
           driver: postgres12
           host: ""
           # Default: 5432 or 3306.
@@ -72,6 +74,8 @@ server:
     dcRedirectionPolicy: all-apis-forwarding
   # Such as `frontend.rps: [{value: 5000}]`. A change restarts nothing.
   dynamicConfig: {}
+  # The volume for SQLite. `helm uninstall` keeps it.
+  storage: {size: 10Gi, storageClassName: "", existingClaim: ""}
   # Secrets with tls.crt, tls.key and ca.crt, as cert-manager creates them.
   tls:
     # For clients and peers. Peers identify this cluster by its name in the certificate.

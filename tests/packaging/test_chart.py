@@ -12,6 +12,7 @@ from machine import REPOSITORY, composed, image, meridian, run, tool
 
 STORES = "server.config.persistence"
 HOST = f"{STORES}.default.sql.host=db"
+SQLITE = f"server.layout=single-process,{STORES}.default.sql.driver=sqlite"
 PAIR = ["--values", CHART / "examples/two-clusters.yaml", "--set"]
 SERVICES = ["frontend", "history", "matching", "worker"]
 # Kubernetes has no schemas of what operators add to it.
@@ -44,6 +45,14 @@ class Chart(unittest.TestCase):
             objects = rendered(*arguments)
             for service in SERVICES:
                 self.configured(objects, service)
+
+    def test_a_single_process_has_a_volume_only_for_sqlite(self):
+        for values, extra in [(SQLITE, "PersistentVolumeClaim"), (f"{HOST},server.layout=single-process", "Job")]:
+            objects = rendered("--set", values)
+            self.assertEqual(list(self.configured(objects, "server")["services"]), ["frontend"])
+            self.assertEqual(named(objects, "Deployment", "-server")["spec"]["replicas"], 1)
+            kinds = {read["kind"] for read in objects}
+            self.assertEqual(kinds, {"ConfigMap", "Deployment", "NetworkPolicy", "Service", extra})
 
     def test_mysql_has_its_port_and_password(self):
         store = f"{STORES}.default.sql"
@@ -209,6 +218,7 @@ class Chart(unittest.TestCase):
             (f"{HOST},server.frontend.tls.secret=s", "/server/frontend"),
             (f"{STORES}.default.driver=cassandra", "Cassandra needs a visibility store"),
             (f"{STORES}.default.driver=cassandra,{STORES}.visibility.elasticsearch.host=s", "hosts is missing"),
+            (f"{STORES}.default.sql.driver=sqlite", "SQLite needs server.layout: single-process"),
             (f"{HOST},server.history.service.port=1", "/server/history/service"),
             (f"{HOST},server.tls.internode.secret=s", "server.tls.internode.serverName is missing"),
         ]:

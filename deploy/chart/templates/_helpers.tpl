@@ -15,6 +15,16 @@ app.kubernetes.io/managed-by: {{ .root.Release.Service }}
 helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{- end }}
 
+{{/* Not empty if each service has processes of its own. */}}
+{{- define "meridian.apart" -}}
+{{- if ne (.Values.server.layout | default "") "single-process" }}yes{{ end }}
+{{- end }}
+
+{{/* The component that clients call. */}}
+{{- define "meridian.front" -}}
+{{- if include "meridian.apart" . }}frontend{{ else }}server{{ end }}
+{{- end }}
+
 {{/* The address of this installation's frontend within the Kubernetes cluster. */}}
 {{- define "meridian.frontend" -}}
 {{ include "meridian.name" . }}-frontend.{{ .Release.Namespace }}.svc:{{ .Values.server.frontend.service.port }}

@@ -42,3 +42,28 @@ imagePullPolicy: {{ .Values.server.image.pullPolicy }}
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* The volume `data` of a pod. Takes root, component and storage. */}}
+{{- define "meridian.dataVolume" -}}
+{{- $claim := (.storage).existingClaim | default (printf "%s-%s" (include "meridian.name" .root) .component) -}}
+- {name: data, persistentVolumeClaim: {claimName: {{ $claim | quote }}}}
+{{- end }}
+
+{{/* The claim of that volume. Takes the same, and the default size. */}}
+{{- define "meridian.claim" -}}
+{{- if not (.storage).existingClaim }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ include "meridian.name" .root }}-{{ .component }}
+  labels: {{- include "meridian.labels" . | nindent 4 }}
+  annotations: {helm.sh/resource-policy: keep}
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with (.storage).storageClassName }}
+  storageClassName: {{ . | quote }}
+  {{- end }}
+  resources: {requests: {storage: {{ (.storage).size | default .size | quote }}}}
+{{- end }}
+{{- end }}

@@ -1,23 +1,26 @@
 {{/* The static configuration of the server. The container's entry point substitutes the values that only the pod knows. */}}
 {{- define "meridian.config" -}}
-{{- $root := . }}
+{{- $apart := include "meridian.apart" . }}
+{{- $service := .Values.server.frontend.service }}
 {{- $config := .Values.server.config }}
 {{- $tls := .Values.server.tls }}
 {{- $cluster := include "meridian.cluster" . | fromYaml }}
 log: {stdout: true, level: {{ $config.logLevel | quote }}}
 persistence: {{- include "meridian.persistence" . | nindent 2 }}
 global:
+  {{- if $apart }}
   membership:
     broadcastAddress: "${TEMPORAL_BROADCAST_ADDRESS}"
     {{- if $tls.internode.secret }}
     gossipKeyFile: /etc/meridian/tls/internode/gossip.key
     {{- end }}
+  {{- end }}
   metrics: {prometheus: {listenAddress: "0.0.0.0:9090"}}
   {{- with $config.authorization }}
   authorization: {{- toYaml . | nindent 4 }}
   {{- end }}
   tls:
-    {{- if $tls.internode.secret }}
+    {{- if and $apart $tls.internode.secret }}
     internode:
       server: {{- include "meridian.certificate" "internode" | nindent 8 }}
         clientCaFiles: [/etc/meridian/tls/internode/ca.crt]
@@ -41,11 +44,13 @@ global:
       {{- end }}
     {{- end }}
 services:
-  frontend: {rpc: {grpcPort: {{ $root.Values.server.frontend.service.port }}, membershipPort: 6933, httpPort: {{ $root.Values.server.frontend.service.httpPort }}, bindOnIP: 0.0.0.0}}
+  frontend: {rpc: {grpcPort: {{ $service.port }}, {{ if $apart }}membershipPort: 6933, {{ end }}httpPort: {{ $service.httpPort }}, bindOnIP: 0.0.0.0}}
+  {{- if $apart }}
   internal-frontend: {rpc: {grpcPort: 7236, bindOnIP: 0.0.0.0}}
   history: {rpc: {grpcPort: 7234, membershipPort: 6934, httpPort: 7244, bindOnIP: 0.0.0.0}}
   matching: {rpc: {grpcPort: 7235, membershipPort: 6935, httpPort: 7245, bindOnIP: 0.0.0.0}}
   worker: {rpc: {grpcPort: 7239, membershipPort: 6939, httpPort: 7249, bindOnIP: 0.0.0.0}}
+  {{- end }}
 clusterMetadata:
   enableGlobalNamespace: true
   failoverVersionIncrement: 100

@@ -48,6 +48,8 @@
   "CASSANDRA_CERT" $tls.certFile
   "CASSANDRA_CERT_KEY" $tls.keyFile) }}
 {{- include "meridian.password" (dict "name" "CASSANDRA_PASSWORD" "store" $store) }}
+{{- else if eq $driver "sqlite" }}
+{{- if include "meridian.apart" . }}{{ fail "SQLite needs server.layout: single-process" }}{{ end }}
 {{- else }}
 {{- $store := $persistence.default.sql }}
 {{- $tls := $store.tls | default dict }}
@@ -107,6 +109,8 @@ datastores:
       {{- with $config.persistence.default.cassandra.tls }}
       tls: {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- else if eq $driver "sqlite" }}
+    sql: {pluginName: sqlite, databaseName: /var/lib/meridian/cluster.db}
     {{- else }}
     {{- $sql := $config.persistence.default.sql }}
     sql:

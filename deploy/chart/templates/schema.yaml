@@ -1,4 +1,5 @@
-{{- if .Values.schema.enabled }}
+{{- /* The server prepares a file of SQLite itself. */}}
+{{- if and .Values.schema.enabled (or (ne (include "meridian.driver" .) "sqlite") (include "meridian.searchHost" .)) }}
 {{- $about := dict "root" . "component" "schema" }}
 apiVersion: batch/v1
 kind: Job

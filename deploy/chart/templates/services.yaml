@@ -2,14 +2,20 @@
 {{- $name := include "meridian.name" . }}
 {{- $server := .Values.server }}
 {{- $http := dict "frontend" $server.frontend.service.httpPort "history" 7244 "matching" 7245 "worker" 7249 }}
-{{- $grpc := dict "frontend" $server.frontend.service.port "history" 7234 "matching" 7235 "worker" 7239 }}
+{{- $internode := dict "frontend" 7236 "history" 7234 "matching" 7235 "worker" 7239 }}
 {{- $gossip := dict "frontend" 6933 "history" 6934 "matching" 6935 "worker" 6939 }}
-{{- range $component := list "frontend" "history" "matching" "worker" }}
-{{- $own := deepCopy (index $server $component) }}
+{{- $apart := include "meridian.apart" . }}
+{{- $front := include "meridian.front" . }}
+{{- $hasFile := eq (include "meridian.driver" .) "sqlite" }}
+{{- $components := $apart | empty | ternary (list "server") (list "frontend" "history" "matching" "worker") }}
+{{- $certificates := $apart | empty | ternary (list "frontend") (list "frontend" "internode") }}
+{{- range $component := $components }}
+{{- $service := eq $component $front | ternary "frontend" $component }}
+{{- $own := deepCopy (index $server $service) }}
 {{- range $key, $value := omit $server "frontend" "history" "matching" "worker" }}
 {{- if not (hasKey $own $key) }}{{ $_ := set $own $key $value }}{{ end }}
 {{- end }}
-{{- $about := dict "root" $root "component" $component }}
+{{- $about := dict "root" $root "component" $component "storage" $server.storage "size" "10Gi" }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -17,9 +23,15 @@ metadata:
   name: {{ $name }}-{{ $component }}
   labels: {{- include "meridian.labels" $about | nindent 4 }}
 spec:
+  {{- if $apart }}
   replicas: {{ $own.replicaCount }}
   # Replace one process at a time: each hands its shards and task queues to the others.
   strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  {{- else }}
+  replicas: {{ min 1 $own.replicaCount }}
+  # The process locks its database.
+  strategy: {type: Recreate}
+  {{- end }}
   selector:
     matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
   template:
@@ -44,19 +56,23 @@ spec:
         - name: meridian
           {{- include "meridian.container" $root | nindent 10 }}
           env:
-            - {name: SERVICES, value: {{ $component }}}
             - {name: MERIDIAN_TEMPLATE, value: /etc/meridian/chart/template.yaml}
+            {{- if $apart }}
+            - {name: SERVICES, value: {{ $component }}}
             - name: TEMPORAL_BROADCAST_ADDRESS
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            {{- end }}
             {{- include "meridian.storesEnv" $root | nindent 12 }}
             {{- with $own.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
-            - {name: {{ ternary "grpc" "internode" (eq $component "frontend") }}, containerPort: {{ index $grpc $component }}}
-            {{- if eq $component "frontend" }}
-            - {name: internode, containerPort: 7236}
+            {{- if eq $service "frontend" }}
+            - {name: grpc, containerPort: {{ $server.frontend.service.port }}}
             {{- end }}
-            - {name: gossip, containerPort: {{ index $gossip $component }}, protocol: UDP}
-            - {name: http, containerPort: {{ index $http $component }}}
+            {{- if $apart }}
+            - {name: internode, containerPort: {{ index $internode $service }}}
+            - {name: gossip, containerPort: {{ index $gossip $service }}, protocol: UDP}
+            {{- end }}
+            - {name: http, containerPort: {{ index $http $service }}}
             - {name: metrics, containerPort: 9090}
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, failureThreshold: 6}
@@ -65,7 +81,10 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/meridian/chart}
             - {name: scratch, mountPath: /tmp}
-            {{- range $section := list "frontend" "internode" }}
+            {{- if $hasFile }}
+            - {name: data, mountPath: /var/lib/meridian}
+            {{- end }}
+            {{- range $section := $certificates }}
             {{- if (index $server.tls $section).secret }}
             - {name: tls-{{ $section }}, mountPath: /etc/meridian/tls/{{ $section }}}
             {{- end }}
@@ -74,13 +93,15 @@ spec:
       volumes:
         - {name: config, configMap: {name: {{ $name }}-config}}
         - {name: scratch, emptyDir: {}}
-        {{- range $section := list "frontend" "internode" }}
+        {{- if $hasFile }}{{ include "meridian.dataVolume" $about | nindent 8 }}{{ end }}
+        {{- range $section := $certificates }}
         {{- with (index $server.tls $section).secret }}
         - {name: tls-{{ $section }}, secret: {secretName: {{ . | quote }}}}
         {{- end }}
         {{- end }}
         {{- with $own.additionalVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
-{{- with $own.podDisruptionBudget }}
+{{- if $hasFile }}{{ include "meridian.claim" $about }}{{ end }}
+{{- with and $apart $own.podDisruptionBudget }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -98,13 +119,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-frontend
-  labels: {{- include "meridian.labels" (dict "root" . "component" "frontend") | nindent 4 }}
+  labels: {{- include "meridian.labels" (dict "root" . "component" $front) | nindent 4 }}
   {{- with $server.frontend.service.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
   type: {{ $server.frontend.service.type }}
-  selector: {{- include "meridian.selector" (dict "root" . "component" "frontend") | nindent 4 }}
+  selector: {{- include "meridian.selector" (dict "root" . "component" $front) | nindent 4 }}
   ports:
     - {name: grpc, port: {{ $server.frontend.service.port }}, targetPort: grpc}
     - {name: http, port: {{ $server.frontend.service.httpPort }}, targetPort: http}
@@ -121,7 +142,7 @@ spec:
       app.kubernetes.io/name: meridian
       app.kubernetes.io/instance: {{ .Release.Name }}
     matchExpressions: &services
-      - {key: app.kubernetes.io/component, operator: In, values: [frontend, history, matching, worker]}
+      - {key: app.kubernetes.io/component, operator: In, values: {{ toJson $components }}}
   policyTypes: [Ingress]
   ingress:
     - from:
