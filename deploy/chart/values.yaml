@@ -71,6 +71,14 @@ server:
           existingSecret: ""
     # global.authorization, as in the configuration of the server.
     authorization: {}
+    # {file: /dev/stdout, calls: changes} writes the audit log into the log of the pod. `calls: all` adds reads.
+    audit: {}
+    # Receivers of failover notifications. Each has a `url`, a `urlSecret` that holds one, or a `command`:
+    #   - urlSecret: {name: hooks, key: url}
+    #     signingSecret: {name: hooks, key: signature}
+    notifications: []
+    # A secret with a key for each other cluster and witness: its name. The value is the token that the two share.
+    clusterTokens: {existingSecret: ""}
     dcRedirectionPolicy: all-apis-forwarding
   # Such as `frontend.rps: [{value: 5000}]`. A change restarts nothing.
   dynamicConfig: {}

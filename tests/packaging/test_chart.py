@@ -54,6 +54,21 @@ class Chart(unittest.TestCase):
             kinds = {read["kind"] for read in objects}
             self.assertEqual(kinds, {"ConfigMap", "Deployment", "NetworkPolicy", "Service", extra})
 
+    def test_notifications_audit_and_tokens_reach_the_server(self):
+        command = ["sh", "-c", 'page "${UNSET}" && true']
+        hook = {"url": "https://hooks.example/?a&b", "signingSecret": {"name": "hooks", "key": "signature"}}
+        audit = {"file": str(self.folder / "audit.json"), "calls": "all"}
+        values = {"notifications": [hook, {"command": command}], "audit": audit}
+        values["clusterTokens"] = {"existingSecret": "tokens"}
+        for file in ["notifications/0/secret", "tokens/west"]:
+            (self.folder / file).parent.mkdir(parents=True)
+            (self.folder / file).write_text("0123456789abcdef" * 2)
+        objects = rendered(*PAIR, "currentCluster=east", "--set-json", json.dumps({"server": {"config": values}}))
+        config = self.configured(objects, "frontend")["global"]
+        signed = {"url": hook["url"], "secretFile": f"{self.folder}/notifications/0/secret"}
+        self.assertEqual(config["notifications"], [signed, {"command": command}])
+        self.assertEqual((config["audit"], config["clusterTokens"]), (audit, {"west": f"{self.folder}/tokens/west"}))
+
     def test_mysql_has_its_port_and_password(self):
         store = f"{STORES}.default.sql"
         objects = rendered("--set", f"{HOST},{store}.driver=mysql8,{store}.existingSecret=login")
@@ -219,6 +234,8 @@ class Chart(unittest.TestCase):
             (f"{STORES}.default.driver=cassandra", "Cassandra needs a visibility store"),
             (f"{STORES}.default.driver=cassandra,{STORES}.visibility.elasticsearch.host=s", "hosts is missing"),
             (f"{STORES}.default.sql.driver=sqlite", "SQLite needs server.layout: single-process"),
+            (f"{HOST},server.config.notifications[0].uri=https://h", "uri"),
+            (f"{HOST},server.config.audit.calls=all", "/server/config/audit"),
             (f"{HOST},server.history.service.port=1", "/server/history/service"),
             (f"{HOST},server.tls.internode.secret=s", "server.tls.internode.serverName is missing"),
         ]:

@@ -45,7 +45,11 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{- toYaml $found }}
 {{- end }}
 
-{{- define "meridian.certificate" -}}
-certFile: /etc/meridian/tls/{{ . }}/tls.crt
-keyFile: /etc/meridian/tls/{{ . }}/tls.key
+{{/* The other installations, as JSON. */}}
+{{- define "meridian.others" -}}
+{{- $others := list }}
+{{- range .Values.clusters }}
+{{- if ne .name $.Values.currentCluster }}{{ $others = append $others . }}{{ end }}
+{{- end }}
+{{- toJson $others }}
 {{- end }}

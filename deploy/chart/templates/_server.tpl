@@ -19,6 +19,23 @@ global:
   {{- with $config.authorization }}
   authorization: {{- toYaml . | nindent 4 }}
   {{- end }}
+  {{- with $config.audit }}
+  audit: {{ include "meridian.literal" . }}
+  {{- end }}
+  {{- with $config.notifications }}
+  notifications:
+    {{- range $index, $receiver := . }}
+    {{- $entry := pick . "url" "command" }}
+    {{- if .signingSecret }}{{ $_ := set $entry "secretFile" (printf "/etc/meridian/notifications/%d/secret" $index) }}{{ end }}
+    {{- if .urlSecret }}
+    {{- /* The server refuses the default, so an empty secret does not go unnoticed. */}}
+    - {{ set $entry "url" (printf "${MERIDIAN_NOTIFICATION_URL_%d:-empty}" $index) | toJson }}
+    {{- else }}
+    - {{ include "meridian.literal" $entry }}
+    {{- end }}
+    {{- end }}
+  {{- end }}
+  {{- include "meridian.clusterTokens" . | nindent 2 }}
   tls:
     {{- if and $apart $tls.internode.secret }}
     internode:
@@ -29,20 +46,7 @@ global:
         rootCaFiles: [/etc/meridian/tls/internode/ca.crt]
         serverName: {{ required "server.tls.internode.serverName is missing: a name in the certificate of the processes" $tls.internode.serverName | quote }}
     {{- end }}
-    {{- if $tls.frontend.secret }}
-    frontend:
-      server: {{- include "meridian.certificate" "frontend" | nindent 8 }}
-        clientCaFiles: [/etc/meridian/tls/frontend/ca.crt]
-        requireClientAuth: {{ $tls.frontend.requireClientAuth }}
-    remoteClusters:
-      {{- range .Values.clusters }}
-      {{- if ne .name $cluster.name }}
-      {{ .address | quote }}:
-        server: {{- include "meridian.certificate" "frontend" | nindent 10 }}
-        client: {rootCaFiles: [/etc/meridian/tls/frontend/ca.crt]}
-      {{- end }}
-      {{- end }}
-    {{- end }}
+    {{- include "meridian.publicTls" . | nindent 4 }}
 services:
   frontend: {rpc: {grpcPort: {{ $service.port }}, {{ if $apart }}membershipPort: 6933, {{ end }}httpPort: {{ $service.httpPort }}, bindOnIP: 0.0.0.0}}
   {{- if $apart }}
@@ -60,4 +64,9 @@ clusterMetadata:
     {{ $cluster.name | quote }}: {enabled: true, initialFailoverVersion: {{ $cluster.version }}, rpcAddress: {{ $cluster.address | quote }}}
 dcRedirectionPolicy: {policy: {{ $config.dcRedirectionPolicy | quote }}}
 dynamicConfigClient: {filepath: /etc/meridian/chart/dynamic.yaml}
+{{- end }}
+
+{{/* A value in which the entry point substitutes nothing. */}}
+{{- define "meridian.literal" -}}
+{{ toJson . | replace "$" "\\u0024" }}
 {{- end }}

@@ -8,7 +8,7 @@
 {{- $front := include "meridian.front" . }}
 {{- $hasFile := eq (include "meridian.driver" .) "sqlite" }}
 {{- $components := $apart | empty | ternary (list "server") (list "frontend" "history" "matching" "worker") }}
-{{- $certificates := $apart | empty | ternary (list "frontend") (list "frontend" "internode") }}
+{{- $secrets := include "meridian.secrets" . | fromJson }}
 {{- range $component := $components }}
 {{- $service := eq $component $front | ternary "frontend" $component }}
 {{- $own := deepCopy (index $server $service) }}
@@ -63,6 +63,11 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             {{- end }}
             {{- include "meridian.storesEnv" $root | nindent 12 }}
+            {{- range $index, $receiver := $server.config.notifications }}
+            {{- with .urlSecret }}
+            - {name: MERIDIAN_NOTIFICATION_URL_{{ $index }}, valueFrom: {secretKeyRef: {{ toJson . }}}}
+            {{- end }}
+            {{- end }}
             {{- with $own.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             {{- if eq $service "frontend" }}
@@ -84,21 +89,13 @@ spec:
             {{- if $hasFile }}
             - {name: data, mountPath: /var/lib/meridian}
             {{- end }}
-            {{- range $section := $certificates }}
-            {{- if (index $server.tls $section).secret }}
-            - {name: tls-{{ $section }}, mountPath: /etc/meridian/tls/{{ $section }}}
-            {{- end }}
-            {{- end }}
+            {{- include "meridian.secretMounts" $secrets | indent 12 }}
             {{- with $own.additionalVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}-config}}
         - {name: scratch, emptyDir: {}}
         {{- if $hasFile }}{{ include "meridian.dataVolume" $about | nindent 8 }}{{ end }}
-        {{- range $section := $certificates }}
-        {{- with (index $server.tls $section).secret }}
-        - {name: tls-{{ $section }}, secret: {secretName: {{ . | quote }}}}
-        {{- end }}
-        {{- end }}
+        {{- include "meridian.secretVolumes" $secrets | indent 8 }}
         {{- with $own.additionalVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- if $hasFile }}{{ include "meridian.claim" $about }}{{ end }}
 {{- with and $apart $own.podDisruptionBudget }}

@@ -1,0 +1,56 @@
+{{- define "meridian.certificate" -}}
+certFile: /etc/meridian/tls/{{ . }}/tls.crt
+keyFile: /etc/meridian/tls/{{ . }}/tls.key
+{{- end }}
+
+{{/* The keys of `global.tls` for clients and for the other installations. */}}
+{{- define "meridian.publicTls" -}}
+{{- if .Values.server.tls.frontend.secret -}}
+frontend:
+  server: {{- include "meridian.certificate" "frontend" | nindent 4 }}
+    clientCaFiles: [/etc/meridian/tls/frontend/ca.crt]
+    requireClientAuth: {{ .Values.server.tls.frontend.requireClientAuth }}
+remoteClusters:
+  {{- range include "meridian.others" . | fromJsonArray }}
+  {{ .address | quote }}:
+    server: {{- include "meridian.certificate" "frontend" | nindent 6 }}
+    client: {rootCaFiles: [/etc/meridian/tls/frontend/ca.crt]}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "meridian.clusterTokens" -}}
+{{- if (.Values.server.config.clusterTokens).existingSecret -}}
+clusterTokens:
+  {{- range include "meridian.others" . | fromJsonArray }}
+  {{ .name | quote }}: {{ print "/etc/meridian/tokens/" .name | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The secrets that a server reads as files: a map from folders below /etc/meridian to sources of volumes, as JSON. */}}
+{{- define "meridian.secrets" -}}
+{{- $server := .Values.server }}
+{{- $all := dict }}
+{{- with $server.tls.frontend.secret }}{{ $_ := set $all "tls/frontend" (dict "secretName" .) }}{{ end }}
+{{- with and (include "meridian.apart" .) $server.tls.internode.secret }}{{ $_ := set $all "tls/internode" (dict "secretName" .) }}{{ end }}
+{{- with ($server.config.clusterTokens).existingSecret }}{{ $_ := set $all "tokens" (dict "secretName" .) }}{{ end }}
+{{- range $index, $receiver := $server.config.notifications }}
+{{- with .signingSecret }}
+{{- $_ := set $all (print "notifications/" $index) (dict "secretName" .name "items" (list (dict "key" .key "path" "secret"))) }}
+{{- end }}
+{{- end }}
+{{- toJson $all }}
+{{- end }}
+
+{{- define "meridian.secretMounts" -}}
+{{- range $folder, $_ := . }}
+- {name: {{ replace "/" "-" $folder }}, mountPath: /etc/meridian/{{ $folder }}}
+{{- end }}
+{{- end }}
+
+{{- define "meridian.secretVolumes" -}}
+{{- range $folder, $source := . }}
+- {name: {{ replace "/" "-" $folder }}, secret: {{ toJson $source }}}
+{{- end }}
+{{- end }}
