@@ -1,6 +1,6 @@
 apiVersion: v2
 name: meridian
-description: One cluster of Meridian. Several installations replicate with each other.
+description: One cluster of Meridian, or a witness. Several installations replicate with each other.
 type: application
 version: 0.2.0
 appVersion: 0.2.0

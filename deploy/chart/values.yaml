@@ -6,7 +6,9 @@ clusters:
   - name: active
     # Where the others reach its frontend, as host:port. Empty: only within this Kubernetes cluster.
     address: ""
-# The entry of `clusters` that is this installation.
+# Members of the quorum that have no cluster, such as {name: witness, address: "witness.example:7300"}.
+witnesses: []
+# The entry of `clusters` or `witnesses` that is this installation.
 currentCluster: active
 # Connects this cluster to the others in the list, after each installation and upgrade.
 connect:
@@ -114,6 +116,19 @@ server:
   history: {}
   matching: {}
   worker: {}
+
+# For an installation that is a witness. Of `server`, it uses only image, imagePullSecrets, tls.frontend, config.logLevel and
+# config.clusterTokens.
+witness:
+  service: {type: ClusterIP, port: 7300, annotations: {}}
+  # `helm uninstall` keeps the volume.
+  storage: {size: 1Gi, storageClassName: "", existingClaim: ""}
+  resources: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  podAnnotations: {}
+  podLabels: {}
 
 # Creates the schema before the server is installed.
 schema:

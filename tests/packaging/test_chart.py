@@ -69,6 +69,15 @@ class Chart(unittest.TestCase):
         self.assertEqual(config["notifications"], [signed, {"command": command}])
         self.assertEqual((config["audit"], config["clusterTokens"]), (audit, {"west": f"{self.folder}/tokens/west"}))
 
+    def test_a_witness_needs_no_database(self):
+        objects = rendered(*PAIR, "witnesses[0].name=w,witnesses[0].address=w:7300,currentCluster=w")
+        kinds = sorted(read["kind"] for read in objects)
+        self.assertEqual(kinds, ["ConfigMap", "Deployment", "PersistentVolumeClaim", "Service"])
+        self.certificates()
+        file = self.folder / "witness.yaml"
+        file.write_text(self.moved(named(objects, "ConfigMap", "-witness")["data"]["witness.yaml"]))
+        run(meridian(), "validate-config", file)
+
     def test_mysql_has_its_port_and_password(self):
         store = f"{STORES}.default.sql"
         objects = rendered("--set", f"{HOST},{store}.driver=mysql8,{store}.existingSecret=login")

@@ -30,25 +30,32 @@ helm.sh/chart: {{ .root.Chart.Name }}-{{ .root.Chart.Version }}
 {{ include "meridian.name" . }}-frontend.{{ .Release.Namespace }}.svc:{{ .Values.server.frontend.service.port }}
 {{- end }}
 
-{{/* The entry of `clusters` that is this installation, with its initial failover version. */}}
+{{/* The entry of `clusters` or `witnesses` that is this installation. A cluster's has its initial failover version. */}}
 {{- define "meridian.cluster" -}}
 {{- $names := dict }}
 {{- $found := dict }}
-{{- range $index, $cluster := .Values.clusters }}
-{{- if hasKey $names $cluster.name }}{{ fail (printf "clusters: %s is there twice" $cluster.name) }}{{ end }}
-{{- $_ := set $names $cluster.name true }}
-{{- if eq $cluster.name $.Values.currentCluster }}
-{{- $found = dict "name" $cluster.name "address" ($cluster.address | default (include "meridian.frontend" $)) "version" (add1 $index) }}
+{{- range $index, $member := concat .Values.clusters (.Values.witnesses | default list) }}
+{{- if hasKey $names .name }}
+{{- fail (printf "%s: %s is there twice" (lt $index (len $.Values.clusters) | ternary "clusters" "clusters and witnesses") .name) }}
+{{- end }}
+{{- $_ := set $names .name true }}
+{{- if eq .name $.Values.currentCluster }}
+{{- $found = dict "name" .name "address" (.address | default (include "meridian.frontend" $)) "version" (add1 $index) }}
 {{- end }}
 {{- end }}
-{{- if not $found }}{{ fail (printf "currentCluster: %s is not in clusters" .Values.currentCluster) }}{{ end }}
+{{- if not $found }}{{ fail (printf "currentCluster: %s is not in clusters or witnesses" .Values.currentCluster) }}{{ end }}
 {{- toYaml $found }}
+{{- end }}
+
+{{/* Not empty if this installation is a witness. */}}
+{{- define "meridian.isWitness" -}}
+{{- range .Values.witnesses }}{{ if eq .name $.Values.currentCluster }}yes{{ end }}{{ end }}
 {{- end }}
 
 {{/* The other installations, as JSON. */}}
 {{- define "meridian.others" -}}
 {{- $others := list }}
-{{- range .Values.clusters }}
+{{- range concat .Values.clusters (.Values.witnesses | default list) }}
 {{- if ne .name $.Values.currentCluster }}{{ $others = append $others . }}{{ end }}
 {{- end }}
 {{- toJson $others }}

@@ -1,3 +1,4 @@
+{{- if not (include "meridian.isWitness" .) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -8,3 +9,4 @@ data:
     {{- toYaml .Values.server.dynamicConfig | nindent 4 }}
   template.yaml: |
     {{- include "meridian.config" . | trim | nindent 4 }}
+{{- end }}

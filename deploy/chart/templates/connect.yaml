@@ -1,4 +1,4 @@
-{{- if and .Values.connect.enabled (gt (len .Values.clusters) 1) }}
+{{- if and .Values.connect.enabled (not (include "meridian.isWitness" .)) (gt (len .Values.clusters) 1) }}
 {{- $about := dict "root" . "component" "connect" }}
 {{- $secret := .Values.server.tls.frontend.secret }}
 apiVersion: batch/v1

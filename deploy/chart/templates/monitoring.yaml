@@ -1,3 +1,4 @@
+{{- if not (include "meridian.isWitness" .) }}
 {{- $metrics := .Values.server.metrics }}
 {{- if $metrics.podMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
@@ -20,4 +21,5 @@ metadata:
   name: {{ include "meridian.name" . }}
   labels: {{- include "meridian.labels" (dict "root" . "component" "monitoring") | nindent 4 }}
 spec: {{- .Files.Get "alerts.yaml" | nindent 2 }}
+{{- end }}
 {{- end }}

@@ -1,5 +1,5 @@
 {{- /* The server prepares a file of SQLite itself. */}}
-{{- if and .Values.schema.enabled (or (ne (include "meridian.driver" .) "sqlite") (include "meridian.searchHost" .)) }}
+{{- if and .Values.schema.enabled (not (include "meridian.isWitness" .)) (or (ne (include "meridian.driver" .) "sqlite") (include "meridian.searchHost" .)) }}
 {{- $about := dict "root" . "component" "schema" }}
 apiVersion: batch/v1
 kind: Job

@@ -1,3 +1,4 @@
+{{- if not (include "meridian.isWitness" .) }}
 {{- $root := . }}
 {{- $name := include "meridian.name" . }}
 {{- $server := .Values.server }}
@@ -148,4 +149,5 @@ spec:
         - {port: grpc}
         - {port: http}
         - {port: metrics}
+{{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if .Values.web.enabled }}
+{{- if and .Values.web.enabled (not (include "meridian.isWitness" .)) }}
 {{- $about := dict "root" . "component" "web" "user" (.Values.web.runAsUser | default 1000) }}
 {{- $secret := .Values.server.tls.frontend.secret }}
 apiVersion: apps/v1
