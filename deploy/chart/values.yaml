@@ -10,11 +10,16 @@ clusters:
 witnesses: []
 # The entry of `clusters` or `witnesses` that is this installation.
 currentCluster: active
-# Connects this cluster to the others in the list, after each installation and upgrade.
+# Failover policies by namespace, as for `meridian apply`, such as `shop: {mode: automatic, order: [east, west]}`. A missing
+# namespace is created in all clusters. With policies or witnesses, all installations form a quorum.
+policies: {}
+# After each installation and upgrade, a Job connects the clusters, forms the quorum and applies the policies.
 connect:
   enabled: true
   image: temporalio/admin-tools:1.29.1-tctl-1.18.4-cli-1.5.0
-  # More variables for `temporal`, such as TEMPORAL_API_KEY from a secret.
+  # Of the namespaces that it creates.
+  retention: 72h
+  # More variables for `temporal` and `meridian`, such as TEMPORAL_API_KEY from a secret.
   env: []
 
 # The labels of nodes over which the pods of each kind spread. Name only labels that the nodes have, or nothing spreads.

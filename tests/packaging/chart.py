@@ -16,6 +16,6 @@ def rendered(*arguments, chart=CHART):
     return [read for read in yaml.safe_load_all(done.stdout) if read]
 
 
-def named(objects, kind, end):
-    (found,) = (read for read in objects if read["kind"] == kind and read["metadata"]["name"].endswith(end))
+def named(objects, kind, part):
+    (found,) = (read for read in objects if read["kind"] == kind and part in read["metadata"]["name"])
     return found

@@ -14,12 +14,13 @@ STORES = "server.config.persistence"
 HOST = f"{STORES}.default.sql.host=db"
 SQLITE = f"server.layout=single-process,{STORES}.default.sql.driver=sqlite"
 PAIR = ["--values", CHART / "examples/two-clusters.yaml", "--set"]
+THREE = ["--values", CHART / "examples/three-places.yaml", "--set"]
 SERVICES = ["frontend", "history", "matching", "worker"]
 # Kubernetes has no schemas of what operators add to it.
 ADDED = "monitoring.coreos.com/v1"
-# Sections of the values whose keys are those of Kubernetes, or are checked by the server.
+# Sections of the values whose keys are those of Kubernetes, or are checked elsewhere.
 FOREIGN = {"affinity", "annotations", "nodeSelector", "podAnnotations", "podLabels", "resources"}
-FOREIGN |= {"authorization", "dynamicConfig"}
+FOREIGN |= {"authorization", "dynamicConfig", "policies"}
 
 
 class Chart(unittest.TestCase):
@@ -31,14 +32,12 @@ class Chart(unittest.TestCase):
 
     def test_kubernetes_knows_every_object_and_field(self):
         monitored = ["--set", "server.metrics.podMonitor.enabled=true,server.metrics.prometheusRule.enabled=true"]
-        for arguments in [["--set", HOST], [*PAIR, "currentCluster=east", *monitored]]:
-            objects = [read for read in rendered(*arguments) if read["apiVersion"] != ADDED]
-            self.assertGreater(len(objects), 12)
-            for number, read in enumerate(objects):
-                file = self.folder / f"{number}.yaml"
-                file.write_text(yaml.safe_dump(read))
-                for version in ["1.25", "1.37"]:
-                    run(tool("kubernetes-validate"), "--strict", "--kubernetes-version", version, file)
+        objects = rendered("--set", SQLITE) + rendered(*PAIR, "currentCluster=east", *monitored)
+        objects += rendered(*THREE, "currentCluster=east") + rendered(*THREE, "currentCluster=witness")
+        file = self.folder / "objects.yaml"
+        file.write_text(yaml.safe_dump_all(read for read in objects if read["apiVersion"] != ADDED))
+        for version in ["1.25", "1.37"]:
+            run(tool("kubernetes-validate"), "--strict", "--kubernetes-version", version, file)
 
     def test_the_server_starts_with_its_configuration(self):
         for arguments in [["--set", HOST], [*PAIR, "currentCluster=west"]]:
@@ -70,7 +69,7 @@ class Chart(unittest.TestCase):
         self.assertEqual((config["audit"], config["clusterTokens"]), (audit, {"west": f"{self.folder}/tokens/west"}))
 
     def test_a_witness_needs_no_database(self):
-        objects = rendered(*PAIR, "witnesses[0].name=w,witnesses[0].address=w:7300,currentCluster=w")
+        objects = rendered(*THREE, "currentCluster=witness")
         kinds = sorted(read["kind"] for read in objects)
         self.assertEqual(kinds, ["ConfigMap", "Deployment", "PersistentVolumeClaim", "Service"])
         self.certificates()
@@ -189,7 +188,7 @@ class Chart(unittest.TestCase):
         self.assertEqual(
             {name: cluster["initialFailoverVersion"] for name, cluster in known.items()}, {"east": 1, "west": 2}
         )
-        connect = named(rendered(*PAIR, "currentCluster=east"), "Job", "-connect")
+        connect = named(rendered(*PAIR, "currentCluster=east"), "Job", "connect")
         script = connect["spec"]["template"]["spec"]["containers"][0]["args"][0]
         self.assertIn("temporal.west.example:7233", script)
         self.assertNotIn("temporal.east.example:7233", script)
@@ -202,7 +201,7 @@ class Chart(unittest.TestCase):
             self.assertEqual(budget, {"minAvailable": 2} if service == "history" else {"maxUnavailable": 1})
 
     def test_pods_spread_over_zones(self):
-        objects = rendered(*PAIR, "currentCluster=east")
+        objects = rendered(*THREE, "currentCluster=east") + rendered(*THREE, "currentCluster=witness")
         for workload in (read for read in objects if "template" in read.get("spec", {})):
             pod = workload["spec"]["template"]
             zones, _ = pod["spec"]["topologySpreadConstraints"]
@@ -228,6 +227,19 @@ class Chart(unittest.TestCase):
         unknown = [f"{path[1:].replace('/', '.')}.unknown=1" for path in paths]
         said = run(tool("helm"), "template", "prod", CHART, "--set", ",".join(unknown), fails=True)
         self.assertEqual([path for path in paths if f"at '{path}': additional properties" not in said], [])
+
+    def test_a_quorum_that_cannot_work_is_refused(self):
+        for values, said in [
+            ("witnesses=null", "need a quorum: three clusters, or two and a witness"),
+            ("witnesses[0].name=west", "clusters and witnesses: west is there twice"),
+            ("policies.shop.order={witness}", "policies.shop.order: witness is not in clusters"),
+            ("policies.shop.mode=recommend", "policies.shop.durability: remote needs mode automatic"),
+            ("policies.shop.retruns=true", "retruns"),
+            ("policies.bills.returns=true", "/policies/bills"),
+        ]:
+            with self.subTest(values=values):
+                arguments = [*THREE, f"currentCluster=east,{values}"]
+                self.assertIn(said, run(tool("helm"), "template", "prod", CHART, *arguments, fails=True))
 
     def test_bad_values_are_named(self):
         for values, said in [
