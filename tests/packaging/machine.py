@@ -168,8 +168,8 @@ def start(test, folder, *command, **options):
     return process
 
 
-def postgres(test, folder, port, password):
-    """Start a private server of databases at a port of this machine. The user `postgres` has the password."""
+def postgres(test, folder, port, password, address="127.0.0.1", within=()):
+    """Start a private server of databases, after the command `within`. The user `postgres` has the password."""
     programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     if not programs:
         test.skipTest("PostgreSQL is not installed")
@@ -181,8 +181,10 @@ def postgres(test, folder, port, password):
         user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"]
     ask = ["-A", "scram-sha-256", f"--pwfile={secret}", "-U", "postgres", "-E", "UTF8", "--no-sync"]
     run(*user, programs[-1] / "initdb", "-D", folder / "data", *ask)
-    listen = ["-h", "127.0.0.1", "-p", port, "-k", folder / "data", "-c", "fsync=off"]
-    start(test, folder, *user, programs[-1] / "postgres", "-D", folder / "data", *listen)
+    with (folder / "data/pg_hba.conf").open("a") as rules:
+        rules.write("host all all samenet scram-sha-256\n")
+    listen = ["-h", address, "-p", port, "-k", folder / "data", "-c", "fsync=off"]
+    start(test, folder, *within, *user, programs[-1] / "postgres", "-D", folder / "data", *listen)
 
 
 def mariadb(test, folder, port, *statements):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import yaml
 from chart import CHART, named, rendered
-from machine import REPOSITORY, composed, image, meridian, run, tool
+from machine import REPOSITORY, meridian, run, tool
 
 STORES = "server.config.persistence"
 HOST = f"{STORES}.default.sql.host=db"
@@ -100,41 +100,6 @@ class Chart(unittest.TestCase):
             self.assertIn(f"https://you:index%2Fpassword@search:9200/{index}?caFile=", self.prepared(objects))
         keyspace = "cassandra://me:ring%2Fpassword@one:9042,two:9042/temporal?datacenter=east&tls=true"
         self.assertIn(f"schema setup --replicas 3 {keyspace}", self.prepared(objects))
-
-    def test_an_installation_runs_with_its_services_apart(self):
-        root = image(self.folder)
-        objects = rendered("--set", HOST, "--set", "server.config.numHistoryShards=4")
-        config = named(objects, "ConfigMap", "-config")["data"]
-        # Pods have an address of their own. Here they share a machine.
-        config["template.yaml"] = config["template.yaml"].replace("0.0.0.0", "${BIND_ON_IP}")
-        password = {"POSTGRES_USER": "temporal", "POSTGRES_PASSWORD": "secret", "POSTGRES_DB": "temporal"}
-        services = {"db": {"image": "postgres", "environment": password}}
-        for name, kind in [("schema", "Job"), *((service, "Deployment") for service in SERVICES)]:
-            pod = named(objects, kind, f"-{name}")["spec"]["template"]["spec"]["containers"][0]
-            environment = {variable["name"]: variable.get("value") for variable in pod["env"]}
-            environment["POSTGRES_PWD"] = "secret"
-            services[name] = {
-                "image": "meridian",
-                "entrypoint": ["entrypoint"] if kind == "Job" else None,
-                "command": pod.get("args"),
-                "environment": environment,
-                "depends_on": {"schema": {"condition": "service_completed_successfully"}} if kind != "Job" else {},
-                "configs": [{"source": file, "target": f"/etc/meridian/chart/{file}"} for file in config],
-            }
-        files = {file: {"content": content} for file, content in config.items()}
-        look = """
-            export TEMPORAL_ADDRESS=frontend:7233
-            soon() { for _ in $(seq 100); do if "$@"; then return; fi; sleep 0.2; done; false; }
-            all_there() { [ "$(meridian cluster members | grep -c 127.0.1)" = 4 ]; }
-            soon all_there
-            meridian cluster members
-            soon temporal operator namespace create --namespace shop
-            soon temporal workflow start -n shop --type T --task-queue q --workflow-id one
-        """
-        said = composed(root, {"services": services, "configs": files}, look)
-        for service in SERVICES:
-            self.assertRegex(said, rf"127\.0\.1\.\d.* {service}")
-        self.assertIn("RunId", said)
 
     def entered(self, workload, program):
         """What the entry point of a pod prints if `meridian` is this script. A secret's value is `NAME/KEY`."""
