@@ -1,0 +1,160 @@
+"""Helm installs, upgrades and removes the chart in a real control plane of Kubernetes.
+
+There is no node. The test reports for it that pods run, and that the job for the schema has succeeded.
+"""
+
+import http.client
+import json
+import secrets
+import ssl
+import tempfile
+import unittest
+from pathlib import Path
+
+from chart import CHART
+from machine import free_ports, run, start, tool, until
+
+CONTROLLERS = "deployment,replicaset,job,serviceaccount,garbagecollector,pvc-protection"
+# The kinds of objects that the chart makes, directly or not, with their groups.
+KINDS = dict.fromkeys(["configmaps", "persistentvolumeclaims", "pods", "secrets", "services"], "api/v1")
+KINDS |= {"deployments": "apis/apps/v1", "jobs": "apis/batch/v1", "poddisruptionbudgets": "apis/policy/v1"}
+KINDS |= {"networkpolicies": "apis/networking.k8s.io/v1"}
+COMPONENT = "app.kubernetes.io/component"
+
+
+class Kubernetes(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.token = secrets.token_hex()
+        self.port, store, peers = free_ports(3)
+        store, peers = (f"http://127.0.0.1:{port}" for port in [store, peers])
+        etcd = [f"--listen-client-urls={store}", f"--advertise-client-urls={store}", f"--listen-peer-urls={peers}"]
+        self.start("etcd", *etcd, f"--initial-advertise-peer-urls={peers}", f"--initial-cluster=default={peers}")
+
+        identity = ["-subj", "/CN=kubernetes", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", "key", "-out", "ca"]
+        run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", *identity, cwd=self.folder)
+        (self.folder / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
+        options = [f"--etcd-servers={store}", f"--secure-port={self.port}", "--bind-address=127.0.0.1"]
+        options += ["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--token-auth-file=tokens"]
+        options += ["--tls-cert-file=ca", "--tls-private-key-file=key", "--service-cluster-ip-range=10.0.0.0/24"]
+        options += ["--service-account-key-file=key", "--service-account-signing-key-file=key"]
+        self.start("kube-apiserver", *options, "--service-account-issuer=test", "--authorization-mode=RBAC")
+        until("the API server", self.is_ready)
+
+        cluster = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": "ca"}
+        config = {"clusters": [{"name": "test", "cluster": cluster}], "current-context": "test"}
+        config["users"] = [{"name": "admin", "user": {"token": self.token}}]
+        config["contexts"] = [{"name": "test", "context": {"cluster": "test", "user": "admin"}}]
+        (self.folder / "config").write_text(json.dumps(config))
+        options = ["--kubeconfig=config", "--secure-port=0", "--leader-elect=false", f"--controllers={CONTROLLERS}"]
+        self.start("kube-controller-manager", *options)
+
+    def start(self, name, *arguments, folder=None):
+        """No setting of this machine may lead a program to another cluster."""
+        return start(self, folder or self.folder, tool(name), *arguments, env={"HOME": str(self.folder)})
+
+    def call(self, method, path, body=None):
+        context = ssl.create_default_context(cafile=self.folder / "ca")
+        connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=context)
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        try:
+            headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
+            connection.request(method, path, body and json.dumps(body), headers)
+            return connection.getresponse().read().decode()
+        finally:
+            connection.close()
+
+    def is_ready(self):
+        try:
+            return self.call("GET", "/readyz") == "ok"
+        except OSError:
+            return False
+
+    def path(self, kind):
+        return f"/{KINDS[kind]}/namespaces/{self.namespace}/{kind}"
+
+    def listed(self, kind):
+        return json.loads(self.call("GET", self.path(kind)))["items"]
+
+    def enter(self, namespace):
+        """Goes on in a new namespace, which enforces the PodSecurity level `restricted`."""
+        self.namespace = namespace
+        labels = {"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"}
+        self.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace, "labels": labels}})
+        pod = {"metadata": {"name": "unconfined"}, "spec": {"containers": [{"name": "one", "image": "meridian"}]}}
+        until("a refusal", lambda: "violates PodSecurity" in self.call("POST", self.path("pods"), pod))
+
+    def report(self):
+        """What a node and a provisioner of volumes would report."""
+        running = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        for kind in ["pods", "persistentvolumeclaims"]:
+            for read in (read for read in self.listed(kind) if read["status"]["phase"] == "Pending"):
+                has_ended = read["metadata"]["labels"][COMPONENT] == "schema"
+                status = {"phase": "Bound"} if kind != "pods" else {"phase": "Succeeded"} if has_ended else running
+                self.call("PATCH", f"{self.path(kind)}/{read['metadata']['name']}/status", {"status": status})
+
+    def helm(self, *arguments):
+        folder = Path(tempfile.mkdtemp(dir=self.folder))
+        where = [f"--kubeconfig={self.folder}/config", f"--namespace={self.namespace}", "--wait"]
+        helm = self.start("helm", *arguments, *where, folder=folder)
+        until(f"helm {arguments[0]}", lambda: self.report() or helm.poll() is not None)
+        said = (folder / "log").read_text()
+        self.assertEqual(helm.returncode, 0, said)
+        self.assertNotIn("PodSecurity", said)
+
+    def install(self, *arguments):
+        example = ["--values", CHART / "examples/three-places.yaml", "--set", f"currentCluster={self.namespace}"]
+        self.helm("upgrade", "--install", "meridian", CHART, *example, *arguments)
+
+    def pods(self, **counts):
+        """The pods by their components, when there are as many of each as expected."""
+
+        def settled():
+            self.report()
+            pods = {}
+            for pod in (pod["metadata"] for pod in self.listed("pods")):
+                pods.setdefault(pod["labels"][COMPONENT], set()).add(pod["name"])
+            return {component: len(names) for component, names in pods.items()} == counts and pods
+
+        return until(f"the pods {counts}", settled)
+
+    def remove(self, *kept):
+        self.helm("uninstall", "meridian")
+        until("the removal", lambda: tuple(kind for kind in KINDS for _ in self.listed(kind)) == kept)
+
+    def test_several_processes(self):
+        self.enter("east")
+        counts = {"frontend": 2, "history": 2, "matching": 2, "worker": 2, "web": 1, "connect": 1}
+        # Helm does not wait for the other places: the job that connects never ends here.
+        self.install()
+        first = self.pods(**counts)
+
+        self.install("--set", r"server.dynamicConfig.frontend\.rps[0].value=5,policies.shop.returns=true")
+        self.assertTrue(
+            any("frontend.rps" in read["data"].get("dynamic.yaml", "") for read in self.listed("configmaps"))
+        )
+        until("another job", lambda: self.pods(**counts)["connect"] != first["connect"])
+        self.assertEqual(self.pods(**counts) | {"connect": None}, first | {"connect": None})
+
+        self.install("--set", "server.image.tag=next")
+        until("new pods", lambda: not self.pods(**counts)["history"] & first["history"])
+        self.helm("rollback", "meridian")
+        self.install("--set", "server.layout=single-process")
+        self.pods(server=1, web=1, connect=1)
+        self.remove()
+
+    def test_volumes_outlast_their_installations(self):
+        sqlite = "server.layout=single-process,server.config.persistence.default.sql.driver=sqlite"
+        for place, counts in [("west", {"server": 1, "web": 1, "connect": 1}), ("witness", {"witness": 1})]:
+            self.enter(place)
+            self.install("--set", sqlite)
+            (claim,) = self.listed("persistentvolumeclaims")
+            self.install("--set", f"{sqlite},server.image.tag=next")
+            self.pods(**counts)
+            self.remove("persistentvolumeclaims")
+            self.install("--set", sqlite)
+            self.assertEqual(self.listed("persistentvolumeclaims")[0]["metadata"]["uid"], claim["metadata"]["uid"])
+
+
+if __name__ == "__main__":
+    unittest.main()
