@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import tempfile
 import unittest
 from pathlib import Path
@@ -44,6 +45,15 @@ class Chart(unittest.TestCase):
             objects = rendered(*arguments)
             for service in SERVICES:
                 self.configured(objects, service)
+
+    def test_an_upgrade_may_reuse_the_earlier_values(self):
+        chart = shutil.copytree(CHART, self.folder / "reused")
+        shutil.copy(Path(__file__).with_name("earlier-values.yaml"), chart / "values.yaml")
+        self.configured(rendered(*PAIR, "currentCluster=east", chart=chart), "frontend")
+        self.configured(rendered("--set", SQLITE, chart=chart), "server")
+        for place in ["east", "witness"]:
+            arguments = [*THREE, f"currentCluster={place}"]
+            self.assertEqual(len(rendered(*arguments, chart=chart)), len(rendered(*arguments)))
 
     def test_a_single_process_has_a_volume_only_for_sqlite(self):
         for values, extra in [(SQLITE, "PersistentVolumeClaim"), (f"{HOST},server.layout=single-process", "Job")]:
