@@ -1,6 +1,8 @@
-# Two clusters with a database each, and a witness: together they are a quorum. The namespace `default` is in both clusters.
+# Two regions, each a cluster with its own PostgreSQL, and a witness: together they are a quorum. The namespace `default` is in
+# both clusters, and fails over automatically without losing a write.
 #   docker compose -f deploy/container/clusters.yaml up
-#   docker compose -f deploy/container/clusters.yaml exec a meridian status
+#   docker compose -f deploy/container/clusters.yaml kill a
+#   docker compose -f deploy/container/clusters.yaml exec b meridian status
 #
 # 127.0.0.1:7233, :8233  the clusters a and b     127.0.0.1:8080, :8081  Temporal's Web UI of each
 # 127.0.0.1:9090         Prometheus               127.0.0.1:3000         Grafana, user and password `admin`
@@ -115,6 +117,7 @@ configs:
       set -eu
       meridian quorum status | grep -q '^b ' || meridian quorum add b
       meridian quorum status | grep -q '^w ' || meridian quorum add --witness witness:7300
+      meridian policy default --mode automatic --order a,b --durability remote
       meridian quorum status
   prometheus:
     content: |

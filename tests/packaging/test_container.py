@@ -145,10 +145,10 @@ class Compose(unittest.TestCase):
             sh /pair.sh
             sh /quorum.sh
             meridian failover default --to b
-            meridian policy default --mode automatic
         """
         said = composed(root, read("clusters.yaml"), look)
         self.assertRegex(said, r"w +witness +witness:7300")
+        self.assertRegex(said, r"default +automatic +a .* remote")
         self.assertIn("Namespace default failed over from a to b", said)
 
     def test_variables_are_those_of_the_entry_point(self):
