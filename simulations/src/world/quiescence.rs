@@ -139,7 +139,13 @@ impl World {
     fn quarantined(&self, node: &Node) -> Vec<(RunKey, String)> {
         let held: Vec<QuarantinedTask> = node.core.quarantined().collect();
         if node.core.quarantined_in_store() == 0 {
-            return held.into_iter().map(|task| (task.run, task.reason)).collect();
+            // A task that was blocked has no reason of its own until it is retried, also if it has come back from the store.
+            let tried = BTreeSet::from_iter(held.iter().filter(|it| !it.reason.is_empty()).map(|it| it.run.clone()));
+            let reason = |task: QuarantinedTask| {
+                let reason = if tried.contains(&task.run) { task.reason } else { NOT_RETRIED.into() };
+                (task.run, reason)
+            };
+            return held.into_iter().map(reason).collect();
         }
         let rows = self.clusters[node.cluster].store.tasks();
         let rows = rows.filter(|(shard, task)| *shard == node.shard && matches!(task.kind, TaskKind::Quarantined(_)));
@@ -147,10 +153,7 @@ impl World {
         let reason = |(_, task): (_, &HistoryTask)| {
             let last = self.quarantine_reasons.get(&(node.cluster, node.shard, task.key.id)).cloned();
             let is_first = runs.insert(task.run.clone());
-            (
-                task.run.clone(),
-                if is_first { last.unwrap_or_else(|| "it has not been retried".into()) } else { String::new() },
-            )
+            (task.run.clone(), if is_first { last.unwrap_or_else(|| NOT_RETRIED.into()) } else { String::new() })
         };
         rows.map(reason).collect()
     }
@@ -298,3 +301,5 @@ const NUDGE_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The world must be quiescent this long after the last fault. Retries of earlier failures may be a minute apart.
 const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(300);
+
+const NOT_RETRIED: &str = "it has not been retried";

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Quarantine;
+use super::{INITIAL_BACKOFF, Quarantine};
 use crate::{
     io::Loaded,
     shard::{
@@ -28,7 +28,9 @@ impl Quarantine {
         }
         if has_room {
             self.window.uncount(namespace, quarantined);
-            self.add(now, task);
+            // A task that comes back in the rotation has waited already.
+            let is_back = self.window.is_counted();
+            self.add(if is_back { now - INITIAL_BACKOFF } else { now }, task);
         }
     }
 
