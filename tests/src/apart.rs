@@ -161,6 +161,8 @@ impl Apart {
     /// When a host never does.
     pub fn until_shards_acquired(&self) {
         wait::until("every shard to be where it stays", || {
+            // First, so that the owners are those of a view with all these members.
+            let members = cli::meridian(&["cluster", "members", "--address", &self.addresses()[0]]).out;
             let shards = cli::meridian(&["cluster", "shards", "--address", &self.addresses()[0], "-o", "json"]);
             let shards: Value = serde_json::from_str(&shards.out).map_err(|_| shards.err)?;
             let owners = shards["owners"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -169,7 +171,8 @@ impl Apart {
                 let part =
                     owners.iter().find(|owner| owner["address"] == *address).and_then(|it| it["shards"].as_array());
                 let has = self.metrics_yet(host)?.sum("numshards_gauge", &[]);
-                if part.map(|part| part.len() as f64) != Some(has) {
+                // The ring may assign a host no shard.
+                if !members.contains(&address) || part.map_or(0.0, |part| part.len() as f64) != has {
                     return Err(format!("{address} has {has} shards; {shards}"));
                 }
             }

@@ -9,6 +9,8 @@ use tonic::Code;
 async fn a_small_load_is_counted_by_the_services_that_it_passes() {
     const STARTS: u32 = 3;
     let cluster = Apart::start("watching", scratch_postgres::shared(), &["frontend", "history", "matching"]);
+    // A call that arrives earlier is retried, and the history service counts both attempts.
+    cluster.until_shards_acquired();
     let request = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
     RetryingClient::new(cluster.addresses()).call("RegisterNamespace", request).await.expect("registered");
     let client = Client::connect(&cluster.addresses()[0]).await.expect("connect");
