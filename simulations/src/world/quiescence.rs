@@ -91,7 +91,7 @@ impl World {
     /// Checks whether the world is quiescent, or should be by now.
     pub(super) fn check_quiescence(&mut self) {
         for node in self.nodes.values() {
-            let retried = node.core.quarantined().filter(|task| 0 < task.tries);
+            let retried = node.core.quarantined().filter(|task| 0 < task.tries && !task.reason.is_empty());
             self.quarantine_reasons.extend(retried.map(|task| ((node.cluster, node.shard, task.task), task.reason)));
         }
         let Some(reason) = self.pending_work() else {
@@ -108,7 +108,10 @@ impl World {
             return self.check_idle_shards();
         };
         let healed_for = self.now.since(super::BEGIN + self.plan.duration);
-        if healed_for > CAUGHT_UP_AFTER && !std::mem::replace(&mut self.is_caught_up, true) {
+        // A close that is on its way to a peer may be removed at once by a cluster whose clock is ahead.
+        let is_in_flight = self.nodes.values().any(|node| node.core.lags().any(|lag| lag.tasks != Some(0)));
+        let allowance = if is_in_flight { IN_FLIGHT_ALLOWANCE } else { Duration::ZERO };
+        if healed_for > CAUGHT_UP_AFTER + allowance && !std::mem::replace(&mut self.is_caught_up, true) {
             self.observe(&Observation::CaughtUp);
         }
         if healed_for > QUIESCENCE_TIMEOUT {
@@ -303,3 +306,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const NOT_RETRIED: &str = "it has not been retried";
+
+/// How long the check of a world that has caught up waits for a moment without replication in flight.
+const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_secs(3);
