@@ -93,6 +93,10 @@ impl Member {
                     _ if governed.active_cluster == request.to => {
                         Err(format!("it is already active in cluster {}", request.to))
                     }
+                    // A member that lags behind the log takes an earlier decision in its record for an operator's.
+                    _ if request.is_complete && !has_stepped_down && request.version <= governed.version => {
+                        Err("the quorum has made that decision, or a later one".into())
+                    }
                     Some(ineligibility) => Err(format!("cluster {}: {ineligibility}", request.to)),
                     None => match governed
                         .sync_replica
@@ -335,6 +339,23 @@ mod tests {
         assert_eq!(advice(&mut leader, ADVICE_INTERVAL, &[1, 2]), ["b", "c"]);
         assert_eq!(advice(&mut leader, ADVICE_INTERVAL, &[1, 2]), ["b", "c"], "nothing has changed");
         assert_eq!(advice(&mut leader, ADVICE_INTERVAL, &[1]), ["b", "c", "b"]);
+    }
+
+    #[test]
+    fn a_failover_without_the_quorum_is_recorded_only_if_it_is_newer_than_the_last_decision() {
+        let mut leader = leader();
+        advice(&mut leader, Duration::ZERO, &[]);
+        let verdict = |version| {
+            let (namespace, from, to, version) = (namespace(), "a".into(), "b".into(), FailoverVersion(version));
+            let failover =
+                Failover { namespace, revision: 1, from, to, version, is_forced_takeover: false, is_complete: true };
+            let (requester, reason) = Default::default();
+            leader.check(
+                &Command { at: leader.wall, requester, reason, ticket: 3, action: Action::Failover(failover) },
+                false,
+            )
+        };
+        assert_eq!((verdict(1).is_ok(), verdict(2).is_ok()), (false, true));
     }
 
     fn namespace() -> NamespaceId {
