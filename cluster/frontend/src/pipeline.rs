@@ -215,11 +215,21 @@ impl Frontend {
             return response
                 .map_err(|error| if expects_latest { self.recheck_not_found(namespace, error) } else { error });
         }
+        self.under_lease(caller, namespace, self.handle(caller, Some(namespace))).await
+    }
+
+    /// Serves a write to a namespace that is active here, according to this host's record.
+    async fn under_lease(
+        &self,
+        caller: &Caller,
+        namespace: &Namespace,
+        response: impl Future<Output = Result<Bytes, Error>>,
+    ) -> Result<Bytes, Error> {
         // A poll waits anyway.
         if !caller.rpc.is_poll {
             self.await_lease(namespace).await?;
         }
-        let response = self.handle(caller, Some(namespace)).await?;
+        let response = response.await?;
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
         match self.check_lease(namespace) {
             // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
@@ -288,7 +298,18 @@ impl Frontend {
             admitted => admitted,
         };
         caller.record_in_span(namespace.as_ref().ok().and_then(Option::as_ref).map(Arc::as_ref));
-        let response = async { self.run_handler(caller, namespace?.as_ref()).await };
+        let response = async {
+            let namespace = namespace?;
+            let response = self.run_handler(caller, namespace.as_ref());
+            // The other host has not checked the lease if it has learned of a failover before this one.
+            let is_active = |namespace: &&Arc<Namespace>| namespace.is_active_in(&self.cluster_info.cluster);
+            match namespace.as_ref().filter(is_active) {
+                Some(namespace) if caller.rpc.needs_lease() && !caller.rpc.is_poll => {
+                    Box::pin(self.under_lease(caller, namespace, response)).await
+                }
+                _ => response.await,
+            }
+        };
         self.with_deadline(caller, response).await.map_err(Status::from)
     }
 
