@@ -97,8 +97,8 @@ pub(super) enum RemovalReason {
     Deleted,
     /// A peer replicated the deletion.
     Peer(ClusterId),
-    /// The run was removed earlier without a tombstone, and this peer has sent a stale copy of it.
-    StaleAt(ClusterId),
+    /// The run was removed earlier without a tombstone, and a peer has sent a stale copy of it.
+    StaleCopy,
     /// The run's retention has expired. It had closed when this task id was allocated.
     Retention(TaskId),
     /// The run's namespace was removed. No peer can resurrect the run.
@@ -241,7 +241,7 @@ impl Turn {
         }
     }
 
-    /// Tells a peer to remove its copy of a run that ends with an event of this cluster's present version, and that was
+    /// Tells the peers to remove their copies of a run that ends with an event of this cluster's present version, and that was
     /// removed here. Without a tombstone, nothing else would.
     fn remove_peers_copy(&mut self, inbound: &InboundTask, facts: &AdmissionFacts<'_>) {
         let (IncomingKind::History(history), run) = (&inbound.incoming.kind, &inbound.incoming.run) else { return };
@@ -249,8 +249,7 @@ impl Turn {
         let is_known = facts.tombstones.removal(run).is_some_and(|removal| removal.covers(last));
         let is_last_part = history.batches.last().is_some_and(|batch| batch.last() == last.event_id);
         if facts.own_version == Some(last.version) && is_last_part && !is_known {
-            let (removal, reason) =
-                (Removal::from_versions(history.versions.clone()), RemovalReason::StaleAt(inbound.stream.cluster));
+            let (removal, reason) = (Removal::from_versions(history.versions.clone()), RemovalReason::StaleCopy);
             self.deletions.push(Deletion { run: run.run, completed_task: None, removal: Some(removal), reason });
         }
     }

@@ -144,8 +144,8 @@ impl Shard {
         let expires_at = now + namespace.retention.max(MIN_TOMBSTONE_RETENTION);
         let members = awaits.iter().filter(|cluster| self.is_member(**cluster, run.workflow.namespace));
         let recipients: Vec<Option<ClusterId>> = match reason {
-            RemovalReason::Deleted if has_peers => [None].into(),
-            RemovalReason::StaleAt(peer) => [Some(peer)].into(),
+            // A peer that sent a stale copy here may have sent it to every cluster.
+            RemovalReason::Deleted | RemovalReason::StaleCopy if has_peers => [None].into(),
             // Other clusters may have received the run from this one. A resync may have sent an open copy to any of them.
             RemovalReason::Peer(from) if removal.is_expired && was_open => {
                 namespace.peers(&self.topology).filter(|to| *to != from).map(Some).collect()
@@ -153,8 +153,11 @@ impl Shard {
             RemovalReason::Peer(from) if removal.is_expired => {
                 members.filter(|to| **to != from).map(|to| Some(*to)).collect()
             }
-            RemovalReason::Deleted | RemovalReason::Peer(_) | RemovalReason::NamespaceRemoved => Vec::new(),
             RemovalReason::Retention(_) => members.map(|cluster| Some(*cluster)).collect(),
+            RemovalReason::Deleted
+            | RemovalReason::StaleCopy
+            | RemovalReason::Peer(_)
+            | RemovalReason::NamespaceRemoved => Vec::new(),
         };
         let ids = self.storage.task_ids().expect("only an owner decides");
         let version = removal.last().version;
