@@ -5,9 +5,9 @@
 //! not recreate its run.
 //!
 //! A cluster that is rebuilt, or restored from a backup, has a new store incarnation. Acknowledgements to the previous
-//! incarnation apply only to the tasks that it has from the backup.
+//! incarnation apply only to the tasks that it has from the backup, which it may send again on any later stream.
 
-use alloc::collections::BTreeMap;
+use alloc::{collections::BTreeMap, vec::Vec};
 
 use bytes::Bytes;
 use proto::meridian::persistence::v1::{Acknowledged as Stored, ShardRecord};
@@ -17,38 +17,50 @@ use crate::{
     io::{StreamKey, StreamRole},
 };
 
-/// For each stream: the peer's store incarnation, and the task id below which everything was acknowledged to it.
+/// The watermarks of each stream, the one that advanced last first.
 #[derive(Debug, Default)]
-pub(super) struct AckedWatermarks(BTreeMap<StreamKey, (StoreIncarnation, TaskId)>);
+pub(super) struct AckedWatermarks(BTreeMap<StreamKey, Vec<Watermark>>);
+
+/// Every task that an incarnation wrote with an id below `below` was acknowledged.
+#[derive(Clone, Copy, Debug)]
+struct Watermark {
+    incarnation: StoreIncarnation,
+    below: TaskId,
+}
 
 impl AckedWatermarks {
-    /// Restores from the shard record the streams that are not known yet.
+    /// Restores from the shard record the watermarks that are not known yet.
     pub(super) fn restore(&mut self, record: &ShardRecord) {
         for stored in &record.acknowledged {
             let (cluster, shard) = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
-            if let Ok(store_incarnation) = stored.life.as_ref().try_into() {
-                let read = (StoreIncarnation::from_bytes(store_incarnation), TaskId(stored.below_task_id));
-                self.0.entry(StreamKey { cluster, shard, role: StreamRole::Target }).or_insert(read);
+            let Ok(incarnation) = stored.life.as_ref().try_into().map(StoreIncarnation::from_bytes) else { continue };
+            let known = self.of_stream(StreamKey { cluster, shard, role: StreamRole::Target });
+            if known.len() < MAX_INCARNATIONS && known.iter().all(|known| known.incarnation != incarnation) {
+                known.push(Watermark { incarnation, below: TaskId(stored.below_task_id) });
             }
         }
     }
 
     /// Saves the watermarks to the shard record.
     pub(super) fn save(&self, record: &mut ShardRecord) {
-        let stored = self.0.iter().map(|(key, (store_incarnation, below))| Stored {
-            cluster_id: key.cluster.0,
-            shard_id: key.shard.0,
-            life: Bytes::copy_from_slice(store_incarnation.as_bytes()),
-            below_task_id: below.0,
+        let stored = self.0.iter().flat_map(|(key, watermarks)| {
+            watermarks.iter().map(|watermark| Stored {
+                cluster_id: key.cluster.0,
+                shard_id: key.shard.0,
+                life: Bytes::copy_from_slice(watermark.incarnation.as_bytes()),
+                below_task_id: watermark.below.0,
+            })
         });
         record.acknowledged = stored.collect();
     }
 
-    /// Records that every task with a lower id is acknowledged.
-    pub(super) fn advance(&mut self, key: StreamKey, store_incarnation: StoreIncarnation, below: TaskId) {
-        let known = self.0.get(&key).filter(|(known, _)| *known == store_incarnation);
-        let below = known.map_or(below, |(_, known)| below.max(*known));
-        self.0.insert(key, (store_incarnation, below));
+    /// Records that every task of an incarnation with a lower id is acknowledged.
+    pub(super) fn advance(&mut self, key: StreamKey, incarnation: StoreIncarnation, below: TaskId) {
+        let known = self.of_stream(key);
+        let index = known.iter().position(|known| known.incarnation == incarnation);
+        let below = index.map_or(below, |index| below.max(known.remove(index).below));
+        known.truncate(MAX_INCARNATIONS - 1);
+        known.insert(0, Watermark { incarnation, below });
     }
 
     /// Whether any task of a stream was ever acknowledged.
@@ -57,12 +69,47 @@ impl AckedWatermarks {
     }
 
     /// Whether the task was already acknowledged.
-    pub(super) fn contains_task(
-        &self,
-        key: StreamKey,
-        store_incarnation: Option<StoreIncarnation>,
-        task: TaskId,
-    ) -> bool {
-        self.0.get(&key).is_some_and(|(known, below)| Some(*known) == store_incarnation && task < *below)
+    pub(super) fn contains_task(&self, key: StreamKey, incarnation: Option<StoreIncarnation>, task: TaskId) -> bool {
+        self.0.get(&key).into_iter().flatten().any(|known| Some(known.incarnation) == incarnation && task < known.below)
+    }
+
+    fn of_stream(&mut self, key: StreamKey) -> &mut Vec<Watermark> {
+        self.0.entry(key).or_insert_with(|| Vec::with_capacity(1))
+    }
+}
+
+/// Incarnations whose watermarks a stream keeps: the present one, that of its backup, and those of restores between.
+const MAX_INCARNATIONS: usize = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STREAM: StreamKey = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Target };
+
+    #[test]
+    fn the_watermark_of_a_backup_outlasts_acknowledgements_to_the_restored_store() {
+        let [backup, restored] = [1, 2].map(|byte| StoreIncarnation::from_bytes([byte; 16]));
+        let mut watermarks = AckedWatermarks::default();
+        watermarks.advance(STREAM, backup, TaskId(50));
+        watermarks.advance(STREAM, restored, TaskId(1000));
+        watermarks.advance(STREAM, backup, TaskId(20));
+        let mut record = ShardRecord::default();
+        watermarks.save(&mut record);
+        let mut read = AckedWatermarks::default();
+        read.restore(&record);
+        let tasks = [(backup, 49), (backup, 50), (restored, 999)];
+        assert_eq!(tasks.map(|(by, task)| read.contains_task(STREAM, Some(by), TaskId(task))), [true, false, true]);
+    }
+
+    #[test]
+    fn a_stream_forgets_its_oldest_incarnation() {
+        let incarnations = [1, 2, 3, 4, 5].map(|byte| StoreIncarnation::from_bytes([byte; 16]));
+        let mut watermarks = AckedWatermarks::default();
+        for incarnation in incarnations {
+            watermarks.advance(STREAM, incarnation, TaskId(2));
+        }
+        let known = incarnations.map(|by| watermarks.contains_task(STREAM, Some(by), TaskId(1)));
+        assert_eq!(known, [false, true, true, true, true]);
     }
 }
