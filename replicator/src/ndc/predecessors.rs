@@ -92,7 +92,7 @@ pub(super) fn inputs_that_took_effect(
         origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
             || was_consumed(draft, source, predecessors, event)
             || is_update_of_removed_predecessor(draft, event)
-            || is_update_of_stale_ancestor(draft, state, event)
+            || is_update_of_ancestor(draft, state, event)
     });
     had_effect.map(|event| origins(event)[0]).collect()
 }
@@ -131,15 +131,16 @@ fn is_update_of_removed_predecessor(draft: &Draft<'_>, event: &HistoryEvent) -> 
         && current.is_some_and(|run| run.state.chain.consumed_under(InputId::update(id)) == Some(origin.version))
 }
 
-/// Whether the event is an update that its own run passed on to the surviving chain. A backup may hold an open copy of a
-/// run that has since continued as new and been removed. A version writes only one branch of a run, so if the chain record
-/// gained the id under the event's version after that run began, the event took effect.
-fn is_update_of_stale_ancestor(draft: &Draft<'_>, source: &MutableState, event: &HistoryEvent) -> bool {
+/// Whether the event is an update that the run which wrote it passed on to the surviving chain. That run may have been
+/// removed, while a backup's open copy or a losing reset still has the event. A version writes only one branch of a run, so
+/// if the chain record gained the id under the event's version after that run began, the event took effect.
+fn is_update_of_ancestor(draft: &Draft<'_>, source: &MutableState, event: &HistoryEvent) -> bool {
     let Some(id) = event.attributes.as_ref().and_then(event::delivered_update_id) else { return false };
     let has_id =
         |state: &MutableState| state.chain.consumed_under(InputId::update(id)) == Some(FailoverVersion(event.version));
     let current = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state);
-    current.is_some_and(|current| has_id(current) && !has_id(source) && current.descends_from(source) == Some(true))
+    let current = current.filter(|current| has_id(current) && !has_id(source));
+    current.and_then(|current| current.descends_from_writer(source, EventId(event.event_id))) == Some(true)
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use super::record::{ChainRecord, Contribution, InputId, StartClock};
 use crate::{
     defects::{Defect, planted},
+    ids::EventId,
     time::Timestamp,
     version::FailoverVersion,
     workflow::MutableState,
@@ -20,7 +21,17 @@ impl MutableState {
     /// Whether this run continues `other`, directly or through other runs and resets; `None` if that is not known.
     #[must_use]
     pub fn descends_from(&self, other: &Self) -> Option<bool> {
-        let start = other.start_clock();
+        self.descends_from_start(other, other.start_clock())
+    }
+
+    /// Whether this run continues the run that wrote an event of `other`: `other` itself, or a base run of its resets.
+    #[must_use]
+    pub fn descends_from_writer(&self, other: &Self, event: EventId) -> Option<bool> {
+        let earlier_resets = other.lineage.resets().iter().take_while(|reset| reset.event <= event).count();
+        self.descends_from_start(other, other.starts().nth(earlier_resets)?)
+    }
+
+    fn descends_from_start(&self, other: &Self, start: StartClock) -> Option<bool> {
         if !self.is_same_chain(other) {
             Some(false)
         } else if self.starts().any(|own| own == start) {
