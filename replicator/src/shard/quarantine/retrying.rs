@@ -196,6 +196,8 @@ impl Shard {
                 !self.quarantine.runs.is_empty() || 0 < self.quarantined_in_store() || !self.quarantine.is_counted();
             self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.timers.set_if_unset(Timer::Ack, now);
+            // The tasks behind it may be on the next page.
+            self.quarantine.window.read_at = Some(now);
             self.retry_due_quarantined(now);
             self.finish_recoveries(now);
             self.advance_resyncs();
