@@ -302,6 +302,22 @@ pub fn promote_successor(draft: &mut Draft<'_>, successor: RunId) -> bool {
     placement == Placement::BecomesCurrent && promote_zombie(draft, successor)
 }
 
+/// Make a zombie current if the run to which it lost was removed, and the removal shows that the zombie's cluster went on
+/// from that run. `removal` looks a removed run up. Returns whether it became current.
+pub fn promote_continuation<'a>(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    removal: impl Fn(RunId) -> Option<&'a Removal>,
+) -> bool {
+    let Some(run) = draft.runs.get(&id).filter(|run| draft.current.is_none() && !run.changes.is_touched()) else {
+        return false;
+    };
+    let start = RunClock::at_start(&run.state).version;
+    let winner = run.state.local.suppressed_by.and_then(|winner| removal(winner.run));
+    winner.is_some_and(|it| it.is_expired && it.successor.is_some() && it.last().version == start)
+        && promote_zombie(draft, id)
+}
+
 /// Make `successor` the current run if it is a zombie. Returns whether it was one.
 fn promote_zombie(draft: &mut Draft<'_>, successor: RunId) -> bool {
     let Some(next) = draft.runs.get_mut(&successor).filter(|run| run.state.execution.is_zombie()) else { return false };

@@ -52,13 +52,14 @@ pub enum ReceiveOutcome {
         /// The first event received; `None` if all later events are missing.
         before: Option<VersionHistoryItem>,
     },
-    /// The task belongs to a newer run, for which this cluster would terminate an open run. That open run may already
-    /// have closed elsewhere, with its close event still in flight, so its later events must be fetched first.
+    /// The task would make this cluster terminate an open run, and events that decide that may be in flight. If the task
+    /// belongs to a newer run, they are the open run's own close. If it is the removal of the open run, they are the
+    /// successor, which may continue its chain.
     FetchBeforeTerminate {
-        /// The open run.
+        /// The run to fetch.
         run: RunId,
-        /// The open run's last event stored here.
-        after: VersionHistoryItem,
+        /// Its last event stored here, if any.
+        after: Option<VersionHistoryItem>,
     },
     /// Locally stored events must be read first. Nothing was changed.
     NeedsEvents(EventRange),
@@ -235,6 +236,12 @@ fn receive_expired(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Recei
     }
     if run.changes.is_touched() {
         return ReceiveOutcome::AfterWrite;
+    }
+    let is_awaited = !run.state.callbacks.waiting().is_empty()
+        || run.state.execution.start.attributes.parent_workflow_execution.is_some();
+    let unknown_successor = removal.successor.filter(|successor| is_awaited && !draft.runs.contains_key(successor));
+    if let Some(fetch) = unknown_successor.and_then(|successor| fetch_once(draft, successor, None)) {
+        return fetch;
     }
     placement::terminate_closed_remotely(draft, id, removal, shared);
     ReceiveOutcome::AfterWrite
@@ -515,8 +522,11 @@ fn check_predecessor_closed(draft: &Draft<'_>, id: RunId, target: RunClock) -> O
     if draft.quarantined.contains(&run) {
         return Some(ReceiveOutcome::Refused("it would end a run that has tasks in quarantine".into()));
     }
-    let after = state.histories.current().versions.last();
-    (draft.fetched_gaps.get(&run) != Some(&(Some(after), None)))
+    fetch_once(draft, run, Some(state.histories.current().versions.last()))
+}
+
+fn fetch_once(draft: &Draft<'_>, run: RunId, after: Option<VersionHistoryItem>) -> Option<ReceiveOutcome> {
+    (draft.fetched_gaps.get(&run) != Some(&(after, None)))
         .then_some(ReceiveOutcome::FetchBeforeTerminate { run, after })
 }
 

@@ -73,8 +73,8 @@ pub(super) enum StopReason {
     NeedsRead(Work, Need),
     /// The missing events between the two ends of the gap must be fetched first.
     MissingEvents(Box<InboundTask>, Gap),
-    /// The end of another run of the workflow, following this event, must be fetched first.
-    MissingRunEnd(Box<InboundTask>, RunId, VersionHistoryItem),
+    /// Another run of the workflow must be fetched first, from the start or following this event.
+    MissingRunEnd(Box<InboundTask>, RunId, Option<VersionHistoryItem>),
     /// A peer's task left the draft inconsistent. All other work is decided again without it.
     Rejected(Box<InboundTask>, String),
 }
@@ -216,7 +216,15 @@ impl Turn {
         if !facts.is_redelivered {
             self.note_expired_branch(draft, &inbound.incoming, context.tombstones);
         }
+        let key = draft.key;
+        let removal = |run| context.tombstones.removal(&RunKey { workflow: key.clone(), run });
         match admit(&mut inbound, &facts) {
+            Admission::Apply
+                if self.mode == Mode::Unset
+                    && placement::promote_continuation(draft, inbound.incoming.run.run, removal) =>
+            {
+                self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
+            }
             Admission::Apply => self.decide(draft, Work::Incoming(inbound)),
             Admission::Skipped => {}
             Admission::Wait(Blocker::Fetch(run)) => {

@@ -48,19 +48,19 @@ impl Shard {
         self.begin_fetch(workflow, inbound, run, gap);
     }
 
-    /// Fetches the end of a run that is open here, because a peer's run is newer and that end has not arrived yet.
-    /// Later tasks of the workflow wait meanwhile.
+    /// Fetches the rest of another run, on which a task's effect on an open run depends. Later tasks of the workflow wait
+    /// meanwhile.
     pub(super) fn fetch_run_end(
         &mut self,
         workflow: &WorkflowKey,
         inbound: InboundTask,
         run: RunId,
-        after: VersionHistoryItem,
+        after: Option<VersionHistoryItem>,
     ) {
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
         match slot.fetching.get_mut(&run) {
             Some(fetch) => fetch.waiting.push_back(inbound),
-            None => self.begin_fetch(workflow, inbound, run, (Some(after), None)),
+            None => self.begin_fetch(workflow, inbound, run, (after, None)),
         }
     }
 
@@ -90,14 +90,20 @@ impl Shard {
             || waiting.iter().any(is_streamed) && !self.quarantine.contains_workflow(workflow)
             || self.quarantine.recent_runs(workflow).contains(&waiting_run);
         // A restored peer responds only after its resync, which is waiting for this task.
+        // A removal is never quarantined.
+        let can_wait = can_wait && !first.incoming.is_deletion();
         let can_wait = can_wait && !self.sender.is_restored_peer_waiting(first.stream.cluster, workflow.namespace);
         let may_lack_close = || {
             self.may_have_expired(now, workflow, run)
                 && self.has_unquiesced_third_peer(workflow.namespace, first.stream.cluster)
         };
         let is_obsolete = !is_other_run && gap.0.is_some() && is_on_dropped_branch(&first.incoming, gap, &loaded);
+        let has_arrived =
+            gap.0.is_none() && self.workflows.get(workflow).is_some_and(|slot| slot.runs.contains_key(&run));
         let missing = match loaded {
             _ if is_obsolete => Err(String::new()),
+            // The close of its predecessor has created the run meanwhile.
+            Loaded::PeerNotFound if has_arrived => Ok(None),
             // The peer has no later events of the run, or has been unreachable for a while.
             Loaded::PeerHistory(history) if is_other_run && history.history_batches.is_empty() => Ok(None),
             // If the peer has removed the run, it has written that removal, which follows on its stream.
