@@ -44,6 +44,9 @@ pub struct Source {
     pub last_contact: Timestamp,
     /// The shard's next task id when the stream was last closed; zero if that is not known yet.
     pub next_task_at_close: TaskId,
+    /// Whether the shard record may say that the stream is closed. Another owner would then assume that the peer has no
+    /// later run.
+    pub is_recorded_as_closed: bool,
     /// Whether the peer is missing deleted tasks and has not been resynced yet.
     pub needs_resync: bool,
     /// The shard's next task id when it last resynced a run to the peer; zero if it has not.
@@ -88,6 +91,7 @@ impl Source {
             pending_read: None,
             last_contact: Timestamp::ZERO,
             next_task_at_close: TaskId(0),
+            is_recorded_as_closed: false,
             needs_resync: false,
             last_resync: TaskId(0),
             first_quarantined: TaskId(0),
@@ -159,7 +163,7 @@ impl Source {
     /// The stream closed. `end` is the shard's next task id.
     pub fn close(&mut self, end: TaskId) {
         if self.is_open {
-            self.next_task_at_close = end;
+            (self.next_task_at_close, self.is_recorded_as_closed) = (end, true);
         }
         self.is_open = false;
         self.pending_read = None;

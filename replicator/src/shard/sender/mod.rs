@@ -109,6 +109,7 @@ impl Sender {
                 (source.acked, source.quarantined_namespaces) = (acked, None);
             }
             source.needs_resync |= reader.lacks_some;
+            source.is_recorded_as_closed = reader.left != 0;
             source.first_quarantined = source.first_quarantined.max(TaskId(reader.held_task_id));
             if !reader.never_acknowledged {
                 source.features.get_or_insert_with(|| Feature::from_numbers(&reader.features));

@@ -129,6 +129,10 @@ impl Shard {
         if !self.is_ready() {
             return;
         }
+        let open = self.sender.sources.get_mut(&key).filter(|source| source.is_open);
+        if open.is_some_and(|source| core::mem::take(&mut source.is_recorded_as_closed)) {
+            self.write_record_soon(now);
+        }
         let end = self.storage.readable_end();
         loop {
             let floor = self.sender.queue.floor();
