@@ -9,12 +9,13 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, RunId, RunKey, WorkflowKey},
+    ids::{ClusterId, EventId, RunId, RunKey, WorkflowKey},
     io::{CurrentWrite, RunChange, RunWrite, VisibilityWrite},
     shard::{Shard, sender::RunFootprint},
     task::{ExpiredBranch, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
-    workflow::transaction::close::ClosedDraft,
+    version::{VersionHistory, VersionHistoryItem},
+    workflow::{MutableState, transaction::close::ClosedDraft},
 };
 
 impl Shard {
@@ -36,7 +37,11 @@ impl Shard {
         let current_task_id = run.filter(|_| was_current).map(|state| state.last_event_task_id);
         let versions = run.map(|state| state.histories.current().versions.clone());
         let from_state = versions.map(|versions| Removal { versions, is_expired, successor, current_task_id });
+        let unsettled = run.filter(|_| is_expired).and_then(|state| self.unsettled_loss(state));
         self.delete_run_state(key, deletion.run, closed);
+        if let Some(branch) = unsettled {
+            self.add_expired_branch(now, RunKey { workflow: key.clone(), run: deletion.run }, branch, closed);
+        }
         if let Some(removal) = deletion.removal.or(from_state) {
             self.add_tombstone(
                 now,
@@ -47,6 +52,19 @@ impl Shard {
                 closed,
             );
         }
+    }
+
+    /// The conflict that ends unresolved with an expired run: this cluster terminated the run because it lost, and the
+    /// active cluster, which would reapply its inputs, has not received that.
+    fn unsettled_loss(&self, state: &MutableState) -> Option<ExpiredBranch> {
+        let (workflow, local) = (&state.run.workflow, &state.local);
+        let winner = local.suppressed_by.filter(|_| local.pending_reapplications.has_pending(&state.histories))?;
+        let active = self.topology.id_of(&self.namespaces.get(&workflow.namespace)?.active)?;
+        let is_unreceived = active != self.topology.current_id()
+            && self.topology.is_mine(state.last_write_version())
+            && !self.has_received(active, workflow, local.close_replication_task_id);
+        let start = VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version: winner.version });
+        ExpiredBranch::between(&start, &state.histories.current().versions).filter(|_| is_unreceived)
     }
 
     /// Records an expired branch. The report has it for as long as it would have had a losing branch.

@@ -113,7 +113,11 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
 fn check_retention(state: &mut MutableState, now: Timestamp, retention: Duration, is_active: bool) -> TimerOutcome {
     let is_recent = state.execution.close().is_some_and(|close| now < close.time + STANDBY_GRACE_PERIOD);
     let has_pending_calls = state.pending_externals.needing_call().next().is_some() || state.callbacks.blocks_removal();
-    let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories)
+    // A standby that lacks the winner knows only from the close that the run has lost. If its removal reached the active
+    // cluster before the run, the inputs would be dropped there.
+    let has_lost_elsewhere =
+        !is_active && state.local.suppressed_by.is_none() && state.execution.close().is_some_and(|close| close.lost);
+    let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
         && !planted(Defect::RetentionOvertakesReapplication);
     let must_retain = (is_active || is_recent) && (has_pending_calls || is_unsettled)
         || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);

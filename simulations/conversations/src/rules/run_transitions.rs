@@ -155,8 +155,8 @@ fn check_targets(context: Context<'_>, old: &MutableState, run: &MutableState) -
     })
 }
 
-/// Retention is postponed a minute at a time while a run has to notify others that it closed. On a standby it is
-/// postponed for two minutes.
+/// Retention is postponed a minute at a time while a run has to notify others that it closed, or has lost and may have
+/// inputs to reapply. On a standby it is postponed for two minutes.
 fn check_retention(
     context: Context<'_>,
     transaction: &Transaction,
@@ -174,7 +174,9 @@ fn check_retention(
     };
     let may_notify = context.is_active(record.id) || now < close.time + Duration::from_secs(120);
     let has_notifications = old.pending_externals.needing_call().next().is_some() || old.callbacks.blocks_removal();
-    let waits = may_notify && has_notifications || old.local.outstanding.archive.is_some();
+    let has_lost_elsewhere = close.lost && old.local.suppressed_by.is_none() && !context.is_active(record.id);
+    let is_unsettled = has_lost_elsewhere || old.local.pending_reapplications.has_pending(&old.histories);
+    let waits = may_notify && (has_notifications || is_unsettled) || old.local.outstanding.archive.is_some();
     let retained_until =
         old.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time)) + record.retention;
     // The retention may have changed while the write was held.
