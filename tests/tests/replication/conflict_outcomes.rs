@@ -16,6 +16,7 @@ fn a_conflict_has_an_outcome_that_one_cluster_could_have_reached() {
         "conflict-outcomes",
         &[
             ("orphans", the_children_of_a_losing_branch_are_closed),
+            ("rivals", a_child_waits_for_the_id_of_a_child_from_before_the_failover),
             ("settings", an_older_setting_does_not_undo_a_newer_one),
             ("callbacks", a_callback_that_the_losing_side_accepted_is_called),
             ("chains", the_inputs_of_every_run_of_a_losing_chain_are_reapplied),
@@ -90,6 +91,24 @@ fn the_children_of_a_losing_branch_are_closed(case: &Case<'_>) {
     for side in [b, a] {
         wait::until_eq(&["TERMINATED"; 2].map(String::from), || parents.map(|it| side.status(&format!("of-{it}"))));
     }
+}
+
+/// The winner cannot tell a losing run from a distant ancestor, and an ancestor's child stays open until the test ends
+/// it.
+fn a_child_waits_for_the_id_of_a_child_from_before_the_failover(case: &Case<'_>) {
+    let (a, b) = (case.a, case.b);
+    a.start("rival", json!({}));
+    a.work("rival", &[child("contested", "ABANDON")]);
+    a.until_event("rival", "CHILD_WORKFLOW_EXECUTION_STARTED", 1);
+    a.work("rival", &[continue_as_new(json!({}))]);
+    a.work("rival", &[continue_as_new(json!({}))]);
+    case.cut();
+    case.force_failover();
+    b.work("rival", &[child("contested", "ABANDON"), child("other", "ABANDON")]);
+    b.until_event("rival", "CHILD_WORKFLOW_EXECUTION_STARTED", 1);
+    b.call("TerminateWorkflowExecution", json!({"workflowExecution": {"workflowId": "contested"}}));
+    b.until_event("rival", "CHILD_WORKFLOW_EXECUTION_STARTED", 2);
+    case.heal();
 }
 
 fn an_older_setting_does_not_undo_a_newer_one(case: &Case<'_>) {

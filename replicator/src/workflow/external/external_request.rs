@@ -135,10 +135,10 @@ pub fn build_request(
     request_to(namespace_id, &to, Errand { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) })
 }
 
-/// Until when the target asks for a retry if it may still receive the child from another cluster.
+/// Until when the target asks for a retry if what another cluster wrote may still change its answer.
 fn wait_until(state: &MutableState, namespace: &Namespace, body: &errand::What) -> Option<Timestamp> {
     match (body, state.execution.close()) {
-        (errand::What::AskChild(_), _) => lost_children::wait_until(namespace),
+        (errand::What::AskChild(_) | errand::What::StartChild(_), _) => lost_children::wait_until(namespace),
         (errand::What::CloseChild(_), Some(close)) => {
             let last_change = close.time.max(state.local.suppressed_by.map_or(close.time, |winner| winner.time));
             lost_children::wait_until(namespace).max(Some(last_change + MAX_WAIT_FOR_TARGET))
@@ -203,8 +203,15 @@ fn start_child(
         parent_task_queue: state.execution.start.task_queue().into(),
         parent_history: history_for_adoption(state, child),
         is_restart: lost.is_some(),
+        ancestor_run_ids: ancestors(state),
     };
     (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
+}
+
+/// The run that this one continues, and those that it was reset from.
+fn ancestors(state: &MutableState) -> Vec<String> {
+    let predecessor = Some(&state.execution.start.attributes.continued_execution_run_id).filter(|id| !id.is_empty());
+    predecessor.cloned().into_iter().chain(state.lineage.resets().iter().map(|reset| reset.base.to_string())).collect()
 }
 
 /// The parent's branch, by which the target recognises a child of a losing branch. Empty if there can be none, or if

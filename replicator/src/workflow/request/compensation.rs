@@ -69,6 +69,23 @@ pub(super) fn find_orphan(draft: &Draft<'_>, from: &Sender, body: &StartChild) -
     (start.parent_workflow_execution == from.execution && is_older && on_branch != Some(version)).then_some(run)
 }
 
+/// Whether the current run is an open child of another run of the sender's workflow that may have lost the last
+/// failover. That run applies its parent close policy when it learns so, which races with the winner's start of that id.
+pub(super) fn may_be_vacated(draft: &Draft<'_>, errand: &Errand, from: &Sender, body: &StartChild) -> bool {
+    let Some((run, sender)) = draft.resolve(None).zip(from.execution.as_ref()) else { return false };
+    let execution = &draft.runs[&run].state.execution;
+    let start = &execution.start.attributes;
+    let is_rival = start.parent_workflow_execution.as_ref().is_some_and(|parent| {
+        parent.workflow_id == sender.workflow_id
+            && parent.run_id != sender.run_id
+            && !body.ancestor_run_ids.contains(&parent.run_id)
+    });
+    is_rival
+        && execution.is_running()
+        && (1..from.version).contains(&start.parent_initiated_event_version)
+        && errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until))
+}
+
 /// Terminate a running orphan.
 pub(super) fn terminate_orphan(draft: &mut Draft<'_>, run: RunId) {
     let termination = terminate::Termination {

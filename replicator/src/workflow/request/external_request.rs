@@ -39,7 +39,7 @@ use crate::{
 pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) -> Result<Handled, Failure> {
     let from = errand.from.as_ref().ok_or_else(|| missing("errand.from"))?;
     let response = match &errand.what {
-        Some(errand::What::StartChild(body)) => start_child(draft, from, body),
+        Some(errand::What::StartChild(body)) => start_child(draft, errand, from, body),
         Some(errand::What::Signal(body)) => receive_signal(draft, request, from, body),
         Some(errand::What::Cancel(body)) => receive_cancel(draft, request, from, body),
         Some(errand::What::CloseChild(body)) => close_child(draft, errand, from, *body),
@@ -72,7 +72,7 @@ fn unless_in_flight(draft: &Draft<'_>, errand: &Errand, handled: Result<Handled,
     }
 }
 
-fn start_child(draft: &mut Draft<'_>, from: &Sender, body: &StartChild) -> Result<Response, Failure> {
+fn start_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: &StartChild) -> Result<Response, Failure> {
     let request = body.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
     if body.is_restart && !may_restart(draft, from) {
         return Err(Failure::NotFound("the child was removed, or another run has its workflow id".into()));
@@ -86,7 +86,12 @@ fn start_child(draft: &mut Draft<'_>, from: &Sender, body: &StartChild) -> Resul
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
     let Some(orphan) = compensation::find_orphan(draft, from, body) else {
-        return start::start(draft, request, parent);
+        return match start::start(draft, request, parent) {
+            Err(Failure::AlreadyStarted { .. }) if compensation::may_be_vacated(draft, errand, from, body) => {
+                Err(Failure::Unavailable("the workflow id is held by a child of a run that may have lost".into()))
+            }
+            response => response,
+        };
     };
     // The start adopts a running orphan, whose close then reaches it as that of a twin. Any other orphan is replaced.
     let transition = draft.transition(orphan).expect("the run is loaded");

@@ -136,6 +136,9 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
             return require(begun.is_none(), "a parent's retry starts no second child");
         }
         Some((before, after)) if is_orphan(exchange.call, before) => check_adoption(exchange, before, after)?,
+        Some((before, _)) if waits_for_losing_run(exchange, before) => {
+            return require(begun.is_none(), "a postponed start starts no run");
+        }
         Some((before, after)) => check_id_in_use(exchange, &start, before, after)?,
         None => require(exchange.succeeds(true)? && exchange.current.is_some(), "a run starts")?,
     }
@@ -172,6 +175,19 @@ fn is_orphan(call: &Call, run: &MutableState) -> bool {
     start.parent_workflow_execution == from.execution
         && branch.last().is_some_and(|last| (1..last.version).contains(&version))
         && on_branch.is_none_or(|item| item.version != version)
+}
+
+/// Whether the start of a child is to be retried, because another run of its parent started the holder of the id before
+/// a recent failover.
+fn waits_for_losing_run(exchange: &Exchange<'_>, holder: &MutableState) -> bool {
+    let Call::ExternalRequest(errand) = exchange.call else { return false };
+    let start = &holder.execution.start.attributes;
+    let Some((from, parent)) = errand.from.as_ref().zip(start.parent_workflow_execution.as_ref()) else { return false };
+    matches!(exchange.reply, Err(Failure::Unavailable(_)))
+        && is_running(holder)
+        && from.execution.as_ref().is_some_and(|it| it.workflow_id == parent.workflow_id && it.run_id != parent.run_id)
+        && start.parent_initiated_event_version < from.version
+        && errand.wait_until.is_some_and(|until| exchange.now < until.into())
 }
 
 /// The parent adopts an orphan that runs and was not asked to stop. Any other orphan makes way for a new run.
