@@ -226,7 +226,11 @@ fn check_starts(workflow: &Workflow<'_>, exemptions: &mut Exemptions) -> Result<
         if start.request_id.is_empty() || requests.insert(&start.request_id) {
             continue;
         }
-        let is_reusable = Program::of_input(start.attributes.input.as_ref()).option(Extra::Reuse).is_some();
+        // A reset of a parent repeats a start whose response it had not recorded.
+        let is_replaced_child =
+            start.attributes.parent_workflow_execution.is_some() && workflow.follows_other_request(run);
+        let is_reusable =
+            is_replaced_child || Program::of_input(start.attributes.input.as_ref()).option(Extra::Reuse).is_some();
         let exemption = first_applicable([
             (is_reusable, Exemption::StartRepeatedWithIdReuse),
             (workflow.has_conflict(), Exemption::StartRepeatedInConflict),

@@ -30,6 +30,8 @@ impl Checker for ChildStartedOnce {
                 let exemption = first_applicable([
                     (workflow.has_conflict(), Exemption::ChildRepeatedInConflict),
                     (workflow.has_started_after_removal(), Exemption::StartRepeatedAfterRemoval),
+                    // A reset of the parent repeats a start whose response it had not recorded.
+                    (workflow.follows_other_request(run), Exemption::StartRepeatedWithIdReuse),
                 ]);
                 let finding = || Finding::of(run.key(), "the same event has started another child".into());
                 exemptions.hit(exemption.ok_or_else(finding)?);

@@ -170,6 +170,12 @@ impl Workflow<'_> {
             || deleted.any(|run| written.is_empty() || self.back_from(run).any(has_written))
     }
 
+    /// Whether the run that was current where this one started belongs to a chain that another request started.
+    pub(super) fn follows_other_request(&self, run: &Run<'_>) -> bool {
+        let before = self.back_from(&self.runs[&run.id()]).nth(1).and_then(|before| self.runs.get(&before.first_run()));
+        before.is_some_and(|first| first.state().execution.start.request_id != run.state().execution.start.request_id)
+    }
+
     /// A run, the run that was current where it started, and so on.
     fn back_from<'a>(&'a self, run: &'a Run<'a>) -> impl Iterator<Item = &'a Run<'a>> {
         successors(Some(run), |later| self.runs.get(&later.entry.follows?.0))
