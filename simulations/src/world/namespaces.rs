@@ -100,7 +100,13 @@ impl World {
         if let Some(new) = merged.expect("the task comes from a simulated cluster") {
             let (active, version) = (new.active.clone(), new.failover_version);
             let is_forwarded = operation_to_forward(old, &new).is_some();
+            let has_left = !new.is_on(&name(cluster).into());
             here.records.insert(id, new);
+            if has_left {
+                // The cluster may learn only now of a departure that the others have already undone.
+                here.incomplete_at = self.now;
+                self.observe(&Observation::Membership { cluster, is_complete: false });
+            }
             if let Some(number) = self.namespace_number(id).filter(|_| is_forwarded) {
                 self.publish(cluster, number);
             }
