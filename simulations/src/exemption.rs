@@ -265,6 +265,10 @@ exemptions! {
     RunExpiredBeforeAgreement = "run-expired-before-agreement",
         KnownLimit(RemovedRuns),
         "Clusters may remove a run with different events if the report of one of them says so.";
+    TerminatedForRemovedRun = "terminated-for-removed-run",
+        KnownLimit(RemovedRuns),
+        "A standby that learns of a later run's removal before an open run's close terminates that run, and the close \
+         then wins.";
     ArchiveOfDeletedRun = "archive-of-deleted-run",
         Inherent("a caller has deleted it"),
         "A run that a caller deleted need not be archived.";
