@@ -638,7 +638,9 @@ impl QuorumWorld {
     /// One of at least three members has been down for a while, so every namespace with automatic failover must be
     /// served.
     fn check_liveness(&mut self, mut silent: Vec<u32>) {
-        let living = self.hosts.iter().find(|host| host.can_write() && host.decisions().is_some());
+        // The majority is that of the newest configuration: a member that is behind counts too few voters.
+        let writable = self.hosts.iter().filter(|host| host.can_write());
+        let living = writable.rev().max_by_key(|host| host.decisions().map(|decisions| decisions.index));
         let Some(decisions) = living.and_then(Host::decisions) else {
             return self.coverage.exemptions.hit(Exemption::QuorumWithoutMajority);
         };
