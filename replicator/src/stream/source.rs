@@ -163,7 +163,7 @@ impl Source {
     /// The stream closed. `end` is the shard's next task id.
     pub fn close(&mut self, end: TaskId) {
         if self.is_open {
-            (self.next_task_at_close, self.is_recorded_as_closed) = (end, true);
+            self.next_task_at_close = end;
         }
         self.is_open = false;
         self.pending_read = None;

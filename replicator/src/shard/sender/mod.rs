@@ -125,8 +125,11 @@ impl Sender {
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn save(&self, record: &mut ShardRecord) {
+    pub(crate) fn save(&mut self, record: &mut ShardRecord) {
         record.readers = self.sources.values().map(shard_record_reader).collect();
+        for (source, reader) in self.sources.values_mut().zip(&record.readers) {
+            source.is_recorded_as_closed = reader.left != 0;
+        }
         self.queue.store(record);
         self.memberships.save(record);
         self.source_features.save(record);
