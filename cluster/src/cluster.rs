@@ -35,6 +35,7 @@ use crate::{
     },
     services::Health,
     storage::{archiving::Archiving, visibility_stores::VisibilityStores},
+    upgrades::Upgrades,
 };
 
 /// One running cluster. It runs until it is stopped, or until the tasks that it spawned are dropped.
@@ -48,6 +49,7 @@ pub struct Cluster {
     pub(crate) matching: Matching,
     pub(crate) metadata: Metadata,
     pub(crate) membership: Membership,
+    pub(crate) upgrades: Upgrades,
     pub(crate) namespaces: NamespaceCalls,
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
@@ -158,6 +160,11 @@ impl Cluster {
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         self.history.failure_summary()
+    }
+
+    /// Waits until this process must stop, because an upgrade was finalized while it was suspended or cut off.
+    pub async fn superseded(&self) -> store::Failed {
+        self.upgrades.superseded().await
     }
 
     /// Renders the metrics in the Prometheus text format.

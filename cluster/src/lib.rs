@@ -14,6 +14,7 @@ mod multi_host;
 mod operations;
 mod outbound;
 mod storage;
+mod upgrades;
 
 mod cluster;
 mod dynamic;

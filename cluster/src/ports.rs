@@ -18,6 +18,7 @@ use frontend::{AccessControl, AllowedDestinations, Limits};
 use membership::Socket;
 use replicator::{time::Timestamp, workflow::transaction::limits};
 use rustix::time::{ClockId, clock_gettime};
+use store::release::Release;
 pub(crate) use system::dial::tls_connector;
 pub use system::dial::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES, endpoint};
 use system::wall_clock;
@@ -61,6 +62,8 @@ pub struct Ports {
     pub access_control: AccessControl,
     /// The socket for gossip with the other processes of the cluster; `None` if there are none.
     pub gossip: Option<Arc<dyn Socket>>,
+    /// The release that the process runs.
+    pub release: &'static Release,
 }
 
 impl Ports {
@@ -80,6 +83,7 @@ impl Ports {
             host: host(),
             access_control: AccessControl::default(),
             gossip: None,
+            release: Release::current(),
         }
     }
 }

@@ -49,7 +49,7 @@ use crate::{
 ///
 /// # Errors
 ///
-/// [`Failed`] when it cannot start.
+/// [`Failed`] when it cannot start, or an upgrade was finalized that this release does not support.
 pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     let mut signals = Signals::listen();
     let member = select! {
@@ -61,10 +61,13 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         warn!(%error, "cannot notify systemd that the server is ready");
     }
-    signals.stop_requested().await;
+    let ended = select! {
+        () = signals.stop_requested() => Ok(()),
+        refusal = member.cluster.superseded() => Err(Failed(refusal.0)),
+    };
     stop(vec![member]).await;
     crate::observability::telemetry::shutdown().await;
-    Ok(())
+    ended
 }
 
 /// Runs interconnected clusters until the system asks the process to stop. Once they are connected and the namespace

@@ -18,6 +18,7 @@ use proto::{
             host_service_server::HostServiceServer, lookup_service_server::LookupServiceServer,
             member_host_service_server::MemberHostServiceServer, shard_service_server::ShardServiceServer,
         },
+        lifecycle::v1::lifecycle_service_server::LifecycleServiceServer,
         membership::v1::membership_service_server::MembershipServiceServer,
         nexus::v1::nexus_service_server::NexusServiceServer,
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
@@ -125,6 +126,7 @@ impl Services {
                 .max_encoding_message_size(MAX_FRAME_BYTES)
         };
         let members = MembershipServiceServer::new(operations.clone());
+        let lifecycle = LifecycleServiceServer::new(base.upgrades.clone());
 
         let quorum = quorum_member::Service {
             quorum: engine.quorum.clone(),
@@ -155,6 +157,7 @@ impl Services {
             .add_service(LookupServiceServer::new(operations_here.clone()))
             .add_service(VerificationServiceServer::new(operations_here))
             .add_service(members.clone())
+            .add_service(lifecycle.clone())
             .add_service(health_service.clone());
         let internal = with_member_services(internal, &quorum, base, engine);
 
@@ -186,6 +189,7 @@ impl Services {
             .add_service(InterceptedService::new(of_peers, check))
             .add_service(doors.wrap(StatusServiceServer::new(lags)))
             .add_service(doors.wrap(members))
+            .add_service(doors.wrap(lifecycle))
             .add_service(doors.wrap(routings.max_decoding_message_size(MAX_MESSAGE_BYTES)))
             .add_service(doors.wrap(nexus.max_decoding_message_size(MAX_MESSAGE_BYTES)))
             .add_service(doors.wrap(external_requests.max_decoding_message_size(MAX_MESSAGE_BYTES)))

@@ -56,6 +56,7 @@ use crate::{
         removals::{self, Removals},
         visibility_stores::VisibilityStores,
     },
+    upgrades::{self, Upgrades},
 };
 
 /// Why a cluster did not start. Nothing is left running.
@@ -105,6 +106,7 @@ impl Cluster {
             matching: engine.matching,
             metadata: base.metadata,
             membership: base.membership,
+            upgrades: base.upgrades,
             namespaces,
             lags: services.lags,
             operations: services.operations,
@@ -132,6 +134,7 @@ pub(crate) struct Base {
     pub(crate) hosts: Option<Hosts>,
     pub(crate) metadata: Metadata,
     pub(crate) metrics: Metrics,
+    pub(crate) upgrades: Upgrades,
 }
 
 impl Base {
@@ -141,6 +144,7 @@ impl Base {
         ports: &Ports,
         entropy: &mut Entropy,
     ) -> Result<Self, StartError> {
+        ports.release.check_store(&*store).await?;
         let metrics = Metrics::new(&config.cluster.name);
         let visibility = VisibilityStores::start(&store, config, &metrics, ports)?;
         let store = visibility.queued.clone().map_or(store, |queued| queued);
@@ -149,6 +153,13 @@ impl Base {
         let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone(), throttle });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
         let membership = joining::join(config, ports, &store, cluster_id).await?;
+        let upgrade = match upgrades::register(&*store, ports.release, &membership).await {
+            Ok(upgrade) => upgrade,
+            Err(refusal) => {
+                membership.leave().await;
+                return Err(refusal.into());
+            }
+        };
         let shards = config.persistence.num_history_shards;
         let hosts = config.host.map(|_| Hosts::new(membership.clone(), shards, ports.connect_internal.clone()));
         let metadata_ports = metadata::Ports {
@@ -164,7 +175,10 @@ impl Base {
         counts.set_namespaces(metadata.namespaces().clone());
         let hosts = hosts.map(|hosts| hosts.with_partitions(partitions(&ports.limits, &metadata)));
         let archiving = Archiving::new(config, &store, &metadata, &metrics, ports);
-        Ok(Self { store, visibility, archiving, cluster_id, membership, hosts, metadata, metrics })
+        let upgrades =
+            Upgrades::new(store.clone(), ports.release, membership.clone(), hosts.clone(), metadata.clone(), upgrade);
+        (ports.spawn)(Box::pin(upgrades.clone().follow()));
+        Ok(Self { store, visibility, archiving, cluster_id, membership, hosts, metadata, metrics, upgrades })
     }
 }
 
@@ -206,7 +220,7 @@ impl Engine {
         }
         let multi_host = hosts.clone().map(|hosts| MultiHost {
             offers: Offers::new(hosts.clone(), matching.clone(), ports.spawn.clone()),
-            claims: Claims::new(hosts.clone(), metadata.clone(), ports.spawn.clone()),
+            claims: Claims::new(hosts.clone(), metadata.clone(), base.upgrades.clone(), ports.spawn.clone()),
             hosts,
         });
         let running = RunningHandovers::default();

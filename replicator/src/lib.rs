@@ -31,4 +31,6 @@ pub mod ndc;
 
 pub mod stream;
 
+pub mod resharding;
+
 pub mod shard;

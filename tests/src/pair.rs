@@ -165,8 +165,18 @@ pub fn alone_on_postgres(name: &str, server: &scratch_postgres::Server, database
 /// When the example cannot be read, or the cluster does not start.
 #[must_use]
 pub fn third(name: &str, keep: Keep) -> Server {
+    third_with_shards(name, keep, 4)
+}
+
+/// Like [`third`], with this number of shards.
+///
+/// # Panics
+///
+/// As [`third`].
+#[must_use]
+pub fn third_with_shards(name: &str, keep: Keep, shards: usize) -> Server {
     let base = free_port(4);
-    let text = moved(&example("b", keep), base);
+    let text = moved(&example("b", keep), base).replace("numHistoryShards: 4", &format!("numHistoryShards: {shards}"));
     let text = text.replace("cluster-b.db", "cluster-c.db").replace("ClusterName: b", "ClusterName: c");
     let text =
         text.replace("b: {enabled: true, initialFailoverVersion: 2", "c: {enabled: true, initialFailoverVersion: 3");

@@ -223,7 +223,11 @@ impl Server {
 
     /// Restarts the server with its clock shifted forward by `days`.
     pub fn restart_after(&mut self, days: u32) {
-        let variables = provision::later(days).map(|(name, value)| format!("{name}={value}"));
+        self.restart_with(provision::later(days).map(|(name, value)| format!("{name}={value}")));
+    }
+
+    /// Restarts the server with environment variables, as `NAME=value`.
+    pub fn restart_with(&mut self, variables: impl IntoIterator<Item = String>) {
         let binary = self.binary.to_str().expect("a path in UTF-8").to_owned();
         let command = variables.into_iter().chain([binary]).chain(self.command.iter().cloned());
         let command: Vec<String> = command.collect();

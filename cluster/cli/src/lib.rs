@@ -10,9 +10,11 @@ pub mod members;
 pub mod policy;
 pub mod quarantine;
 pub mod quorum;
+pub mod replacement;
 pub mod replication;
 pub mod returned;
 pub mod status;
+pub mod upgrade;
 pub mod verify;
 pub mod visibility;
 pub mod workflow_tree;
@@ -47,9 +49,12 @@ pub enum Remote {
     /// Manage visibility stores that are separate from the main database.
     #[command(subcommand)]
     Visibility(visibility::Visibility),
-    /// Inspect the processes of a cluster, or drain one.
+    /// Inspect or drain the processes of a cluster; add a cluster, move namespaces to it, or retire one.
     #[command(subcommand)]
     Cluster(members::Processes),
+    /// Show or finalize the upgrade of a cluster to a new release.
+    #[command(subcommand)]
+    Upgrade(upgrade::Upgrade),
     /// Show clusters, namespaces and replication lag.
     Status(status::Status),
     /// Fail a namespace over to another cluster.
@@ -89,6 +94,7 @@ impl Remote {
             match self {
                 Self::Visibility(command) => command.run(output).await?,
                 Self::Cluster(command) => command.run(output).await?,
+                Self::Upgrade(command) => command.run(output).await?,
                 Self::Status(command) => command.run(output).await?,
                 Self::Failover(command) => return command.run(output).await,
                 Self::Policy(command) => command.run(output).await?,

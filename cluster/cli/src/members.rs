@@ -9,7 +9,7 @@ use replicator_types::time::Timestamp;
 use serde::Serialize;
 use system::wall_clock;
 
-use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
+use super::{CommandResult, Failed, Output, connection::Address, replacement::Replacement, table::Table, text::Text};
 
 /// Commands for the processes of one cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -22,6 +22,9 @@ pub enum Processes {
     Drain(ProcessArgs),
     /// Return a draining process to service.
     Resume(ProcessArgs),
+    /// Commands that replace a cluster.
+    #[command(flatten)]
+    Replacement(Replacement),
 }
 
 /// Selects the process to query.
@@ -72,6 +75,7 @@ impl Processes {
             Self::Shards(asked) => super::shards::show(&asked.address, output).await,
             Self::Drain(ProcessArgs { process, address }) => super::drain::set(address, process, true, output).await,
             Self::Resume(ProcessArgs { process, address }) => super::drain::set(address, process, false, output).await,
+            Self::Replacement(command) => command.run(output).await,
         }
     }
 }

@@ -8,6 +8,7 @@ use std::{
 
 use proto::{
     meridian::{
+        lifecycle::v1::{GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
         quorum::v1::{GetQuorumRequest, GetQuorumResponse, Mode, Policy, quorum_service_client::QuorumServiceClient},
         status::v1::{
             self as wire, GetReplicationStatusRequest, NameCollision, PeerStatus,
@@ -28,7 +29,7 @@ use tonic::{Code, Response};
 
 use super::{
     CommandResult, Failed, Output, connection::Address, quorum::QuorumStatus, table::Table, text::Text,
-    time::format_duration,
+    time::format_duration, upgrade::UpgradeStatus,
 };
 
 /// Show clusters, namespaces and replication lag, as seen by the queried cluster.
@@ -53,6 +54,8 @@ pub(crate) struct ClusterStatus {
     removals: Vec<Removal>,
     /// The quorum that decides automatic failovers.
     quorum: QuorumStatus,
+    /// The releases of the cluster's processes; `None` if the server does not report them.
+    upgrade: Option<UpgradeStatus>,
 }
 
 /// A replicated namespace whose name belongs to a different namespace in one of its clusters.
@@ -187,7 +190,9 @@ impl Status {
             }
         }
         known.mark_unknown_lag();
-        // A different server, or an earlier release, has no quorum service.
+        // A different server, or an earlier release, has neither of these services.
+        let upgrade = LifecycleServiceClient::new(channel.clone()).get_upgrade(GetUpgradeRequest {}).await;
+        known.upgrade = upgrade.ok().map(|response| UpgradeStatus::of(response.into_inner()));
         if let Ok(response) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
             known.add_policies(response.into_inner());
         }
@@ -224,6 +229,7 @@ impl ClusterStatus {
             catching_up: response.catching_up.into_iter().map(suspended).collect(),
             removals: response.removals.into_iter().map(removal).collect(),
             quorum: QuorumStatus::default(),
+            upgrade: None,
         }
     }
 
@@ -362,6 +368,10 @@ impl fmt::Display for ClusterStatus {
             if !automatic.is_empty() {
                 writeln!(f, "Namespaces with automatic failover: {}.", Text::cells(&automatic, ", "))?;
             }
+        }
+        if let Some(upgrade) = &self.upgrade {
+            writeln!(f)?;
+            upgrade.summarize(f)?;
         }
         self.collisions.iter().try_for_each(|collision| write!(f, "\nName collision: {}\n", collision.text))
     }

@@ -162,6 +162,8 @@ mod tests {
             "SetPaused",
             "TakeOver",
             "AbortDrill",
+            "FinalizeUpgrade",
+            "RetireCluster",
             "HandOver",
             "AbortHandover",
         ];

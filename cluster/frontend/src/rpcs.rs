@@ -293,7 +293,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services that operators and other clusters call.
-pub(crate) static OTHERS: [Service; 15] = {
+pub(crate) static OTHERS: [Service; 16] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
         rpc(name, ClusterRouting::Local, Scope::Cluster, HostRouting::Shard, ADMIN).and_peers()
@@ -413,6 +413,14 @@ pub(crate) static OTHERS: [Service; 15] = {
                 local("ListDrills", Cluster, READ),
                 local("GetDrill", Cluster, READ),
                 local("AbortDrill", Cluster, ADMIN).and_peers(),
+            ],
+        },
+        Service {
+            name: "meridian.lifecycle.v1.LifecycleService",
+            rows: &[
+                local("GetUpgrade", Cluster, READ),
+                local("FinalizeUpgrade", Cluster, ADMIN),
+                local("RetireCluster", Cluster, ADMIN),
             ],
         },
         Service {

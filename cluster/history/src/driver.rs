@@ -21,6 +21,7 @@ use replicator::{
     shard::Shard,
     task::TaskKey,
     time::Timestamp,
+    version::Topology,
     version::VersionHistoryItem,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -87,6 +88,17 @@ pub(crate) struct Driver {
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
     next_request: u64,
     ownership: ShardOwnership,
+    /// Whether the shard is being released because a peer's shard count has changed.
+    is_outdated: bool,
+}
+
+/// Why a shard's task has ended.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Ending {
+    /// The process is stopping, or the shard has moved to another host.
+    Stopped,
+    /// A peer's shard count has changed, so the shard must start again.
+    Outdated,
 }
 
 impl Driver {
@@ -113,18 +125,19 @@ impl Driver {
             streams: BTreeMap::new(),
             writing: BTreeMap::new(),
             next_request: 0,
+            is_outdated: false,
             ownership: ShardOwnership::Owned(AcquireReason::Assigned),
         }
     }
 
-    /// Runs the shard until the process stops or the shard moves to another host.
-    pub(crate) async fn run(mut self: Box<Self>, mut inbox: mpsc::UnboundedReceiver<Event>) {
+    /// Runs the shard until the process stops, the shard moves to another host, or a peer's shard count changes.
+    pub(crate) async fn run(mut self: Box<Self>, mut inbox: mpsc::UnboundedReceiver<Event>) -> Ending {
         let mut clusters = self.ports.clusters.clone();
         // Handle the known namespaces first. If the store was restored from a backup, the shard has to know which
         // clusters to ask.
         while let Ok(event) = inbox.try_recv() {
             match event {
-                Event::Stop => return,
+                Event::Stop => return Ending::Stopped,
                 event => self.handle(event),
             }
         }
@@ -145,13 +158,14 @@ impl Driver {
                 biased;
                 Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => self.handle_completion(answer),
                 event = inbox.recv() => match event {
-                    None | Some(Event::Stop) => return,
+                    None | Some(Event::Stop) => return Ending::Stopped,
                     Some(event) => self.handle(event),
                 },
                 Ok(()) = clusters.changed() => {
                     let view = clusters.borrow_and_update().clone();
-                    let now = (self.ports.clock)();
-                    self.shard.handle_topology(now, view.federation.topology.clone());
+                    if !self.is_outdated {
+                        self.handle_topology(&view.federation.topology);
+                    }
                 }
                 () = self.share.under_pressure() => {
                     self.apply_memory_limits();
@@ -162,8 +176,19 @@ impl Driver {
             self.drain();
             self.apply_memory_limits();
             if self.ownership == ShardOwnership::Releasing && !self.shard.is_writing() {
-                return self.end(inbox);
+                let ending = if self.is_outdated { Ending::Outdated } else { Ending::Stopped };
+                self.end(inbox);
+                return ending;
             }
+        }
+    }
+
+    fn handle_topology(&mut self, topology: &Topology) {
+        if self.shard.is_outdated_by(topology) {
+            self.is_outdated = true;
+            self.release();
+        } else {
+            self.shard.handle_topology((self.ports.clock)(), topology.clone());
         }
     }
 
@@ -265,6 +290,9 @@ impl Driver {
             }
             Event::Routings => self.shard.handle_routings(now, (self.ports.routings)()),
             Event::Limits(limits) => self.shard.set_run_limits(limits),
+            // The stream may connect shards that the topology of this one does not pair. The peer opens it again.
+            Event::StreamOpened(..) if self.shard.is_outdated_by(&self.ports.clusters.borrow().federation.topology) => {
+            }
             Event::StreamOpened(key, number, frames) => {
                 self.streams.insert(key, (number, frames));
                 self.shard.handle_stream(now, key, StreamEvent::Opened);

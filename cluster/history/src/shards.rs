@@ -22,7 +22,7 @@ use tokio::{
 use tracing::{Level, Span};
 
 use crate::{
-    driver::{CALLS, Driver},
+    driver::{CALLS, Driver, Ending},
     event::Event,
     memory::{MemoryBudget, MemoryShare},
     ports::Ports,
@@ -170,12 +170,16 @@ impl Shards {
         let myself = self.myself.clone();
         (self.ports.spawn)(Box::pin(async move {
             sleep_until(panics.restart).await;
-            let Some(shards) = myself.upgrade() else { return };
-            let mut state = shards.write();
-            if !state.is_stopping && state.held.get(&id).is_some_and(|handle| handle.events.is_closed()) {
-                shards.start(&mut state, id);
-            }
+            myself.upgrade().inspect(|shards| shards.start_again(id));
         }));
+    }
+
+    /// Starts a shard whose task has ended, if this host still owns it.
+    fn start_again(&self, id: ShardId) {
+        let mut state = self.write();
+        if !state.is_stopping && state.held.get(&id).is_some_and(|handle| handle.events.is_closed()) {
+            self.start(&mut state, id);
+        }
     }
 
     /// The shards of this host that panic repeatedly.
@@ -228,10 +232,14 @@ impl Shards {
             }
             let ended = AssertUnwindSafe(driver.run(inbox)).catch_unwind().await;
             drop(alive);
-            if let Err(panic) = ended {
-                myself.upgrade().inspect(|shards| shards.restart(id));
-                // The spawner sees the panic, too. In the simulator it violates an invariant.
-                resume_unwind(panic);
+            match ended {
+                Ok(Ending::Stopped) => {}
+                Ok(Ending::Outdated) => _ = myself.upgrade().inspect(|shards| shards.start_again(id)),
+                Err(panic) => {
+                    myself.upgrade().inspect(|shards| shards.restart(id));
+                    // The spawner sees the panic, too. In the simulator it violates an invariant.
+                    resume_unwind(panic);
+                }
             }
         }));
         let (ports, calls) = (Arc::clone(&self.ports), Arc::clone(&self.calls));

@@ -52,6 +52,7 @@ fn member(number: u8, started: Moment) -> Member {
         services: Services::ALL,
         started: Timestamp::from_millis(1_000_000) + started,
         presence: Presence::Active,
+        release: Default::default(),
     }
 }
 

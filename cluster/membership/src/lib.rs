@@ -31,7 +31,7 @@ pub use crate::{
     authenticated_socket::AuthenticatedSocket,
     authentication::{GossipAuthenticator, GossipKeys, KeyError},
     gossip::{DatagramOutcome, Gossip, Moment},
-    member::{Member, Presence},
+    member::{Member, MemberRelease, Presence},
     membership::{JoinError, Membership, Options, Traffic},
     ports::{Clock, MemberRows, Ports, Received, Socket},
     view::{View, mix64},

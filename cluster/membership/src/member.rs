@@ -24,6 +24,17 @@ pub struct Member {
     pub started: Timestamp,
     /// Whether the member is assigned keys.
     pub presence: Presence,
+    /// The release that the member runs.
+    pub release: MemberRelease,
+}
+
+/// What a member says of its release. The default stands for release 0.2, which says nothing.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct MemberRelease {
+    /// The release number.
+    pub version: Box<str>,
+    /// The newest data format that the release supports.
+    pub format: u32,
 }
 
 impl Member {

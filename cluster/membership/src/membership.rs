@@ -151,6 +151,23 @@ impl Membership {
         self.view.borrow().clone()
     }
 
+    /// The members of the view, and the hosts that gossip does not reach but that have written to the database lately.
+    /// Sorted by address.
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`].
+    pub async fn possibly_running(&self) -> Result<Vec<Member>, Unavailable> {
+        let mut all = match &self.others {
+            Some(others) => others.registry.recent().await?,
+            None => Vec::new(),
+        };
+        all.extend(self.view().all().cloned());
+        all.sort_by(|one, other| (&one.address, one.id).cmp(&(&other.address, other.id)));
+        all.dedup_by_key(|member| member.id);
+        Ok(all)
+    }
+
     /// Subscribes to the membership view.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {

@@ -71,6 +71,13 @@ impl Registry {
         Ok(others)
     }
 
+    /// The hosts that have written their rows lately, whether or not gossip reaches them.
+    pub(crate) async fn recent(&self) -> Result<Vec<Member>, Unavailable> {
+        let rows = self.rows.members().await?.into_iter();
+        let recent = rows.filter(|row| (self.clock)().since(row.heartbeat) < self.heartbeat * RECENT_HEARTBEATS);
+        Ok(recent.filter_map(|row| member_from_wire(wire::Member::decode(row.record).ok()?).ok()).collect())
+    }
+
     /// Whether a row is recent enough that its host is probably running.
     pub(crate) fn is_fresh(&self, registered: &Registered) -> bool {
         (self.clock)().since(registered.heartbeat) < self.heartbeat * 3
@@ -101,6 +108,9 @@ impl Registry {
         }
     }
 }
+
+/// A host that has missed this many heartbeats is not taken into account.
+const RECENT_HEARTBEATS: u32 = 6;
 
 /// Older rows are deleted. Clock skew is assumed to be smaller than this.
 const ROW_TTL: Duration = Duration::from_secs(600);

@@ -134,6 +134,7 @@ mod tests {
             services: Services::ALL,
             started: Timestamp::ZERO,
             presence: if notation.ends_with('!') { Presence::Draining } else { Presence::Active },
+            release: Default::default(),
         }
     }
 

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::{
     identity::Identity,
-    member::{Member, Presence},
+    member::{Member, MemberRelease, Presence},
 };
 
 /// Maximum payload size. Including headers, such a datagram crosses any network without fragmentation.
@@ -28,6 +28,9 @@ pub(crate) const MAX_DATAGRAM: usize = MAX_PAYLOAD + 100;
 
 /// Maximum length of a host name or address. Three members must fit into a payload.
 pub(crate) const MAX_NAME_BYTES: usize = 120;
+
+/// Maximum length of a release number.
+const MAX_RELEASE_BYTES: usize = 32;
 
 /// Maximum number of members that a host tracks. Further members are ignored.
 pub(crate) const MAX_MEMBERS: usize = 512;
@@ -88,6 +91,8 @@ pub(crate) fn member_to_wire(member: &Member) -> wire::Member {
         started: member.started.0,
         is_draining: member.is_draining(),
         is_leaving: member.presence == Presence::Leaving,
+        release: member.release.version.to_string(),
+        format: member.release.format,
     }
 }
 
@@ -107,6 +112,13 @@ pub(crate) fn member_from_wire(member: wire::Member) -> Result<Member, Malformed
         gossip: SocketAddr::new(ip.map_err(|_| field("gossip_ip"))?, port.ok_or(field("gossip_port"))?),
         services: Service::ALL.into_iter().filter(|service| member.services & bit(*service) != 0).collect(),
         started: Timestamp(member.started),
+        release: MemberRelease {
+            version: Some(member.release)
+                .filter(|text| text.len() <= MAX_RELEASE_BYTES)
+                .ok_or(field("release"))?
+                .into(),
+            format: member.format,
+        },
         presence: match (member.is_leaving, member.is_draining) {
             (true, _) => Presence::Leaving,
             (false, true) => Presence::Draining,
@@ -243,6 +255,7 @@ mod tests {
             services: [Service::History, Service::Worker].into_iter().collect(),
             started: Timestamp::MAX,
             presence: Presence::Leaving,
+            release: MemberRelease { version: "9".repeat(MAX_RELEASE_BYTES).into(), format: u32::MAX },
         }
     }
 

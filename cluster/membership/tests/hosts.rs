@@ -72,6 +72,7 @@ impl World {
             services: Services::ALL,
             started: Timestamp::from_millis(1_000_000) + started,
             presence: Presence::Active,
+            release: Default::default(),
         }
     }
 }

@@ -1,9 +1,15 @@
 //! The known clusters.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use prost::Message;
+use proto::meridian::persistence::v1::{RetiredCluster, RetiredClusters};
 use proto::temporal::server::api::{
     adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse, admin_service_client::AdminServiceClient},
     persistence::v1::ClusterMetadata,
@@ -11,7 +17,7 @@ use proto::temporal::server::api::{
 use replicator_types::{
     ids::ClusterId,
     namespace::{Federation, archival::ArchivalSupport},
-    version::{ClusterName, Topology, failover::TopologyError},
+    version::{ClusterName, Feature, Topology, failover::TopologyError},
 };
 use store::{ClusterRecord, Unavailable};
 use tokio::sync::Mutex;
@@ -19,7 +25,8 @@ use tonic::Status;
 use uuid::Uuid;
 
 use crate::{
-    introduction::Introduction,
+    documents,
+    introduction::{Introduction, ShardCounts},
     peer::{Peer, PeerChannel, is_address},
     ports::Ports,
     status::{cluster_not_found, unavailable},
@@ -65,6 +72,8 @@ pub struct View {
     pub peers: BTreeMap<ClusterName, Peer>,
     /// The version of each stored record, by cluster.
     versions: BTreeMap<ClusterName, i64>,
+    /// The former peers that may not return.
+    retired: RetiredClusters,
 }
 
 impl View {
@@ -91,6 +100,8 @@ pub struct Clusters {
     view: Arc<watch::Sender<Arc<View>>>,
     /// Serializes writes: each is checked against the result of the previous one.
     writing: Arc<Mutex<()>>,
+    /// The peers that are being asked for their shard count.
+    asking: Arc<std::sync::Mutex<BTreeSet<ClusterName>>>,
 }
 
 impl Clusters {
@@ -128,6 +139,11 @@ impl Clusters {
             Some(known) => {
                 let before = decode(known)?;
                 check_immutable(&before, mine).map_err(OpenError::Contradiction)?;
+                let (name, stored, configured) = (&own.name, before.history_shard_count, mine.history_shard_count);
+                if stored != configured {
+                    let text = format!("cluster {name} has the shard count {stored}, not {configured}");
+                    return Err(OpenError::Contradiction(text));
+                }
                 (before != *mine).then_some(Some(known.version))
             }
             None => Some(None),
@@ -139,9 +155,10 @@ impl Clusters {
             }
             stored = ports.store.clusters().await.map_err(OpenError::Unavailable)?;
         }
-        let view = build(ports, own, &stored, None)?;
+        let (retired, _) = documents::read(ports, RETIRED).await.map_err(OpenError::Unavailable)?;
+        let view = build(ports, own, &stored, retired, None)?;
         let view = Arc::new(watch::Sender::new(Arc::new(view)));
-        Ok(Some(Self { ports: ports.clone(), own: own.clone(), view, writing: Arc::default() }))
+        Ok(Some(Self { ports: ports.clone(), own: own.clone(), view, writing: Arc::default(), asking: Arc::default() }))
     }
 
     /// This cluster, as its configuration describes it.
@@ -220,8 +237,42 @@ impl Clusters {
                 Status::invalid_argument(format!("Unable to persist cluster info with error: {text}."))
             })?;
         }
+        self.put(&view, &record).await
+    }
+
+    /// Asks a peer for its shard count in the background, and records it if it has changed.
+    pub(crate) fn follow_shard_count(&self, name: &ClusterName) {
+        if !self.asking.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone()) {
+            return;
+        }
+        let (clusters, name) = (self.clone(), name.clone());
+        (self.ports.spawn)(Box::pin(async move {
+            if let Err(status) = clusters.update_shard_count(&name).await {
+                tracing::warn!(cluster = %name, reason = status.message(), "cannot update the shard count of a peer");
+            }
+            tokio::time::sleep(ASK_INTERVAL).await;
+            clusters.asking.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
+        }));
+    }
+
+    async fn update_shard_count(&self, name: &ClusterName) -> Result<(), Status> {
+        self.refresh_from_store().await?;
+        let Some(address) = self.view().peers.get(name).map(|peer| peer.address.clone()) else { return Ok(()) };
+        let response = self.describe(&address, "").await?;
+        let _writing = self.writing.lock().await;
+        let (view, shards) = (self.view(), response.history_shard_count);
+        let known = view.records.get(name).filter(|known| known.cluster_id == response.cluster_id);
+        let Some(known) = known.filter(|known| known.history_shard_count != shards) else { return Ok(()) };
+        self.check_remote(&view, &response).map_err(invalid_config)?;
+        tracing::info!(cluster = %name, before = known.history_shard_count, shards, "a peer has another shard count");
+        self.put(&view, &ClusterMetadata { history_shard_count: shards, ..known.clone() }).await
+    }
+
+    /// Writes the record of a peer, unless it has changed since `view`.
+    async fn put(&self, view: &View, record: &ClusterMetadata) -> Result<(), Status> {
+        let name = ClusterName::from(record.cluster_name.as_str());
         let expected = view.versions.get(&name).copied();
-        let written = self.ports.store.put_cluster(name.as_str(), expected, encode(&record)).await;
+        let written = self.ports.store.put_cluster(name.as_str(), expected, encode(record)).await;
         let written = written.map_err(|cause| unavailable(&cause))?;
         self.reload().await?;
         self.ports.notify_hosts().await;
@@ -231,18 +282,28 @@ impl Clusters {
         }
     }
 
+    /// Sets the features that this cluster may not use until its upgrade is finalized.
+    pub fn withhold(&self, features: BTreeSet<Feature>) {
+        if *self.view().federation.topology.withheld() != features {
+            self.view.send_modify(|view| Arc::make_mut(view).federation.topology.withhold(features));
+        }
+    }
+
     /// Remove a peer. `in_use` names a namespace that both clusters have, if there is one.
     ///
     /// # Errors
     ///
     /// `NotFound` for an unknown cluster, `InvalidArgument` for this one, `FailedPrecondition` when it is in use.
-    pub async fn remove(&self, name: &str, in_use: impl Fn(&ClusterName) -> Option<String>) -> Result<(), Status> {
+    pub async fn remove(
+        &self,
+        name: &str,
+        parting: Parting,
+        in_use: impl Fn(&ClusterName) -> Option<String>,
+    ) -> Result<(), Status> {
         let _writing = self.writing.lock().await;
         let name = ClusterName::from(name);
         let view = self.view();
-        if !view.records.contains_key(&name) {
-            return Err(cluster_not_found());
-        }
+        let record = view.records.get(&name).ok_or_else(cluster_not_found)?;
         if name == self.own.name {
             return Err(Status::invalid_argument("Cannot remove current cluster metadata"));
         }
@@ -251,6 +312,13 @@ impl Clusters {
                 "cannot remove cluster {:?}: still referenced by namespace {namespace:?}",
                 name.as_str()
             )));
+        }
+        if parting == Parting::Retired {
+            let retire = |all: &mut RetiredClusters| {
+                add_retired(all, record);
+                Ok(())
+            };
+            documents::change(&self.ports, RETIRED, retire).await?;
         }
         // Remove its position in the namespace queue first. If it kept the position and came back, it would miss
         // messages. Without one, it starts from the beginning.
@@ -277,9 +345,13 @@ impl Clusters {
     /// Reloads the records and wakes their watchers.
     async fn reload(&self) -> Result<(), Status> {
         let stored = self.ports.store.clusters().await.map_err(|cause| unavailable(&cause))?;
-        let view = build(&self.ports, &self.own, &stored, Some(&self.view()))
+        let (retired, _) = documents::read(&self.ports, RETIRED).await.map_err(|cause| unavailable(&cause))?;
+        let mut view = build(&self.ports, &self.own, &stored, retired, Some(&self.view()))
             .map_err(|error| Status::internal(error.to_string()))?;
-        self.view.send_replace(Arc::new(view));
+        self.view.send_modify(|before| {
+            view.federation.topology.withhold(before.federation.topology.withheld().clone());
+            *before = Arc::new(view);
+        });
         Ok(())
     }
 
@@ -328,6 +400,9 @@ impl Clusters {
         if remote.cluster_name == own.name.as_str() {
             return Err("Cannot update current cluster metadata from rpc calls");
         }
+        if view.retired.clusters.iter().any(|retired| retired.cluster_id == remote.cluster_id) {
+            return Err("Cannot add a cluster that was retired; give it an empty database");
+        }
         if remote.failover_version_increment != own.failover_version_increment {
             return Err("Cannot add remote cluster due to failover version increment mismatch");
         }
@@ -355,6 +430,32 @@ impl Clusters {
         }
     }
 }
+
+/// Whether a peer that is removed may return.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Parting {
+    /// It may be added again, so the shards remember which runs it may still have.
+    MayReturn,
+    /// It can never be added again.
+    Retired,
+}
+
+fn add_retired(all: &mut RetiredClusters, record: &ClusterMetadata) {
+    all.clusters.retain(|retired| retired.cluster_id != record.cluster_id);
+    all.clusters.drain(..all.clusters.len().saturating_sub(MAX_RETIRED - 1));
+    all.clusters.push(RetiredCluster {
+        name: record.cluster_name.clone(),
+        cluster_id: record.cluster_id.clone(),
+        initial_failover_version: record.initial_failover_version,
+    });
+}
+
+/// The name of the document that lists the retired clusters, and how many it keeps.
+const RETIRED: &str = "retired clusters";
+const MAX_RETIRED: usize = 256;
+
+/// The minimum time between two questions for a peer's shard count.
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a peer is to be connected.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -386,13 +487,14 @@ impl LocalCluster {
         }
     }
 
-    fn introduction(&self, to: ClusterId) -> Introduction {
+    fn introduction(&self, to: ClusterId, its_shards: u32) -> Introduction {
         Introduction {
             name: self.name.clone(),
             id: ClusterId(i32::try_from(self.initial_failover_version).unwrap_or(0)),
             cluster_id: self.cluster_id.to_string().into(),
             increment: self.failover_version_increment,
             to,
+            shard_counts: Some(ShardCounts { caller: self.shard_count, receiver: its_shards }),
         }
     }
 
@@ -420,7 +522,6 @@ fn check_immutable(before: &ClusterMetadata, now: &ClusterMetadata) -> Result<()
         if before == now { Ok(()) } else { Err(format!("cluster {name} has {what} {before}, not {now}")) }
     };
     same("the id", &before.cluster_id, &now.cluster_id)?;
-    same("the shard count", &before.history_shard_count, &now.history_shard_count)?;
     if before.is_global_namespace_enabled {
         same("the failover version increment", &before.failover_version_increment, &now.failover_version_increment)?;
         same("the initial failover version", &before.initial_failover_version, &now.initial_failover_version)?;
@@ -435,6 +536,7 @@ fn build(
     ports: &Ports,
     own: &LocalCluster,
     stored: &[ClusterRecord],
+    retired: RetiredClusters,
     before: Option<&View>,
 ) -> Result<View, OpenError> {
     let topology = own.topology().map_err(|error| OpenError::Contradiction(error.to_string()))?;
@@ -449,6 +551,7 @@ fn build(
         records: BTreeMap::new(),
         peers: BTreeMap::new(),
         versions: BTreeMap::new(),
+        retired,
     };
     for row in stored {
         let record = decode(row)?;
@@ -471,7 +574,7 @@ fn build(
                 let signature = ports.signature(&name);
                 let channel = PeerChannel::new(unsigned.clone(), signature.clone());
                 let address = record.cluster_address.clone();
-                let introduction = own.introduction(id);
+                let introduction = own.introduction(id, shard_count);
                 let name = name.clone();
                 let peer = Peer { name, id, address, shard_count, channel, unsigned, signature, introduction };
                 view.peers.insert(peer.name.clone(), peer);
@@ -481,6 +584,9 @@ fn build(
         }
         view.versions.insert(name.clone(), row.version);
         view.records.insert(name, record);
+    }
+    for id in view.retired.clusters.iter().filter_map(|retired| retired.initial_failover_version.try_into().ok()) {
+        view.federation.topology.retire(ClusterId(id));
     }
     Ok(view)
 }

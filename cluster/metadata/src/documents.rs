@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use prost::Message;
 use store::Unavailable;
-use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{Clusters, Peer, Ports, status::unavailable};
+use crate::{ports::Ports, status::unavailable};
 
 /// A document and its version. A document that was never written is empty and has no version.
 pub(crate) async fn read<M: Message + Default>(ports: &Ports, name: &str) -> Result<(M, Option<i64>), Unavailable> {
@@ -37,26 +35,6 @@ pub(crate) async fn change<M: Message + Default + Clone + PartialEq>(
         }
     }
     Err(Status::unavailable("another host made a concurrent change; try again"))
-}
-
-/// Compares documents with all peers concurrently, for at most `max_wait`. `subject` names the documents in the log.
-pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
-    clusters: &Clusters,
-    subject: &str,
-    max_wait: Duration,
-    compare: impl Fn(Peer) -> F,
-) {
-    let mut comparisons = Vec::new();
-    for peer in clusters.view().peers.values() {
-        let (cluster, comparison) = (peer.name.clone(), compare(peer.clone()));
-        comparisons.push(async move {
-            if let Err(status) = comparison.await {
-                tracing::debug!(%cluster, %status, "cannot compare {subject}");
-            }
-        });
-    }
-    // A slow peer gets the change with the next comparison.
-    let _ = timeout(max_wait, join_all(comparisons)).await;
 }
 
 /// The digest by which clusters compare a document: FNV-1a. It is 0 for an empty document.

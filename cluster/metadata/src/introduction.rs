@@ -33,6 +33,17 @@ pub struct Introduction {
     pub increment: i64,
     /// The intended receiver.
     pub to: ClusterId,
+    /// The shard counts by which the caller pairs the shards of the two. Earlier releases send none.
+    pub shard_counts: Option<ShardCounts>,
+}
+
+/// The shard counts of a caller and of the cluster that it calls.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ShardCounts {
+    /// The caller's own.
+    pub caller: u32,
+    /// The receiver's, as far as the caller knows.
+    pub receiver: u32,
 }
 
 impl Interceptor for Introduction {
@@ -42,6 +53,10 @@ impl Interceptor for Introduction {
             let value = MetadataValue::<Ascii>::try_from(text);
             let value = value.map_err(|_| Status::internal(format!("{header}: {text:?} cannot be sent")))?;
             request.metadata_mut().insert(header, value);
+        }
+        if let Some(ShardCounts { caller, receiver }) = self.shard_counts {
+            request.metadata_mut().insert(SHARDS, caller.into());
+            request.metadata_mut().insert(TO_SHARDS, receiver.into());
         }
         Ok(request)
     }
@@ -69,7 +84,15 @@ impl Introduction {
             let id = i32::try_from(number(header)?);
             id.map(ClusterId).map_err(|_| Status::invalid_argument(format!("{header} is out of range")))
         };
+        let count = |header: &str| {
+            u32::try_from(number(header)?).map_err(|_| Status::invalid_argument(format!("{header} is out of range")))
+        };
+        let shard_counts = match metadata.contains_key(SHARDS) {
+            true => Some(ShardCounts { caller: count(SHARDS)?, receiver: count(TO_SHARDS)? }),
+            false => None,
+        };
         Ok(Some(Self {
+            shard_counts,
             name: text(NAME)?.into(),
             id: id(ID)?,
             cluster_id: text(CLUSTER_ID)?.into(),
@@ -107,6 +130,25 @@ impl Introduction {
                 refuse(format!("cluster {name} is known here with the {field} {here}, and says that it has {claimed}"))
             }
         }
+    }
+
+    /// Checks that both clusters pair their shards alike. Otherwise a stream would skip workflows.
+    ///
+    /// # Errors
+    ///
+    /// `Unavailable`: one of the two has yet to learn the other's new count.
+    pub fn check_shard_counts(&self, view: &View) -> Result<(), Status> {
+        let (topology, Some(claimed)) = (&view.federation.topology, self.shard_counts) else { return Ok(()) };
+        for (name, id, claimed) in [(&self.name, self.id, claimed.caller), (view.current(), self.to, claimed.receiver)]
+        {
+            if let Some(known) = topology.shards_of(id).filter(|known| *known != claimed) {
+                let text = format!(
+                    "cluster {name} has {known} shards according to the receiver, and {claimed} according to the caller"
+                );
+                return Err(Status::unavailable(text));
+            }
+        }
+        Ok(())
     }
 
     /// The first difference from the record: the name of the field, its known value, and the value that the caller
@@ -148,6 +190,7 @@ impl Interceptor for Guard {
                     tracing::info!(%cluster, reason, "rejected a call from a cluster that is not connected");
                 }
             })?;
+            caller.check_shard_counts(&view).inspect_err(|_| self.0.follow_shard_count(&caller.name))?;
         }
         // Streams name their reader by cluster id. Streams of Temporal clusters carry no other identity.
         let reader = request.metadata().get(READER).and_then(|id| id.to_str().ok()?.parse().ok());
@@ -166,6 +209,8 @@ const ID: &str = "meridian-cluster-initial-version";
 const CLUSTER_ID: &str = "meridian-cluster-id";
 const INCREMENT: &str = "meridian-cluster-version-increment";
 const TO: &str = "meridian-to-cluster-initial-version";
+const SHARDS: &str = "meridian-cluster-shards";
+const TO_SHARDS: &str = "meridian-to-cluster-shards";
 const HEADERS: [&str; 5] = [NAME, ID, CLUSTER_ID, INCREMENT, TO];
 
 #[cfg(test)]
@@ -179,6 +224,7 @@ mod tests {
             cluster_id: "00000000-0000-4000-8000-000000000002".into(),
             increment: 10,
             to: ClusterId(1),
+            shard_counts: Some(ShardCounts { caller: 4, receiver: 64 }),
         }
     }
 

@@ -13,13 +13,15 @@ pub mod status;
 
 mod certificate;
 pub mod clusters;
+
+mod documents;
 pub mod introduction;
 pub mod namespaces;
 pub mod peer;
 
+mod comparing;
 mod confirm;
 mod detached;
-mod documents;
 mod feed;
 mod named_peers;
 mod names;
@@ -33,7 +35,7 @@ pub mod endpoint;
 pub mod service;
 
 pub use certificate::Certificate;
-pub use clusters::{Clusters, Join, LocalCluster, OpenError, View};
+pub use clusters::{Clusters, Join, LocalCluster, OpenError, Parting, View};
 pub use endpoint::{MessageStream, ReplicationEndpoint};
 pub use introduction::{Guard, Introduction};
 pub use named_peers::name_peers;
@@ -193,9 +195,9 @@ impl Metadata {
     /// # Errors
     ///
     /// See [`Clusters::remove`].
-    pub async fn remove_peer(&self, cluster: String) -> Result<(), Status> {
+    pub async fn remove_peer(&self, cluster: String, parting: Parting) -> Result<(), Status> {
         let (clusters, namespaces) = (self.clusters.clone(), self.namespaces.clone());
-        let work = async move { clusters.remove(&cluster, |name| in_use(&clusters, &namespaces, name)).await };
+        let work = async move { clusters.remove(&cluster, parting, |name| in_use(&clusters, &namespaces, name)).await };
         detached::detached(&self.ports.spawn, work).await
     }
 

@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     Clusters, Namespaces, Peer, Ports,
+    comparing::compare_with_peers,
     detached::detached,
     documents::{self, PROPAGATION_TIMEOUT, SYNC_INTERVAL, SYNC_TIMEOUT},
 };
@@ -175,7 +176,7 @@ impl Routings {
 
     async fn sync_with_peers(&self, namespaces: &[NamespaceId], max_wait: Duration) {
         let compare = |peer: Peer| async move { self.sync_with(&peer, namespaces).await };
-        documents::compare_with_peers(&self.0.clusters, "worker deployments", max_wait, compare).await;
+        compare_with_peers(&self.0.clusters, "worker deployments", max_wait, compare).await;
     }
 
     async fn sync_with(&self, peer: &Peer, namespaces: &[NamespaceId]) -> Result<(), Status> {

@@ -54,7 +54,8 @@ pub enum Tables {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         replicas: Option<u32>,
     },
-    /// Migrate the schema to the version of this program. No server may be running on the database.
+    /// Migrate the schema to the version of this program. Servers may keep running, unless they are of release 0.2 or
+    /// earlier.
     Update(Database),
     /// Show the schema version.
     Version(Database),
@@ -109,13 +110,13 @@ impl Tables {
                 ));
             }
             StoreTarget::Postgres(options) => {
-                (schema_version(options, postgres::schema::inspect(options).await?)?, postgres::schema::VERSION)
+                (schema_version(options, postgres::schema::inspect(options).await?)?, postgres::schema::latest())
             }
             StoreTarget::Mysql(options) => {
-                (schema_version(options, mysql::schema::inspect(options).await?)?, mysql::schema::VERSION)
+                (schema_version(options, mysql::schema::inspect(options).await?)?, mysql::schema::latest())
             }
             StoreTarget::Cassandra(options) => {
-                (schema_version(options, cassandra::schema::inspect(options).await?)?, cassandra::schema::VERSION)
+                (schema_version(options, cassandra::schema::inspect(options).await?)?, cassandra::schema::latest())
             }
             StoreTarget::Search(index) => (SearchIndex::new(index.clone())?.version().await?, search::VERSION),
         };
@@ -190,7 +191,7 @@ impl fmt::Display for RestoreOutput {
 fn schema_version(options: &impl fmt::Display, found: SchemaState) -> Result<Option<i64>, store::Failed> {
     match found {
         SchemaState::Empty => Ok(None),
-        SchemaState::Ours(version) => Ok(Some(version)),
+        SchemaState::Ours(version) | SchemaState::Expanded(version) => Ok(Some(version)),
         SchemaState::Foreign => Err(store::Failed(format!("{options} holds tables of another program"))),
     }
 }
@@ -205,7 +206,7 @@ impl fmt::Display for Versions {
                 write!(f, "{store} was migrated from schema version {before} to {version}")
             }
             (Some(version), _) if version > known => {
-                write!(f, "{store} has schema version {version}, newer than this binary supports ({known})")
+                write!(f, "{store} has schema version {version}, newer than that of this binary ({known})")
             }
             (Some(version), _) => write!(f, "{store} has schema version {version}"),
         }
@@ -226,7 +227,7 @@ mod tests {
         check(Some(1), None, "was set up with schema version 1");
         check(Some(1), Some(1), "has schema version 1");
         check(Some(2), Some(1), "was migrated from schema version 1 to 2");
-        check(Some(7), Some(7), "has schema version 7, newer than this binary supports (1)");
+        check(Some(7), Some(7), "has schema version 7, newer than that of this binary (1)");
     }
 
     #[test]

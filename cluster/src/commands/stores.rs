@@ -20,13 +20,20 @@ use tokio::time::Instant;
 use tracing::Span;
 
 use super::store_url::{StoreTarget, StoreUrl};
-use crate::Ports;
+use crate::{Ports, storage::resharding};
 
 /// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]
 pub enum Stores {
     /// Copy all data to an empty database of any supported type. No server may be running on either database.
-    Copy(SourceAndTarget),
+    Copy {
+        /// The two databases.
+        #[command(flatten)]
+        ends: SourceAndTarget,
+        /// Give the cluster this number of shards. It must be a multiple or a divisor of each peer's.
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(config::MAX_HISTORY_SHARDS)))]
+        shards: Option<u32>,
+    },
     /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running.
     Backup(SourceAndTarget),
 }
@@ -49,6 +56,9 @@ struct Copied {
     to: Text,
     /// The number of runs copied; `None` for a backup.
     runs: Option<u64>,
+    /// The number of shards that was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shards: Option<u32>,
 }
 
 impl Stores {
@@ -62,17 +72,18 @@ impl Stores {
     }
 
     async fn copied(&self) -> Result<Copied, Failed> {
-        let (Self::Copy(ends) | Self::Backup(ends)) = self;
+        let (Self::Copy { ends, .. } | Self::Backup(ends)) = self;
         let (from, to) = (ends.from.read()?, ends.to.read()?);
         if matches!(&from, StoreTarget::File(path) if !path.exists()) {
             return Err(Failed("--from is neither a URL nor a file".into()));
         }
         let runs = match (self, &to) {
-            (Self::Copy(_), _) => Some(copy(open(&from).await?, &to).await?),
+            (Self::Copy { shards, .. }, _) => Some(copy(open(&from).await?, &to, *shards).await?),
             (Self::Backup(_), StoreTarget::File(file)) => back_up(&from, file).await.map(|()| None)?,
             (Self::Backup(_), _) => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
         };
-        Ok(Copied { from: from.to_string().into(), to: to.to_string().into(), runs })
+        let shards = if let Self::Copy { shards, .. } = self { *shards } else { None };
+        Ok(Copied { from: from.to_string().into(), to: to.to_string().into(), runs, shards })
     }
 }
 
@@ -94,7 +105,7 @@ pub(super) async fn open(store: &StoreTarget) -> Result<Arc<dyn CopyableStore>, 
     })
 }
 
-async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget) -> Result<u64, Failed> {
+async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget, shards: Option<u32>) -> Result<u64, Failed> {
     let (to, mut last_report) = (open(to).await?, Instant::now());
     let progress = |runs| {
         if last_report.elapsed() > Duration::from_secs(5) {
@@ -102,7 +113,10 @@ async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget) -> Result<u64, Fai
             let _ = writeln!(io::stderr(), "{runs} runs so far");
         }
     };
-    let runs = copy::copy(&*from, &*to, decode_run, progress).await;
+    let runs = match shards {
+        Some(shards) => resharding::copy(&*from, &*to, shards, decode_run, progress).await,
+        None => copy::copy(&*from, &*to, decode_run, progress).await,
+    };
     from.close().await;
     to.close().await;
     runs
@@ -126,8 +140,8 @@ async fn back_up(from: &StoreTarget, file: &Path) -> Result<(), Failed> {
         let target = StoreTarget::File(partial.clone());
         match from {
             StoreTarget::File(path) => sqlite::back_up(path, &partial).await?,
-            StoreTarget::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target).await?,
-            StoreTarget::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target).await?,
+            StoreTarget::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target, None).await?,
+            StoreTarget::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target, None).await?,
             _ => {
                 return Err(Failed(format!("{from} has no point-in-time reads: use its server's own snapshots")));
             }
@@ -145,9 +159,10 @@ async fn back_up(from: &StoreTarget, file: &Path) -> Result<(), Failed> {
 impl fmt::Display for Copied {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self { from, to, runs: None } => write!(f, "{to} is a backup of {from}"),
-            Self { from, to, runs: Some(runs) } => {
-                write!(f, "Copied {runs} runs from {from} to {to}. Do not start a server on the source again.")
+            Self { from, to, runs: None, .. } => write!(f, "{to} is a backup of {from}"),
+            Self { from, to, runs: Some(runs), shards } => {
+                write!(f, "Copied {runs} runs from {from} to {to}. Do not start a server on the source again.")?;
+                shards.map_or(Ok(()), |shards| write!(f, " Set persistence.numHistoryShards to {shards}."))
             }
         }
     }

@@ -18,21 +18,22 @@ use proto::meridian::internal::v1::{YieldRequest, host_service_client::HostServi
 use replicator::ids::ShardId;
 use tonic::transport::Channel;
 
-use crate::ports::Spawner;
+use crate::{ports::Spawner, upgrades::Upgrades};
 
 /// Coordinates with other hosts before shards are acquired. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Claims {
     hosts: Hosts,
     metadata: Metadata,
+    upgrades: Upgrades,
     spawn: Spawner,
     /// Shards newly assigned to this host, each with a future that completes when the other hosts have released it.
     assigned: Arc<Mutex<BTreeMap<ShardId, Shared<BoxFuture<'static, bool>>>>>,
 }
 
 impl Claims {
-    pub(crate) fn new(hosts: Hosts, metadata: Metadata, spawn: Spawner) -> Self {
-        Self { hosts, metadata, spawn, assigned: Arc::default() }
+    pub(crate) fn new(hosts: Hosts, metadata: Metadata, upgrades: Upgrades, spawn: Spawner) -> Self {
+        Self { hosts, metadata, upgrades, spawn, assigned: Arc::default() }
     }
 
     /// Records that this host is the new owner of these shards.
@@ -75,7 +76,8 @@ impl Claims {
     }
 
     /// Waits until every other host has released these shards or timed out. Then reloads all namespaces, because a
-    /// write pause may have begun that only the previous owner knew of. Returns whether the reload succeeded.
+    /// write pause may have begun that only the previous owner knew of. Returns whether the reload succeeded, and
+    /// this release may still use the store.
     async fn await_release(self, shards: Vec<ShardId>) -> bool {
         let shard_ids: Vec<u32> = shards.iter().map(|shard| shard.0).collect();
         let calls = self.hosts.others(Service::History).into_iter().map(|host| {
@@ -92,7 +94,7 @@ impl Claims {
         if let Err(status) = &read {
             tracing::warn!(reason = status.message(), "not acquiring shards: cannot reload namespaces");
         }
-        read.is_ok()
+        read.is_ok() && self.upgrades.is_usable().await
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::{Config, Services};
-use membership::{JoinError, Member, Membership, Options, Presence};
+use membership::{JoinError, Member, MemberRelease, Membership, Options, Presence};
 use replicator::entropy::Entropy;
 use store::Store;
 use uuid::Uuid;
@@ -17,6 +17,7 @@ pub(crate) async fn join(
     store: &Arc<dyn Store>,
     cluster: Uuid,
 ) -> Result<Membership, JoinError> {
+    let release = MemberRelease { version: ports.release.version.into(), format: ports.release.newest_format() };
     let Some((host, socket)) = config.host.zip(ports.gossip.clone()) else {
         let me = Member {
             id: Uuid::nil(),
@@ -26,6 +27,7 @@ pub(crate) async fn join(
             services: Services::ALL,
             started: (ports.now)(),
             presence: Presence::Active,
+            release,
         };
         return Ok(Membership::alone(me));
     };
@@ -38,6 +40,7 @@ pub(crate) async fn join(
         services: host.services,
         started: (ports.now)(),
         presence: Presence::Active,
+        release,
     };
     let mut options = Options::for_cluster(cluster);
     options.max_join = host.max_join.unwrap_or(options.max_join);

@@ -4,6 +4,7 @@ pub(crate) mod archiving;
 pub(crate) mod counted_store;
 pub(crate) mod promotion;
 pub(crate) mod removals;
+pub(crate) mod resharding;
 pub(crate) mod visibility_stores;
 
 use std::sync::Arc;

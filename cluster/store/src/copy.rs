@@ -15,11 +15,13 @@ use replicator_types::{
         CommitOutcome, CurrentWrite, HistoryWrite, Load, Loaded, RunChange, RunWrite, StoredRun, Transaction,
         TransactionId, VisibilityWrite,
     },
+    task::HistoryTask,
     version::VersionHistories,
 };
 
 use crate::{
     Failed, Identity, NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
+    release::Release,
     table::{Columns, Malformed, bytes, column, counter::Counter, task},
 };
 
@@ -56,6 +58,36 @@ pub struct RunOutline {
 
 /// Decodes a stored run, which only the core can do.
 pub type DecodeRun = fn(StoredRun) -> Result<RunOutline, Failed>;
+
+/// Where the data of the source goes in a target with another number of shards. Only the core can tell.
+pub trait ShardLayout {
+    /// The target's number of shards.
+    fn shard_count(&self) -> u32;
+
+    /// The range id and the record of one of them.
+    fn shard(&self, shard: ShardId) -> (RangeId, Bytes);
+
+    /// The shard of a task, and the task as it is stored there; `None` if it is not needed.
+    fn task(&self, task: HistoryTask) -> Option<(ShardId, HistoryTask)>;
+
+    /// A run as its shard stores it.
+    ///
+    /// # Errors
+    ///
+    /// The run cannot be decoded.
+    fn run(&self, stored: StoredRun) -> Result<StoredRun, Failed>;
+}
+
+/// What a [`ShardLayout`] is derived from.
+#[derive(Debug)]
+pub struct Source<'a> {
+    /// The range id and record of each shard.
+    pub shards: &'a BTreeMap<ShardId, (RangeId, Bytes)>,
+    /// The record of the cluster.
+    pub own: &'a ClusterMetadata,
+    /// Those of its peers.
+    pub peers: &'a [ClusterMetadata],
+}
 
 /// Counters that peers have seen, and that therefore must not restart.
 #[derive(Clone, Copy, Debug)]
@@ -111,24 +143,48 @@ pub async fn copy(
     from: &dyn CopyableStore,
     to: &dyn CopyableStore,
     decode: DecodeRun,
+    progress: impl FnMut(u64),
+) -> Result<u64, Failed> {
+    copy_with_layout(from, to, decode, |_| Ok(None), progress).await
+}
+
+/// Like [`copy`]. If `plan` returns a layout, the target gets its number of shards.
+///
+/// # Errors
+///
+/// As [`copy`]. If `plan` fails, the target is unchanged.
+pub async fn copy_with_layout(
+    from: &dyn CopyableStore,
+    to: &dyn CopyableStore,
+    decode: DecodeRun,
+    plan: impl FnOnce(&Source<'_>) -> Result<Option<Box<dyn ShardLayout + Send + Sync>>, Failed>,
     mut progress: impl FnMut(u64),
 ) -> Result<u64, Failed> {
     check_finished(from).await?;
+    Release::current().check_store(from).await?;
     let inventory = from.inventory().await?;
     let identity = inventory.identity.ok_or_else(|| Failed("no cluster has started on the source".into()))?;
-    let shards = shard_count(from, identity).await?;
+    let (own, peers) = cluster_records(from, identity).await?;
+    let shards = own.history_shard_count.unsigned_abs();
+    let layout = plan(&Source { shards: &inventory.shards, own: &own, peers: &peers })?;
     check_finished(to).await?;
     let target = to.inventory().await?;
     let is_used = target.identity.is_some() || !target.shards.is_empty();
     if is_used || to.put_document(UNFINISHED, None, Bytes::from_static(b"yes")).await?.is_none() {
         return Err(Failed("the target is not empty".into()));
     }
-    let mut copy = Copy { from, to, decode, shards, ranges: BTreeMap::new() };
-    for (shard, (range, state)) in &inventory.shards {
-        copy.shard(*shard, *range, state.clone()).await?;
+    let layout = layout.as_deref();
+    let mut copy = Copy { from, to, decode, shards, layout, ranges: BTreeMap::new() };
+    let planned =
+        layout.map(|layout| (1..=layout.shard_count()).map(ShardId).map(|id| (id, layout.shard(id))).collect());
+    for (shard, (range, state)) in planned.unwrap_or_else(|| inventory.shards.clone()) {
+        copy.shard(shard, range, state).await?;
+    }
+    for shard in inventory.shards.keys() {
+        copy.tasks(*shard).await?;
     }
     let mut runs = 0;
-    for namespace in copy.shared(identity, &inventory.documents).await? {
+    for namespace in copy.shared(identity, &own, &inventory.documents).await? {
         copy.namespace(namespace, |more| {
             runs += more as u64;
             progress(runs);
@@ -142,19 +198,25 @@ pub async fn copy(
     Ok(runs)
 }
 
-async fn shard_count(store: &dyn Store, identity: Identity) -> Result<u32, Failed> {
-    let mut records =
+/// The record of the store's own cluster, and those of its peers.
+async fn cluster_records(
+    store: &dyn Store,
+    identity: Identity,
+) -> Result<(ClusterMetadata, Vec<ClusterMetadata>), Failed> {
+    let records =
         store.clusters().await?.into_iter().filter_map(|cluster| ClusterMetadata::decode(cluster.record).ok());
-    let own = records.find(|record| record.cluster_id == identity.id.to_string());
-    let count = own.and_then(|own| u32::try_from(own.history_shard_count).ok()).filter(|count| *count > 0);
-    count.ok_or_else(|| Failed("the source has no record of its own cluster".into()))
+    let (mut own, peers): (Vec<_>, _) = records.partition(|record| record.cluster_id == identity.id.to_string());
+    let own = own.pop().filter(|own| 0 < own.history_shard_count);
+    Ok((own.ok_or_else(|| Failed("the source has no record of its own cluster".into()))?, peers))
 }
 
 struct Copy<'a> {
     from: &'a dyn CopyableStore,
     to: &'a dyn CopyableStore,
     decode: DecodeRun,
+    /// The source's number of shards.
     shards: u32,
+    layout: Option<&'a (dyn ShardLayout + Send + Sync)>,
     /// The range ids in the target.
     ranges: BTreeMap<ShardId, RangeId>,
 }
@@ -180,7 +242,11 @@ impl Copy<'_> {
             }
         }
         self.ranges.insert(shard, taken);
-        self.commit(Transaction { shard_state: Some(state), ..self.empty_transaction(shard) }).await?;
+        self.commit(Transaction { shard_state: Some(state), ..self.empty_transaction(shard) }).await
+    }
+
+    /// Copy the queues of a shard of the source.
+    async fn tasks(&self, shard: ShardId) -> Result<(), Failed> {
         for category in task::CATEGORIES {
             let mut after = None;
             loop {
@@ -190,15 +256,25 @@ impl Copy<'_> {
                 };
                 let Some(last) = tasks.last() else { break };
                 after = Some(last.key);
-                let one = |task| self.commit(Transaction { tasks: vec![task], ..self.empty_transaction(shard) });
-                try_join_all(tasks.into_iter().map(one)).await?;
+                let placed = tasks.into_iter().filter_map(|task| match self.layout {
+                    Some(layout) => layout.task(task),
+                    None => Some((shard, task)),
+                });
+                let one =
+                    |(shard, task)| self.commit(Transaction { tasks: vec![task], ..self.empty_transaction(shard) });
+                try_join_all(placed.map(one)).await?;
             }
         }
         Ok(())
     }
 
     /// Copy the data shared by all shards, except member records. Returns the namespace ids.
-    async fn shared(&self, identity: Identity, documents: &BTreeSet<String>) -> Result<Vec<NamespaceId>, Failed> {
+    async fn shared(
+        &self,
+        identity: Identity,
+        own: &ClusterMetadata,
+        documents: &BTreeSet<String>,
+    ) -> Result<Vec<NamespaceId>, Failed> {
         let Self { from, to, .. } = self;
         to.begin_incarnation(identity.id).await?;
         let messages = from.published(-1, usize::MAX).await?;
@@ -212,7 +288,14 @@ impl Copy<'_> {
             to.ack_published(&cluster, Some(id)).await?;
         }
         for cluster in from.clusters().await? {
-            to.put_cluster(&cluster.name, None, cluster.record).await?;
+            let record = match self.layout.filter(|_| cluster.name == own.cluster_name) {
+                Some(layout) => {
+                    let history_shard_count = layout.shard_count().cast_signed();
+                    ClusterMetadata { history_shard_count, ..own.clone() }.encode_to_vec().into()
+                }
+                None => cluster.record,
+            };
+            to.put_cluster(&cluster.name, None, record).await?;
         }
         for name in documents.iter().filter(|name| *name != UNFINISHED) {
             to.put_document(name, None, from.document(name).await?.unwrap_or_default().1).await?;
@@ -247,7 +330,7 @@ impl Copy<'_> {
 
     async fn workflow(&self, namespace: NamespaceId, runs: &[ScannedRun]) -> Result<(), Failed> {
         let workflow = WorkflowKey { namespace, workflow: runs[0].workflow.clone() };
-        let shard = shard_of(namespace, &workflow.workflow, self.shards);
+        let shard = shard_of(namespace, &workflow.workflow, self.layout.map_or(self.shards, ShardLayout::shard_count));
         let mut branches = Branches::default();
         for run in runs {
             let key = RunKey { workflow: workflow.clone(), run: run.run };
@@ -271,9 +354,11 @@ impl Copy<'_> {
     }
 
     async fn run(&self, shard: ShardId, run: RunKey, is_current: bool, branches: &mut Branches) -> Result<(), Failed> {
-        let stored = match self.from.load(shard, Load::Run(run.clone())).await {
-            Loaded::Run(Some(stored)) => stored,
-            other => return Err(load_error(other)),
+        let source = shard_of(run.workflow.namespace, &run.workflow.workflow, self.shards);
+        let stored = match (self.from.load(source, Load::Run(run.clone())).await, self.layout) {
+            (Loaded::Run(Some(stored)), Some(layout)) => layout.run(stored)?,
+            (Loaded::Run(Some(stored)), None) => stored,
+            (other, _) => return Err(load_error(other)),
         };
         let RunOutline { visibility, histories } = (self.decode)(stored.clone())?;
         let write = |expected, upserts| {
@@ -290,7 +375,7 @@ impl Copy<'_> {
             for range in branch.ranges(EventId::FIRST, history.versions.last().event_id.next()) {
                 let end = branches.ends.entry((tree, range.branch)).or_insert(range.begin);
                 while *end < range.end {
-                    let page = self.from.read_history(shard, &run.workflow, branch, *end, range.end, usize::MAX).await;
+                    let page = self.from.read_history(source, &run.workflow, branch, *end, range.end, usize::MAX).await;
                     let page =
                         page.map_err(|error| Failed(format!("its events from {end} on cannot be read: {error:?}")))?;
                     *end = page.batches.last().map_or(range.end, |batch| batch.node.next);
@@ -338,5 +423,5 @@ fn load_error(loaded: Loaded) -> Failed {
 /// Rows that are read and written together.
 const PAGE: usize = 128;
 
-/// A range id that is further behind than this leaps instead of being incremented.
-const MAX_RANGE_INCREMENTS: i64 = 64;
+/// A range id that is further behind than this leaps instead of being incremented. Peers take a leap for a restore.
+const MAX_RANGE_INCREMENTS: i64 = 1024;

@@ -26,6 +26,7 @@ mod tree;
 mod upgrade;
 
 pub mod copy;
+pub mod release;
 
 mod server;
 

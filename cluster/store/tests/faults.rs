@@ -218,7 +218,7 @@ async fn files_of_others_are_refused_and_left_alone() {
     let mut connection = raw(&path).await;
     connection.execute("PRAGMA user_version = 7").await.expect("written");
     connection.close().await.expect("closes");
-    let text = "has schema version 7 and this binary supports versions up to 4: it was written by a newer release, \
+    let text = "has schema version 7 and this binary supports versions up to 5: it was written by a newer release, \
         use that release or a later one";
     check(path.clone(), format!("{} {text}", path.display())).await;
 

@@ -268,7 +268,7 @@ async fn databases_of_others_are_refused_and_left_alone() {
 
     let newer = database().await;
     server.query(newer.database(), "UPDATE meridian_schema SET version = 7");
-    let text = "has schema version 7 and this binary supports versions up to 4: it was prepared by a newer release, \
+    let text = "has schema version 7 and this binary supports versions up to 5: it was prepared by a newer release, \
         use that release or a later one";
     check(&newer, text).await;
     assert_eq!(schema::setup(&newer).await.expect_err("newer").0, format!("{newer} {text}"));

@@ -113,7 +113,7 @@ impl Queues {
     pub(crate) fn on_acquired(&self, shard: ShardId, range: RangeId) {
         let mut shards = self.lock();
         if shards.get(&shard).is_none_or(|queue| queue.range < range) {
-            let (first, cursors) = (range.0 << 32, vec![0; self.readers]);
+            let (first, cursors) = (range.first_visibility_task().0, vec![0; self.readers]);
             shards.insert(
                 shard,
                 Queue {

@@ -19,6 +19,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
+    resharding,
     task::{Category, TaskKey},
     time::Timestamp,
 };
@@ -57,7 +58,8 @@ impl Shard {
             return;
         };
         // An unreadable record is treated as missing: peers are sent tasks that they may already have.
-        let record = ShardRecord::decode(state).unwrap_or_default();
+        let mut record = ShardRecord::decode(state).unwrap_or_default();
+        resharding::follow_topology(&mut record, self.id, &self.topology);
         let written_in = store_incarnation_of(&record);
         let is_restored =
             written_in.is_some_and(|written| written != store_incarnation) && !planted(Defect::RestoredIsTrusted);
@@ -260,6 +262,7 @@ impl Shard {
             written_at: now.0,
             existed_since: self.existed_since.0,
             restore: self.restore.map(Restore::to_stored),
+            peer_shard_counts: resharding::peer_shard_counts(&self.topology),
             ..ShardRecord::default()
         };
         self.sender.save(&mut record);

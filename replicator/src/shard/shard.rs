@@ -13,7 +13,7 @@ use super::{
     sender::Sender,
     status::CacheStats,
     storage::{ReadPurpose, Storage},
-    timers::Timers,
+    timers::{Timer, Timers},
     tombstones::Tombstones,
     work::Work,
     workflows::Workflows,
@@ -335,7 +335,13 @@ impl Shard {
         self.record_removed_clusters(now, &topology);
         self.sender.retain(&topology);
         self.receiver.retain(&topology);
-        self.topology = topology;
+        let before = core::mem::replace(&mut self.topology, topology);
+        if before.retired() != self.topology.retired() {
+            self.timers.set(Timer::Record, now);
+        }
+        if before.withheld() != self.topology.withheld() {
+            self.announce_new_features(now);
+        }
         self.request_resyncs(now);
     }
 
@@ -377,6 +383,13 @@ impl Shard {
                 return Some(output);
             }
         }
+    }
+
+    /// Whether a peer has another shard count in `topology`. The shard must then get neither that topology nor a stream
+    /// that was opened under it. It is released, and a new one converts its record ([`crate::resharding`]).
+    #[must_use]
+    pub fn is_outdated_by(&self, topology: &Topology) -> bool {
+        self.topology.differs_in_shard_counts(topology)
     }
 
     /// The shard's id.

@@ -172,6 +172,12 @@ impl RangeId {
     pub fn next(self, skip_ahead: bool) -> Self {
         Self(self.0 + if skip_ahead { RESTORE_SKIP } else { 1 })
     }
+
+    /// The first id of the range in the queue of visibility changes, which has a sequence of its own.
+    #[must_use]
+    pub fn first_visibility_task(self) -> TaskId {
+        TaskId(self.0 << 32)
+    }
 }
 
 impl StoreIncarnation {

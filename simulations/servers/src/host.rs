@@ -327,6 +327,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         host: "simulated".to_owned(),
         access_control: Default::default(),
         gossip: None,
+        release: store::release::Release::current(),
     }
 }
 

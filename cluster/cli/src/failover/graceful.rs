@@ -29,8 +29,8 @@ impl Failover {
         let request = HandOverRequest {
             namespace: self.namespace.clone(),
             to_cluster: to.to_owned(),
-            max_pause: Some(proto_duration(self.max_pause)),
-            catch_up: Some(proto_duration(self.catch_up)),
+            max_pause: Some(proto_duration(self.limits.max_pause)),
+            catch_up: Some(proto_duration(self.limits.catch_up)),
             without_clusters: self.without.clone(),
         };
         let stream = client.hand_over(request).await.map_err(|status| {

@@ -56,17 +56,24 @@ pub struct Failover {
     /// Abort a graceful failover that is in progress. The namespace stays in its current cluster.
     #[arg(long, conflicts_with = "to")]
     abort: bool,
+    #[command(flatten)]
+    limits: HandoverLimits,
+    /// A third cluster that is lost: do not wait for the target to receive all of its writes. May be repeated.
+    #[arg(long, value_name = "CLUSTER", conflicts_with_all = ["force", "abort", "plan"])]
+    without: Vec<String>,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// How long the phases of a graceful failover may take.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct HandoverLimits {
     /// Maximum time that writes may be paused. If it is exceeded, the namespace stays in its current cluster.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
     max_pause: Duration,
     /// Maximum time for the target to reduce its replication lag before writes are paused.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
     catch_up: Duration,
-    /// A third cluster that is lost: do not wait for the target to receive all of its writes. May be repeated.
-    #[arg(long, value_name = "CLUSTER", conflicts_with_all = ["force", "abort", "plan"])]
-    without: Vec<String>,
-    #[command(flatten)]
-    address: Address,
 }
 
 /// The result of a failover.
@@ -138,6 +145,28 @@ impl Failover {
         };
         outcome.write(output)?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Fail a namespace over gracefully, as a step of another command.
+    pub(crate) async fn graceful(
+        address: &Address,
+        namespace: &str,
+        [from, to]: [&str; 2],
+        limits: HandoverLimits,
+    ) -> Result<FailoverResult, Failed> {
+        let failover = Self {
+            namespace: namespace.to_owned(),
+            to: Some(to.to_owned()),
+            plan: false,
+            force: false,
+            yes: false,
+            without_quorum: false,
+            abort: false,
+            limits,
+            without: Vec::new(),
+            address: address.clone(),
+        };
+        failover.hand_over(address.connect().await?, from.to_owned(), to).await
     }
 
     /// Check that the namespace can fail over to `to`. Returns its active cluster.
@@ -258,8 +287,7 @@ mod tests {
             yes: true,
             without_quorum: false,
             abort: false,
-            max_pause: Duration::from_secs(10),
-            catch_up: Duration::from_secs(60),
+            limits: HandoverLimits { max_pause: Duration::from_secs(10), catch_up: Duration::from_secs(60) },
             without: Vec::new(),
             address: Address::from("h:1"),
         }

@@ -50,9 +50,13 @@ pub(crate) fn serve(
     let (outbox, outgoing) = mpsc::unbounded_channel();
     let mut call = ServedCall { sources, peer, outbox, streams: BTreeMap::new() };
     let (reader_shard, source_shard) = call.validate(reader_shard.into(), source_shard.into())?;
-    if let Some(caller) = Introduction::from_metadata(request.metadata())?.filter(|caller| caller.id != call.peer.id) {
-        let message = format!("cluster {} opened a stream as cluster {}", caller.name, call.peer.name);
-        return Err(Status::failed_precondition(message));
+    if let Some(caller) = Introduction::from_metadata(request.metadata())? {
+        if caller.id != call.peer.id {
+            let message = format!("cluster {} opened a stream as cluster {}", caller.name, call.peer.name);
+            return Err(Status::failed_precondition(message));
+        }
+        // The host that received the call may know a newer count than this one.
+        caller.check_shard_counts(&view)?;
     }
     call.open(FIRST, reader_shard, source_shard)?;
 

@@ -28,6 +28,7 @@ use tonic::{Code, Status};
 pub use self::table::Table;
 use crate::{
     Clusters, Peer, Ports,
+    comparing::compare_with_peers,
     detached::detached,
     documents::{self, PROPAGATION_TIMEOUT, SYNC_INTERVAL, SYNC_TIMEOUT},
     status::status,
@@ -167,7 +168,7 @@ impl NexusEndpoints {
 
     async fn sync_with_peers(&self, max_wait: Duration) {
         let compare = |peer: Peer| async move { self.sync_with(&peer).await };
-        documents::compare_with_peers(&self.0.clusters, "Nexus endpoints", max_wait, compare).await;
+        compare_with_peers(&self.0.clusters, "Nexus endpoints", max_wait, compare).await;
     }
 
     async fn sync_with(&self, peer: &Peer) -> Result<(), Status> {

@@ -151,7 +151,7 @@ impl AdminService for Admin {
         &self,
         request: Request<RemoveRemoteClusterRequest>,
     ) -> Result<Response<RemoveRemoteClusterResponse>, Status> {
-        self.metadata.remove_peer(request.into_inner().cluster_name).await?;
+        self.metadata.remove_peer(request.into_inner().cluster_name, crate::Parting::MayReturn).await?;
         Ok(Response::new(Default::default()))
     }
 

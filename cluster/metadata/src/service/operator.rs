@@ -108,7 +108,7 @@ impl OperatorService for Operator {
         &self,
         request: Request<RemoveRemoteClusterRequest>,
     ) -> Result<Response<RemoveRemoteClusterResponse>, Status> {
-        self.metadata.remove_peer(request.into_inner().cluster_name).await?;
+        self.metadata.remove_peer(request.into_inner().cluster_name, crate::Parting::MayReturn).await?;
         Ok(Response::new(Default::default()))
     }
 

@@ -90,7 +90,7 @@ impl Tables {
         let failed = |cause: Unavailable| Failed(format!("{options} cannot be opened: {cause}"));
         let session = Arc::new(session::connect_to_one_datacenter(options).await?);
         let (found, fingerprint) = schema::read_state(&session, options).await?;
-        server::schema::check_version(options, found, schema::VERSION)?;
+        server::schema::check_version(options, found, schema::latest())?;
         session.use_keyspace(&options.keyspace, true).await.map_err(session::unavailable).map_err(failed)?;
         let records = Records::prepare(session.clone(), options.serial_consistency).await.map_err(failed)?;
         Ok(Self {

@@ -7,10 +7,17 @@ use uuid::Uuid;
 
 use super::{Options, Tables, session};
 pub use crate::server::schema::SchemaState;
-use crate::{Failed, Unavailable, server};
+use crate::{Failed, Unavailable, release::Release, server};
 
-/// The schema version that this binary creates and requires.
-pub const VERSION: i64 = 1;
+/// The schema version of the tables below. Later versions are [steps](crate::release::Step). Version 1 has the same
+/// tables; version 2 keeps release 0.2 from opening a keyspace with tasks that it cannot read.
+pub const VERSION: i64 = 2;
+
+/// The schema version of this binary.
+#[must_use]
+pub fn latest() -> i64 {
+    Release::current().schema_version(VERSION)
+}
 
 /// Records are overwritten constantly and read individually, so leveled compaction keeps each in few files. Nodes are
 /// written once. Cassandra copies a partition's range tombstones on every write, so the memtable is flushed
@@ -29,7 +36,8 @@ const TABLES: [(&str, &str); 2] = [
     ),
 ];
 
-/// The prefix of our tables' comment. The schema version follows it.
+/// The prefix of our tables' comment. A schema version follows it: that of the keyspace for `records`, and for `nodes` the
+/// oldest one whose programs can use the keyspace.
 const COMMENT_PREFIX: &str = "meridian schema ";
 
 /// Inspect the schema of a keyspace.
@@ -50,9 +58,9 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
     let session = session::connect(options).await?;
     match read_state(&session, options).await?.0 {
         SchemaState::Empty => {}
-        found => return server::schema::check_version(options, found, VERSION),
+        found => return server::schema::check_version(options, found, latest()),
     }
-    let keyspace = format!("\"{}\"", options.keyspace.replace('"', "\"\""));
+    let keyspace = quoted(options);
     let datacenter = options.datacenter.as_deref().unwrap_or("replication_factor").replace('\'', "''");
     let first = replicas.map(|replicas| {
         format!(
@@ -68,16 +76,43 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
         let hint = if replicas.is_none() { "; use --replicas to create a missing keyspace" } else { "" };
         done.map_err(|error| Failed(format!("{options} cannot be prepared: {error}{hint}")))?;
     }
-    Ok(VERSION)
+    migrate(&session, options, VERSION).await
 }
 
-/// Upgrade the schema to [`VERSION`]. There is no earlier version yet.
+/// Upgrade the schema to [`latest`]. From [`VERSION`] on, servers may be running. Returns the resulting version.
 ///
 /// # Errors
 ///
 /// The keyspace is unreachable, or has no schema that this binary supports.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
-    server::schema::check_version(options, inspect(options).await?, VERSION)
+    let session = session::connect(options).await?;
+    match read_state(&session, options).await?.0 {
+        SchemaState::Ours(version) if (1..latest()).contains(&version) => migrate(&session, options, version).await,
+        found => server::schema::check_version(options, found, latest()),
+    }
+}
+
+/// The version is raised last, so an interrupted migration can be run again.
+async fn migrate(session: &Session, options: &Options, from: i64) -> Result<i64, Failed> {
+    let keyspace = quoted(options);
+    let comment = |version: i64| format!("comment = '{COMMENT_PREFIX}{version}'");
+    let set = |table: &str, version| format!("ALTER TABLE {keyspace}.{table} WITH {}", comment(version));
+    let mut statements = if from < VERSION { vec![set("nodes", VERSION), set("records", VERSION)] } else { Vec::new() };
+    for (version, step) in Release::current().steps_after(VERSION, from) {
+        for (name, rest) in step.cassandra {
+            statements.push(format!("CREATE TABLE IF NOT EXISTS {keyspace}.{name} {rest} AND {}", comment(version)));
+        }
+        statements.push(set("records", version));
+    }
+    for statement in statements {
+        let done = session.query_unpaged(statement, ()).await;
+        done.map_err(|error| Failed(format!("{options} cannot be prepared: {error}")))?;
+    }
+    Ok(latest())
+}
+
+fn quoted(options: &Options) -> String {
+    format!("\"{}\"", options.keyspace.replace('"', "\"\""))
 }
 
 /// Start a new store incarnation after the keyspace was restored from a backup. Returns its number.
@@ -105,8 +140,9 @@ pub(super) async fn read_state(session: &Session, options: &Options) -> Result<(
     let ours =
         tables.map(|(name, comment, id)| Some((name, (comment.strip_prefix(COMMENT_PREFIX)?.parse().ok()?, id))));
     let Some(tables) = ours.collect::<Option<BTreeMap<_, _>>>() else { return Ok((SchemaState::Foreign, 0)) };
-    // This table is created last.
+    let oldest = tables.get("nodes").map(|(version, _)| *version);
+    // Of the first tables, this one is created last.
     Ok(tables.get("records").map_or((SchemaState::Empty, 0), |(version, id)| {
-        (SchemaState::Ours(*version), farmhash::fingerprint64(id.as_bytes()).cast_signed() | 1)
+        (SchemaState::of_version(*version, oldest, latest()), farmhash::fingerprint64(id.as_bytes()).cast_signed() | 1)
     }))
 }

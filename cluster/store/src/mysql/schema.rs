@@ -1,6 +1,6 @@
 //! Schema inspection, setup and upgrade.
 //!
-//! A server never changes the schema: an operator does so before starting it. These databases cannot create tables in a
+//! A server never changes the schema: an operator does so before starting a new release. These databases cannot create tables in a
 //! transaction, so the version table is created first and holds version 0 until the other tables exist. An interrupted
 //! setup can be rerun.
 
@@ -19,20 +19,27 @@ use super::{
 pub use crate::server::schema::SchemaState;
 use crate::{
     Failed,
+    release::Release,
     server::schema,
     table::{Columns as _, Record as _, Values, attribute, visibility},
     upgrade,
 };
 
-/// The schema version of this binary.
+/// The schema version after the migrations below. Later versions are [steps](crate::release::Step).
 pub const VERSION: i64 = MIGRATIONS.len() as i64;
+
+/// The schema version of this binary.
+#[must_use]
+pub fn latest() -> i64 {
+    Release::current().schema_version(VERSION)
+}
 
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 3;
 
 /// The migration from each version to the next, starting at 0. Each is idempotent. Columns are documented in the module
 /// of their table.
-const MIGRATIONS: [&str; 4] = [TABLES, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS];
+const MIGRATIONS: [&str; 5] = [TABLES, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS, TASK_KINDS];
 
 /// Workflow ids are at most 1,000 bytes.
 const TABLES: &str = "
@@ -99,7 +106,10 @@ CREATE TABLE IF NOT EXISTS document (
     name VARBINARY(255) PRIMARY KEY, version BIGINT NOT NULL, record LONGBLOB NOT NULL) ENGINE = InnoDB;
 ";
 
-const SET_FINAL_VERSION: &str = "UPDATE meridian_schema SET version = 4";
+/// No table changes. The version keeps release 0.2 from opening a database with tasks that it cannot read.
+const TASK_KINDS: &str = "DO 0";
+
+const SET_FINAL_VERSION: &str = "UPDATE meridian_schema SET version = 5";
 
 /// An empty object whose creation time is that of the database. It is recreated with all tables when a backup is
 /// restored, and is unaffected when tables are optimized. MySQL has no sequences.
@@ -135,14 +145,14 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
     .await
 }
 
-/// Upgrade the schema to [`VERSION`]. Returns the resulting version.
+/// Upgrade the schema to [`latest`]. From [`VERSION`] on, servers may be running. Returns the resulting version.
 ///
 /// # Errors
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
     migrate(options, |found| match found {
-        SchemaState::Ours(version) if (1..VERSION).contains(&version) => Ok(version),
+        SchemaState::Ours(version) if (1..latest()).contains(&version) => Ok(version),
         found => check_version(options, found),
     })
     .await
@@ -201,7 +211,7 @@ pub(crate) fn check_version(options: &Options, found: SchemaState) -> Result<i64
             "{options} has an incomplete schema, because setup was interrupted: run meridian schema setup \
                  --store URL again"
         ))),
-        found => schema::check_version(options, found, VERSION),
+        found => schema::check_version(options, found, latest()),
     }
 }
 
@@ -220,6 +230,9 @@ async fn migrate(options: &Options, from: impl FnOnce(SchemaState) -> Result<i64
         )));
     }
     let from = from(read_state(&mut connection, options).await?)?;
+    if (1..VERSION).contains(&from) && !lock::lock_all(&mut connection).await.map_err(failed)? {
+        return Err(schema::in_use(options, from));
+    }
     let steps: Vec<&str> =
         (0..).zip(MIGRATIONS).skip_while(|(version, _)| *version < from).map(|(_, step)| step).collect();
     if from == 0 {
@@ -234,9 +247,17 @@ async fn migrate(options: &Options, from: impl FnOnce(SchemaState) -> Result<i64
         }
         connection.execute(SET_FINAL_VERSION).await.map_err(failed)?;
     }
+    for (version, step) in Release::current().steps_after(VERSION, from) {
+        for statement in step.mysql {
+            connection.execute(*statement).await.map_err(failed)?;
+        }
+        connection.execute(schema::insert_oldest(VERSION)).await.map_err(failed)?;
+        let set_version = sqlx::query("UPDATE meridian_schema SET version = ?").bind(version);
+        set_version.execute(&mut connection).await.map_err(failed)?;
+    }
     let _ = connection.execute(FINGERPRINT_SEQUENCE).await;
     let _ = connection.close().await;
-    Ok(VERSION)
+    Ok(from.max(latest()))
 }
 
 /// Inspect a database on an open connection.
@@ -249,9 +270,16 @@ pub(crate) async fn read_state(connection: &mut MySqlConnection, options: &Optio
     if ours != Some(1) {
         return Ok(if tables == Some(0) { SchemaState::Empty } else { SchemaState::Foreign });
     }
-    let row = sqlx::query("SELECT version FROM meridian_schema").fetch_optional(connection).await.map_err(failed)?;
-    let version = row.map(|row| row.integer(0)).transpose().map_err(failed)?;
-    Ok(version.flatten().map_or(SchemaState::Ours(0), SchemaState::Ours))
+    let row =
+        sqlx::query("SELECT version FROM meridian_schema").fetch_optional(&mut *connection).await.map_err(failed)?;
+    let Some(version) = row.map(|row| row.integer(0)).transpose().map_err(failed)?.flatten() else {
+        return Ok(SchemaState::Ours(0));
+    };
+    if version <= latest() {
+        return Ok(SchemaState::Ours(version));
+    }
+    let row = connection.fetch_optional(schema::select_oldest()).await.map_err(failed)?;
+    Ok(SchemaState::of_version(version, row.map(|row| row.integer(0)).transpose().map_err(failed)?.flatten(), latest()))
 }
 
 async fn connect(options: &Options) -> Result<MySqlConnection, Failed> {

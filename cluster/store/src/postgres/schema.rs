@@ -1,7 +1,7 @@
 //! Schema inspection, setup and upgrade.
 //!
-//! A server never changes the schema: an operator does so before starting it. So hosts never race to migrate, and a
-//! server needs no DDL privileges. One table identifies the schema as ours and holds its version.
+//! A server never changes the schema: an operator does so before starting a new release. So hosts never race to migrate,
+//! and a server needs no DDL privileges. One table identifies the schema as ours and holds its version.
 
 use bytes::Bytes;
 use sqlx::{Connection as _, Executor as _, PgConnection};
@@ -16,6 +16,7 @@ use super::{
 pub use crate::server::schema::SchemaState;
 use crate::{
     Failed,
+    release::Release,
     server::schema,
     table::{Columns as _, Record as _, Values, attribute, visibility},
     upgrade,
@@ -24,11 +25,17 @@ use crate::{
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 4;
 
-/// The schema version of this binary.
+/// The schema version after the migrations below. Later versions are [steps](crate::release::Step).
 pub const VERSION: i64 = MIGRATIONS.len() as i64;
 
+/// The schema version of this binary.
+#[must_use]
+pub fn latest() -> i64 {
+    Release::current().schema_version(VERSION)
+}
+
 /// The migration from each version to the next. Columns are documented in the module of their table.
-const MIGRATIONS: [&str; 5] = [TABLES, MEMBERS, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS];
+const MIGRATIONS: [&str; 6] = [TABLES, MEMBERS, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS, TASK_KINDS];
 
 /// Rows of `shard` and `run` are updated in place; free space in their pages avoids index updates.
 const TABLES: &str = "
@@ -93,6 +100,9 @@ CREATE TABLE document (name BYTEA PRIMARY KEY, version BIGINT NOT NULL, record B
 UPDATE meridian_schema SET version = 5;
 ";
 
+/// No table changes. The version keeps release 0.2 from opening a database with tasks that it cannot read.
+const TASK_KINDS: &str = "UPDATE meridian_schema SET version = 6;";
+
 /// Inspect a database without changing it.
 ///
 /// # Errors
@@ -118,14 +128,14 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
     .await
 }
 
-/// Upgrade the schema to [`VERSION`]. Returns the resulting version.
+/// Upgrade the schema to [`latest`]. From [`VERSION`] on, servers may be running. Returns the resulting version.
 ///
 /// # Errors
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
 pub async fn update(options: &Options) -> Result<i64, Failed> {
     migrate(options, |found| match found {
-        SchemaState::Ours(version @ 1..VERSION) => Ok(version),
+        SchemaState::Ours(version) if (1..latest()).contains(&version) => Ok(version),
         found => check_version(options, found),
     })
     .await
@@ -168,7 +178,7 @@ async fn connect_exclusive(options: &Options) -> Result<PgConnection, Failed> {
 
 /// Returns the schema version if this binary supports it, and otherwise the reason.
 pub(crate) fn check_version(options: &Options, found: SchemaState) -> Result<i64, Failed> {
-    schema::check_version(options, found, VERSION)
+    schema::check_version(options, found, latest())
 }
 
 /// Run the migrations, starting at the version that `from` derives from the schema state.
@@ -179,15 +189,26 @@ async fn migrate(options: &Options, from: impl FnOnce(SchemaState) -> Result<i64
     // If two processes set up the database concurrently, the second waits here and then finds it set up.
     sqlx::query("SELECT pg_advisory_xact_lock($1)").bind(LOCK).execute(&mut *transaction).await.map_err(failed)?;
     let from = from(read_state(&mut transaction, options).await?)?;
+    if (1..VERSION).contains(&from) && !lock::lock_all(&mut transaction).await.map_err(failed)? {
+        return Err(schema::in_use(options, from));
+    }
     for (_, step) in (0..).zip(MIGRATIONS).skip_while(|(version, _)| *version < from) {
         transaction.execute(step).await.map_err(failed)?;
     }
     if (1..INDEXED).contains(&from) {
         upgrade::index(&mut UpgradeConnection(&mut transaction), upgrade::RECORDS).await.map_err(failed)?;
     }
+    for (version, step) in Release::current().steps_after(VERSION, from) {
+        for statement in step.postgres {
+            transaction.execute(*statement).await.map_err(failed)?;
+        }
+        transaction.execute(schema::insert_oldest(VERSION)).await.map_err(failed)?;
+        let set_version = sqlx::query("UPDATE meridian_schema SET version = $1").bind(version);
+        set_version.execute(&mut *transaction).await.map_err(failed)?;
+    }
     transaction.commit().await.map_err(failed)?;
     let _ = connection.close().await;
-    Ok(VERSION)
+    Ok(from.max(latest()))
 }
 
 /// Inspect a database on an open connection.
@@ -203,9 +224,16 @@ pub(crate) async fn read_state(connection: &mut PgConnection, options: &Options)
     if ours != Some(1) {
         return Ok(if tables == Some(0) { SchemaState::Empty } else { SchemaState::Foreign });
     }
-    let row = sqlx::query("SELECT version FROM meridian_schema").fetch_optional(connection).await.map_err(failed)?;
-    let version = row.map(|row| row.integer(0)).transpose().map_err(failed)?;
-    Ok(version.flatten().map_or(SchemaState::Foreign, SchemaState::Ours))
+    let row =
+        sqlx::query("SELECT version FROM meridian_schema").fetch_optional(&mut *connection).await.map_err(failed)?;
+    let Some(version) = row.map(|row| row.integer(0)).transpose().map_err(failed)?.flatten() else {
+        return Ok(SchemaState::Foreign);
+    };
+    if version <= latest() {
+        return Ok(SchemaState::Ours(version));
+    }
+    let row = connection.fetch_optional(schema::select_oldest()).await.map_err(failed)?;
+    Ok(SchemaState::of_version(version, row.map(|row| row.integer(0)).transpose().map_err(failed)?.flatten(), latest()))
 }
 
 async fn connect(options: &Options) -> Result<PgConnection, Failed> {

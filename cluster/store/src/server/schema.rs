@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use crate::Failed;
+use sqlx::AssertSqlSafe;
+
+use crate::{Failed, table::counter::Counter};
 
 /// The state of a database's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -11,11 +13,47 @@ pub enum SchemaState {
     Empty,
     /// Our schema, at this version, which may be too new for this binary.
     Ours(i64),
+    /// Our schema at this version, to which a later release has only added tables.
+    Expanded(i64),
     /// Tables of another application.
     Foreign,
 }
 
-/// Returns `version` if the schema has that version, and otherwise the reason why this binary cannot use it.
+impl SchemaState {
+    /// Our schema at version `found`, which programs of schema version `oldest` and later can use. `known` is the version
+    /// of this one.
+    pub(crate) fn of_version(found: i64, oldest: Option<i64>, known: i64) -> Self {
+        if known < found && oldest.is_some_and(|oldest| oldest <= known) {
+            Self::Expanded(found)
+        } else {
+            Self::Ours(found)
+        }
+    }
+}
+
+/// Reads the oldest schema version whose programs can use the tables of an SQL database.
+pub(crate) fn select_oldest() -> AssertSqlSafe<String> {
+    AssertSqlSafe(format!("SELECT value FROM counter WHERE counter = {}", Counter::OldestSchema.number()))
+}
+
+/// Records that programs of schema version `oldest` can use the tables of an SQL database, unless a version is recorded.
+pub(crate) fn insert_oldest(oldest: i64) -> AssertSqlSafe<String> {
+    let counter = Counter::OldestSchema.number();
+    AssertSqlSafe(format!(
+        "INSERT INTO counter SELECT {counter}, {oldest} FROM (SELECT count(*) AS found FROM counter WHERE counter = {counter}) AS c \
+         WHERE found = 0"
+    ))
+}
+
+/// Why a schema from before online upgrades is not updated while it is in use.
+pub(crate) fn in_use(options: &impl fmt::Display, found: i64) -> Failed {
+    Failed(format!(
+        "{options} is in use, and schema version {found} cannot be updated while servers run: stop every process of its \
+         cluster first"
+    ))
+}
+
+/// Returns the schema's version if a binary of `version` can use it, and otherwise the reason.
 pub(crate) fn check_version(options: &impl fmt::Display, found: SchemaState, version: i64) -> Result<i64, Failed> {
     match found {
         SchemaState::Ours(found) if found > version => Err(Failed(format!(
@@ -23,6 +61,7 @@ pub(crate) fn check_version(options: &impl fmt::Display, found: SchemaState, ver
                  prepared by a newer release, use that release or a later one"
         ))),
         SchemaState::Ours(found) if found == version => Ok(found),
+        SchemaState::Expanded(found) => Ok(found),
         SchemaState::Ours(found) => Err(Failed(format!(
             "{options} has schema version {found} and this binary needs version {version}: run meridian schema \
                  update --store URL"

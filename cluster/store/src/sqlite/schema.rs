@@ -12,6 +12,8 @@ use sqlx::{Connection as _, Executor as _, Row as _, SqliteConnection};
 use super::value::arguments;
 use crate::{
     Failed,
+    release::Release,
+    server,
     table::{Record as _, Values, attribute, visibility},
     upgrade,
 };
@@ -20,13 +22,18 @@ use crate::{
 pub(crate) const APPLICATION: i32 = 0x4d72_646e;
 
 /// From this version on, search attributes have a table of their own.
-const INDEXED: i32 = 3;
+const INDEXED: i64 = 3;
+
+/// The schema version after the migrations below. Later versions are [steps](crate::release::Step).
+pub(crate) const VERSION: i64 = MIGRATIONS.len() as i64;
 
 /// The schema version of this binary.
-pub(crate) const VERSION: i32 = MIGRATIONS.len() as i32;
+fn latest() -> i64 {
+    Release::current().schema_version(VERSION)
+}
 
 /// The migration from each version to the next. Columns are documented in the module of their table.
-pub(crate) const MIGRATIONS: [&str; 4] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS];
+pub(crate) const MIGRATIONS: [&str; 5] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS, TASK_KINDS];
 
 const TABLES: &str = "
 CREATE TABLE shard (id INTEGER PRIMARY KEY, range INTEGER NOT NULL, state BLOB NOT NULL);
@@ -79,13 +86,16 @@ const DOCUMENTS: &str = "
 CREATE TABLE document (name TEXT PRIMARY KEY, version INTEGER NOT NULL, record BLOB NOT NULL) WITHOUT ROWID;
 ";
 
+/// No table changes. The version keeps release 0.2 from opening a file with tasks that it cannot read.
+const TASK_KINDS: &str = "SELECT 0";
+
 /// The state of a file's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum SchemaState {
     /// No tables: the schema can be set up.
     Empty,
     /// Our schema, at this supported version.
-    Ours(i32),
+    Ours(i64),
 }
 
 /// Inspect a file without changing it.
@@ -99,14 +109,19 @@ pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> R
         }
         _ => Failed(format!("{path} cannot be read: {error}")),
     })?;
-    let numbers = (row.try_get::<i32, _>(0), row.try_get::<i32, _>(1), row.try_get::<i64, _>(2));
+    let numbers = (row.try_get::<i32, _>(0), row.try_get::<i64, _>(1), row.try_get::<i64, _>(2));
     let (Ok(application), Ok(version), Ok(tables)) = numbers else {
         return Err(Failed(format!("{path} cannot be read: its header holds no numbers")));
     };
+    let latest = latest();
+    // A later release that has only added tables says so.
+    let oldest = if latest < version { connection.fetch_one(server::schema::select_oldest()).await.ok() } else { None };
+    let is_usable =
+        version <= latest || oldest.and_then(|row| row.try_get(0).ok()).is_some_and(|oldest: i64| oldest <= latest);
     match (application, version, tables) {
         (0, 0, 0) => Ok(SchemaState::Empty),
-        (APPLICATION, version, _) if version > VERSION => Err(Failed(format!(
-            "{path} has schema version {version} and this binary supports versions up to {VERSION}: it was \
+        (APPLICATION, version, _) if !is_usable => Err(Failed(format!(
+            "{path} has schema version {version} and this binary supports versions up to {latest}: it was \
                  written by a newer release, use that release or a later one"
         ))),
         (APPLICATION, version, _) if version >= 1 => Ok(SchemaState::Ours(version)),
@@ -114,12 +129,12 @@ pub(crate) async fn inspect(connection: &mut SqliteConnection, path: &Path) -> R
     }
 }
 
-/// Upgrade the schema to [`VERSION`], with all migrations in one transaction.
+/// Upgrade the schema to [`latest`], with all migrations in one transaction.
 pub(crate) async fn migrate(connection: &mut SqliteConnection, found: SchemaState, path: &Path) -> Result<(), Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{} cannot be prepared: {error}", path.display()));
-    // Inspection has already rejected newer versions.
+    // Inspection has already rejected the newer versions that this binary cannot use.
     let from = match found {
-        SchemaState::Ours(VERSION) => return Ok(()),
+        SchemaState::Ours(version) if latest() <= version => return Ok(()),
         SchemaState::Ours(older) => older,
         SchemaState::Empty => 0,
     };
@@ -130,7 +145,13 @@ pub(crate) async fn migrate(connection: &mut SqliteConnection, found: SchemaStat
     if (1..INDEXED).contains(&from) {
         upgrade::index(&mut UpgradeConnection(&mut transaction), RECORDS).await.map_err(failed)?;
     }
-    let pragmas = format!("PRAGMA application_id = {APPLICATION}; PRAGMA user_version = {VERSION}");
+    for (_, step) in Release::current().steps_after(VERSION, from) {
+        for statement in step.sqlite {
+            transaction.execute(*statement).await.map_err(failed)?;
+        }
+        transaction.execute(server::schema::insert_oldest(VERSION)).await.map_err(failed)?;
+    }
+    let pragmas = format!("PRAGMA application_id = {APPLICATION}; PRAGMA user_version = {}", latest());
     transaction.execute(sqlx::AssertSqlSafe(pragmas)).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)
 }

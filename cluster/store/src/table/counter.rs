@@ -23,6 +23,8 @@ pub(crate) enum Counter {
     SecondFingerprint = 7,
     /// The fingerprint of the MariaDB or MySQL primary server.
     ServerFingerprint = 8,
+    /// The oldest schema version whose programs can work with these tables; missing: only their own version.
+    OldestSchema = 9,
 }
 
 impl Counter {

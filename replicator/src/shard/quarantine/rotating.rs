@@ -6,6 +6,7 @@ use core::time::Duration;
 use super::{INITIAL_BACKOFF, Quarantine};
 use crate::{
     io::Loaded,
+    resharding,
     shard::{
         Shard,
         storage::ReadPurpose,
@@ -116,7 +117,8 @@ impl Shard {
         let quarantine = &mut self.quarantine;
         let Some(((), page)) = quarantine.window.reader.finish(tasks, &uncommitted) else { return };
         let is_rotating = quarantine.window.is_counted();
-        for task in page.tasks {
+        for mut task in page.tasks {
+            resharding::follow_source_shard(&mut task, &self.topology);
             quarantine.load(now, task, is_rotating || quarantine.run_by_key.len() < limits.tasks);
         }
         quarantine.window.counted = quarantine.window.counted.max(page.through);

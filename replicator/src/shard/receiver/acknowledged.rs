@@ -15,6 +15,7 @@ use proto::meridian::persistence::v1::{Acknowledged as Stored, ShardRecord};
 use crate::{
     ids::{ClusterId, ShardId, StoreIncarnation, TaskId},
     io::{StreamKey, StreamRole},
+    version::Topology,
 };
 
 /// The watermarks of each stream, the one that advanced last first.
@@ -71,6 +72,11 @@ impl AckedWatermarks {
     /// Whether the task was already acknowledged.
     pub(super) fn contains_task(&self, key: StreamKey, incarnation: Option<StoreIncarnation>, task: TaskId) -> bool {
         self.0.get(&key).into_iter().flatten().any(|known| Some(known.incarnation) == incarnation && task < known.below)
+    }
+
+    /// Forgets the clusters that will never return.
+    pub(super) fn forget_retired(&mut self, topology: &Topology) {
+        self.0.retain(|key, _| !topology.retired().contains(&key.cluster));
     }
 
     fn of_stream(&mut self, key: StreamKey) -> &mut Vec<Watermark> {

@@ -148,6 +148,7 @@ impl Receiver {
     /// Drops the streams of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
         self.targets.retain(|key, _| topology.name_of(key.cluster).is_some());
+        self.acknowledged.forget_retired(topology);
         self.frontiers.retain(topology);
         self.losses.retain(topology);
     }

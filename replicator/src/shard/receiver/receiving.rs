@@ -29,7 +29,7 @@ use crate::{
         target::Target,
     },
     time::Timestamp,
-    version::{FailoverVersion, Feature},
+    version::FailoverVersion,
 };
 
 impl Shard {
@@ -230,13 +230,19 @@ impl Shard {
                         done_tasks: target.done_tasks(),
                         held_task_id: first_quarantined.0,
                         held_namespace_ids: quarantined_namespaces.iter().map(ToString::to_string).collect(),
-                        features: Feature::numbers(&Feature::ALL),
+                        features: self.topology.announced_features(),
                     }),
                     ..wire::SyncReplicationState::default()
                 };
                 self.storage.emit(Output::Frame(target.key, Box::new(Frame::Ack(state))));
             }
         }
+    }
+
+    /// Acknowledges on every open stream, because each acknowledgement announces this cluster's features.
+    pub(in crate::shard) fn announce_new_features(&mut self, now: Timestamp) {
+        self.receiver.targets.values_mut().for_each(Target::force_ack);
+        self.timers.set_if_unset(Timer::Ack, now);
     }
 
     /// Holds a peer's task until its namespace is known.

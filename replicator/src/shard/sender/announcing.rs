@@ -22,7 +22,7 @@ use crate::{
 impl Shard {
     /// Sends the first frame of a stream. It has no watermark, so it need not wait until the shard is ready.
     pub(super) fn announce_features(&mut self, key: StreamKey) {
-        let extension = StreamExtension { features: Feature::numbers(&Feature::ALL), ..StreamExtension::default() };
+        let extension = StreamExtension { features: self.topology.announced_features(), ..StreamExtension::default() };
         let messages = wire::WorkflowReplicationMessages { meridian: Some(extension), ..Default::default() };
         self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
     }

@@ -77,6 +77,16 @@ impl Memberships {
         };
     }
 
+    /// Forgets a cluster that will never return.
+    pub(super) fn forget(&mut self, cluster: ClusterId) {
+        for key in Vec::from_iter(self.known.keys().filter(|(_, member)| *member == cluster)) {
+            self.known.remove(&key);
+            self.absent.remove(&key);
+            self.rejoined.remove(&key);
+        }
+        self.resync_requested.retain(|(_, stream)| stream.cluster != cluster);
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = ((NamespaceId, ClusterId), Membership)> + '_ {
         self.known.keys().map(|key| (key, self.absent.get(&key).copied().unwrap_or(Membership::Member)))
     }

@@ -165,6 +165,7 @@ impl Sender {
         self.retain_features(topology);
         self.sources.retain(|key, _| topology.name_of(key.cluster).is_some());
         self.resyncs.retain(|cluster| topology.name_of(cluster).is_some());
+        topology.retired().iter().for_each(|cluster| self.memberships.forget(*cluster));
     }
 
     /// Queues an announcement to every peer, behind all tasks below `end`, that this shard has stopped writing for a

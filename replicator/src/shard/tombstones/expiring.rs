@@ -87,11 +87,12 @@ impl Shard {
     }
 
     /// Whether nothing can resurrect a removed run: no quarantined task can, and every cluster that may have a copy has
-    /// received the removal.
+    /// received the removal or is retired.
     fn is_obsolete(&self, key: TaskKey, run: &RunKey, tombstone: Option<&Tombstone>) -> bool {
         tombstone.is_none_or(|tombstone| {
+            let mut awaited = tombstone.awaits.iter().filter(|cluster| !self.topology.retired().contains(cluster));
             !self.quarantine.contains_workflow(&run.workflow)
-                && tombstone.awaits.iter().all(|cluster| self.has_received(*cluster, &run.workflow, key.id))
+                && awaited.all(|cluster| self.has_received(*cluster, &run.workflow, key.id))
         })
     }
 

@@ -63,6 +63,32 @@ pub struct WorkflowTaskRef {
 }
 
 impl OutstandingTasks {
+    /// The keys of all tasks tracked here.
+    pub(in crate::workflow) fn keys_mut(&mut self) -> impl Iterator<Item = &mut TaskKey> {
+        // Without `..`, so that a new field cannot be forgotten.
+        let Self {
+            workflow_task,
+            workflow_task_start_to_close,
+            workflow_task_schedule_to_start,
+            activity_timeout,
+            user_timer,
+            backoff,
+            run_timeout,
+            execution_timeout,
+            retention,
+            archive,
+            reapply,
+            diverged,
+            deletion,
+            call,
+            directive: _,
+        } = self;
+        let attempts = [workflow_task, workflow_task_start_to_close, workflow_task_schedule_to_start];
+        let timers = [activity_timeout, user_timer, backoff, run_timeout, execution_timeout, retention, archive];
+        let others = timers.into_iter().chain([reapply, diverged, deletion, call]).flatten();
+        attempts.into_iter().flatten().map(|task| &mut task.key).chain(others)
+    }
+
     /// All tasks tracked here. [`MutableState::outstanding`] also includes the per-activity tasks.
     pub fn all(&self) -> impl Iterator<Item = (Category, TaskKey)> {
         let attempt = |task: Option<WorkflowTaskRef>| task.map(|task| task.key);

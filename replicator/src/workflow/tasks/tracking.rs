@@ -1,5 +1,7 @@
 //! Lists the tasks that a run has in the shard's queues, and forgets those that are done.
 
+use alloc::vec::Vec;
+
 use super::outstanding::WorkflowTaskRef;
 use crate::{
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
@@ -12,6 +14,19 @@ impl MutableState {
         let category = |is_retry| if is_retry { Category::Timer } else { Category::Transfer };
         let activities = self.activities.table.iter().filter_map(|(_, activity)| activity.task);
         self.local.outstanding.all().chain(activities.map(move |task| (category(task.is_retry), task.key)))
+    }
+
+    /// Adds an offset to the ids by which the run refers to its shard's queues. The task ids of events stay as they are.
+    pub fn shift_task_ids(&mut self, offset: i64) {
+        self.local.outstanding.keys_mut().for_each(|key| key.id.0 += offset);
+        for scheduled in Vec::from_iter(self.activities.table.keys().copied()) {
+            if let Some(task) = self.activities.table.get_mut(&scheduled).and_then(|activity| activity.task.as_mut()) {
+                task.key.id.0 += offset;
+            }
+        }
+        // Zero means that the id is not known.
+        let marks = [&mut self.local.first_write_task_id, &mut self.local.close_replication_task_id];
+        marks.into_iter().filter(|id| id.0 != 0).for_each(|id| id.0 += offset);
     }
 
     /// Stop tracking a queued task that has fired or is obsolete. If the state still needs such a task, a new one is

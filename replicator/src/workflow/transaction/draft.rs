@@ -320,6 +320,10 @@ fn cluster_lacking(
     peer_features: &AnnouncedFeatures,
     feature: Feature,
 ) -> Option<String> {
+    if topology.withheld().contains(&feature) {
+        let here = topology.current();
+        return Some(format!("cluster {here} does not support {feature} until its upgrade is finalized"));
+    }
     let mut others = namespace.members().filter(|name| *name != topology.current());
     let cluster = others.find(|name| topology.id_of(name).is_none_or(|id| !peer_features.supports(id, feature)))?;
     Some(if topology.id_of(cluster).is_some_and(|id| peer_features.contains(id)) {

@@ -203,6 +203,14 @@ impl ReplicationTask {
             Self::SyncActivity { to, .. } | Self::Deletion { to, .. } => *to,
         }
     }
+
+    /// Makes a cluster the only target.
+    pub fn address_to(&mut self, cluster: ClusterId) {
+        match self {
+            Self::History(task) => task.to = Some(cluster),
+            Self::SyncActivity { to, .. } | Self::Deletion { to, .. } => *to = Some(cluster),
+        }
+    }
 }
 
 /// Replicates a batch of events that a transaction wrote, and the run that it started, if any.

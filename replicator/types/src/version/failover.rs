@@ -7,9 +7,11 @@ use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
     sync::Arc,
+    vec::Vec,
 };
 use core::fmt;
 
+use super::feature::Feature;
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, FailoverVersion, ShardId, WorkflowKey, shard_of},
@@ -59,6 +61,10 @@ pub struct Topology {
     shards: BTreeMap<ClusterId, u32>,
     /// Clusters that an operator has disconnected from this one.
     disconnected: BTreeSet<ClusterName>,
+    /// Former clusters that will never return.
+    retired: BTreeSet<ClusterId>,
+    /// Features of this release that this cluster neither uses nor announces, because its upgrade is not finalized.
+    withheld: BTreeSet<Feature>,
 }
 
 impl Topology {
@@ -77,6 +83,8 @@ impl Topology {
             clusters: BTreeMap::new(),
             shards: BTreeMap::new(),
             disconnected: BTreeSet::new(),
+            retired: BTreeSet::new(),
+            withheld: BTreeSet::new(),
         };
         topology.add(current, id)?;
         Ok(topology)
@@ -96,6 +104,7 @@ impl Topology {
             return Err(TopologyError::Collision);
         }
         self.clusters.insert(name, id);
+        self.retired.remove(&id);
         Ok(())
     }
 
@@ -118,6 +127,42 @@ impl Topology {
     #[must_use]
     pub fn is_connected(&self, name: &ClusterName) -> bool {
         self.clusters.contains_key(name) && !self.disconnected.contains(name)
+    }
+
+    /// Records that a former cluster will never return, unless a known cluster has its id.
+    pub fn retire(&mut self, cluster: ClusterId) {
+        if self.name_of(cluster).is_none() {
+            self.retired.insert(cluster);
+        }
+    }
+
+    /// The former clusters that will never return.
+    #[must_use]
+    pub fn retired(&self) -> &BTreeSet<ClusterId> {
+        &self.retired
+    }
+
+    /// Replaces the features that this cluster may not use until its upgrade is finalized.
+    pub fn withhold(&mut self, features: BTreeSet<Feature>) {
+        self.withheld = features;
+    }
+
+    /// The features that this cluster may not use until its upgrade is finalized.
+    #[must_use]
+    pub fn withheld(&self) -> &BTreeSet<Feature> {
+        &self.withheld
+    }
+
+    /// The numbers of the features that this cluster announces.
+    #[must_use]
+    pub fn announced_features(&self) -> Vec<i32> {
+        Feature::numbers(Feature::ALL.iter().filter(|feature| !self.withheld.contains(feature)))
+    }
+
+    /// Whether a cluster has another shard count in `other`.
+    #[must_use]
+    pub fn differs_in_shard_counts(&self, other: &Self) -> bool {
+        self.shards.iter().any(|(cluster, count)| other.shards_of(*cluster).is_some_and(|other| other != *count))
     }
 
     /// Records the shard count of a cluster.

@@ -36,11 +36,13 @@ pub enum Feature {
     SystemEndpoint = 11,
     /// Conflict resolution across the runs of a chain and across workflows.
     ChainConflicts = 12,
+    /// Peers whose number of shards changes.
+    Resharding = 13,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -53,12 +55,13 @@ impl Feature {
         Self::UpdateCallbacks,
         Self::SystemEndpoint,
         Self::ChainConflicts,
+        Self::Resharding,
     ];
 
     /// The features of Temporal, which announces none.
     #[must_use]
     pub fn of_temporal() -> BTreeSet<Self> {
-        Self::ALL.into_iter().filter(|feature| *feature != Self::ChainConflicts).collect()
+        Self::ALL.into_iter().filter(|feature| *feature <= Self::SystemEndpoint).collect()
     }
 
     /// Whether release 0.2 supports the feature. That release announces its features only in acknowledgements.
@@ -95,6 +98,7 @@ impl fmt::Display for Feature {
             Self::UpdateCallbacks => "callbacks of updates",
             Self::SystemEndpoint => "operations of the system's Nexus endpoint",
             Self::ChainConflicts => "conflict resolution across runs",
+            Self::Resharding => "changes of a peer's shard count",
         })
     }
 }

@@ -51,5 +51,6 @@ pub fn member(number: u16) -> Member {
         services: Services::ALL,
         started: Timestamp(0),
         presence: Presence::Active,
+        release: Default::default(),
     }
 }

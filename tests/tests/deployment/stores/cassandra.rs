@@ -88,7 +88,7 @@ async fn the_schema_command_says_what_is_wrong_and_never_the_password() {
     let Datastore { url, name, .. } = Datastore::cassandra(&CASSANDRA.address(), "");
     let schema = |verb, url: &str| cli::meridian(&["schema", verb, "--store", url, "-o", "json"]);
     let trusting = |authority: &Authority| format!("{url}?caFile={}/ca.pem", authority.folder().display());
-    assert_eq!(schema("update", &trusting(&AUTHORITY)).json()["version"], 1);
+    assert_eq!(schema("update", &trusting(&AUTHORITY)).json()["version"], 2);
     assert_eq!(schema("restored", &url).json()["life"], 2);
     for (verb, url, why) in [
         ("version", trusting(&Authority::new("stranger")), "certificate"),

@@ -1,0 +1,192 @@
+//! What one cluster knows of all clusters, namespaces and policies, and the changes that the steps make to them.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use proto::{
+    meridian::{
+        quorum::v1::{
+            Decisions, GetQuorumRequest, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
+        },
+        status::v1::{GetReplicationStatusRequest, PeerStatus, status_service_client::StatusServiceClient},
+    },
+    temporal::api::{
+        replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
+        workflowservice::v1::{
+            GetClusterInfoRequest, ListNamespacesRequest, UpdateNamespaceRequest,
+            workflow_service_client::WorkflowServiceClient,
+        },
+    },
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    Failed,
+    connection::{Address, Connection},
+    output::write_note,
+    time::format_duration,
+};
+
+/// The state of a deployment according to the queried cluster.
+pub(super) struct Survey {
+    pub(super) address: Address,
+    pub(super) channel: Connection,
+    /// The name of the queried cluster.
+    pub(super) name: String,
+    /// The address at which each cluster is known, including the queried one.
+    pub(super) clusters: BTreeMap<String, String>,
+    pub(super) peers: Vec<PeerStatus>,
+    /// The global namespaces.
+    pub(super) namespaces: Vec<GlobalNamespace>,
+    /// The names of the queried cluster's local namespaces.
+    pub(super) local_namespaces: Vec<String>,
+    /// Empty if the queried cluster is in no quorum.
+    pub(super) quorum: Decisions,
+}
+
+pub(super) struct GlobalNamespace {
+    pub(super) name: String,
+    pub(super) active: String,
+    pub(super) clusters: Vec<String>,
+}
+
+impl GlobalNamespace {
+    pub(super) fn is_on(&self, cluster: &str) -> bool {
+        self.clusters.iter().any(|member| member == cluster)
+    }
+}
+
+impl Survey {
+    pub(super) async fn take(address: &Address) -> Result<Self, Failed> {
+        let channel = address.connect().await?;
+        let failed = |status| address.failed("list the clusters and namespaces", &status);
+        let mut workflows = WorkflowServiceClient::new(channel.clone());
+        let name =
+            workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner().cluster_name;
+        let status =
+            StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
+        let status = status.map_err(failed)?.into_inner();
+        let quorum = QuorumServiceClient::new(channel.clone()).get_quorum(GetQuorumRequest {}).await.map_err(failed)?;
+        let mut survey = Self {
+            address: address.clone(),
+            channel,
+            name,
+            clusters: status.clusters.into_iter().map(|cluster| (cluster.cluster_name, cluster.address)).collect(),
+            peers: status.peers,
+            namespaces: Vec::new(),
+            local_namespaces: Vec::new(),
+            quorum: quorum.into_inner().decisions.unwrap_or_default(),
+        };
+        if survey.clusters.is_empty() {
+            return Err(Failed(format!(
+                "cluster {} runs release 0.2 or an earlier one: upgrade it first",
+                survey.name
+            )));
+        }
+        let mut request = ListNamespacesRequest { page_size: PAGE_SIZE, ..Default::default() };
+        loop {
+            let page = workflows.list_namespaces(request.clone()).await.map_err(failed)?.into_inner();
+            for namespace in page.namespaces {
+                let name = namespace.namespace_info.unwrap_or_default().name;
+                let config = namespace.replication_config.unwrap_or_default();
+                let clusters = config.clusters.into_iter().map(|cluster| cluster.cluster_name).collect();
+                match namespace.is_global_namespace {
+                    true => {
+                        survey.namespaces.push(GlobalNamespace { name, active: config.active_cluster_name, clusters })
+                    }
+                    false => survey.local_namespaces.push(name),
+                }
+            }
+            if page.next_page_token.is_empty() {
+                return Ok(survey);
+            }
+            request.next_page_token = page.next_page_token;
+        }
+    }
+
+    /// How to reach a cluster, with the credentials of the command line.
+    pub(super) fn address_of(&self, cluster: &str) -> Result<Address, Failed> {
+        match self.clusters.get(cluster) {
+            _ if cluster == self.name => Ok(self.address.clone()),
+            Some(address) => Ok(Address { address: address.clone(), ..self.address.clone() }),
+            None => Err(Failed(format!("cluster {} does not know a cluster {cluster}", self.name))),
+        }
+    }
+
+    /// The survey of another cluster.
+    pub(super) async fn of(&self, cluster: &str) -> Result<Self, Failed> {
+        Self::take(&self.address_of(cluster)?).await
+    }
+
+    pub(super) fn is_in_quorum(&self, cluster: &str) -> bool {
+        self.quorum.members.iter().any(|member| member.name == cluster)
+    }
+
+    /// The failover policies, by namespace.
+    pub(super) fn policies(&self) -> impl Iterator<Item = (&str, &Policy)> {
+        self.quorum.namespaces.iter().filter_map(|governed| Some((governed.name.as_str(), governed.policy.as_ref()?)))
+    }
+
+    /// Sets the order of a namespace's policy.
+    pub(super) async fn set_order(
+        &self,
+        namespace: &str,
+        policy: &Policy,
+        order: Vec<String>,
+        reason: &str,
+    ) -> Result<(), Failed> {
+        note(&format!("the policy of namespace {namespace} gets the order {}", order.join(", ")));
+        let policy = Some(Policy { order, ..policy.clone() });
+        let request = SetPolicyRequest { namespace: namespace.into(), policy, reason: reason.into(), keep: Vec::new() };
+        let set = QuorumServiceClient::new(self.channel.clone()).set_policy(request).await;
+        set.map(drop)
+            .map_err(|status| self.address.failed(&format!("set the policy of namespace {namespace}"), &status))
+    }
+
+    /// Sets the clusters of a namespace, in its active cluster.
+    pub(super) async fn set_clusters(&self, namespace: &GlobalNamespace, clusters: Vec<String>) -> Result<(), Failed> {
+        let (name, address) = (&namespace.name, self.address_of(&namespace.active)?);
+        note(&format!("namespace {name} gets the clusters {}", clusters.join(", ")));
+        let clusters =
+            clusters.into_iter().map(|cluster_name| ClusterReplicationConfig { cluster_name, ..Default::default() });
+        let config = NamespaceReplicationConfig { clusters: clusters.collect(), ..Default::default() };
+        let request =
+            UpdateNamespaceRequest { namespace: name.clone(), replication_config: Some(config), ..Default::default() };
+        let updated = WorkflowServiceClient::new(address.connect().await?).update_namespace(request).await;
+        updated.map(drop).map_err(|status| address.failed(&format!("update namespace {name}"), &status))
+    }
+}
+
+/// Reports progress.
+pub(super) fn note(text: &str) {
+    write_note(&format!("meridian: {text}"));
+}
+
+/// Waits until `pending` returns nothing, and reports what it returns meanwhile. Fails if that stays the same for
+/// `patience`.
+pub(super) async fn wait_for(
+    patience: Duration,
+    mut pending: impl AsyncFnMut() -> Result<Option<String>, Failed>,
+) -> Result<(), Failed> {
+    let (mut last, mut changed, mut reported) = (String::new(), Instant::now(), Instant::now());
+    // An error is retried: a process may be restarting.
+    while let Some(state) = pending().await.unwrap_or_else(|failed| Some(failed.0)) {
+        if state != last {
+            (last, changed) = (state, Instant::now());
+        } else if patience < changed.elapsed() {
+            return Err(Failed(format!(
+                "no progress for {}: {last}; run the command again to go on",
+                format_duration(patience)
+            )));
+        }
+        if REPORT_INTERVAL <= reported.elapsed() {
+            note(&format!("waiting: {last}"));
+            reported = Instant::now();
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+const PAGE_SIZE: i32 = 100;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);

@@ -1,0 +1,55 @@
+//! `meridian.lifecycle.v1.LifecycleService`: finalizes upgrades, and retires peers.
+
+use membership::Member;
+use metadata::Parting;
+use proto::meridian::lifecycle::v1::{
+    BackfillProgress, FinalizeUpgradeRequest, GetUpgradeRequest, ProcessRelease, RetireClusterRequest,
+    RetireClusterResponse, UpgradeStatus, lifecycle_service_server::LifecycleService,
+};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::{Upgrades, unavailable};
+
+#[async_trait]
+impl LifecycleService for Upgrades {
+    async fn get_upgrade(&self, _: Request<GetUpgradeRequest>) -> Result<Response<UpgradeStatus>, Status> {
+        self.status().await.map(Response::new)
+    }
+
+    async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> Result<Response<UpgradeStatus>, Status> {
+        self.finalize().await?;
+        self.status().await.map(Response::new)
+    }
+
+    async fn retire_cluster(
+        &self,
+        request: Request<RetireClusterRequest>,
+    ) -> Result<Response<RetireClusterResponse>, Status> {
+        let name = request.into_inner().cluster_name;
+        if name.is_empty() {
+            return Err(Status::invalid_argument("cluster_name is missing"));
+        }
+        self.metadata.remove_peer(name, Parting::Retired).await?;
+        Ok(Response::new(RetireClusterResponse {}))
+    }
+}
+
+impl Upgrades {
+    async fn status(&self) -> Result<UpgradeStatus, Status> {
+        let (_, upgrade) = self.refresh().await.map_err(unavailable)?;
+        let process = |Member { address, host, release, .. }| ProcessRelease {
+            address,
+            host,
+            release: release.version.into(),
+            format: release.format,
+        };
+        let processes = self.membership.possibly_running().await.map_err(unavailable)?;
+        let backfills = upgrade.backfills.into_iter().map(|it| BackfillProgress { name: it.name, items: it.items });
+        Ok(UpgradeStatus {
+            format: upgrade.format,
+            finalized_by: upgrade.release,
+            processes: processes.into_iter().map(process).collect(),
+            backfills: backfills.collect(),
+        })
+    }
+}
