@@ -12,6 +12,7 @@ from temporalio.runtime import Runtime, TelemetryConfig
 from . import scenario
 from .evidence import Violation
 from .faults import MODES
+from .operations import OPERATIONS
 from .waiting import Failed
 
 # How many violations of each kind are printed.
@@ -20,7 +21,7 @@ SHOWN = 5
 
 def read_options() -> scenario.Options:
     parser = argparse.ArgumentParser(prog="tests/chaos/run", description="Checks failovers under faults.")
-    parser.add_argument("mode", choices=list(MODES))
+    parser.add_argument("mode", choices=[*MODES, *OPERATIONS])
     parser.add_argument("--seed", type=int, default=1, help="chooses the inputs and faults (default: 1)")
     parser.add_argument("--faults", type=int, default=9, help="how many faults are injected (default: 9)")
     parser.add_argument("--rate", type=float, default=12, help="inputs a second (default: 12)")

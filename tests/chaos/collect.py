@@ -57,7 +57,7 @@ class Collector:
                     )
 
     def check_logs(self) -> None:
-        for server in self.deployment.servers:
+        for server in (config.stem for config in sorted(self.deployment.folder.glob("*.yaml"))):
             for line in (self.deployment.folder / f"{server}.log").read_text(errors="replace").splitlines():
                 if re.search("panicked|fault of ours", line):
                     self.violations.append(Violation("a server logged an internal error", server, line))

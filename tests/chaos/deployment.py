@@ -84,6 +84,14 @@ class Deployment:
         return f"127.0.0.1:{self.proxy_ports[server]}"
 
     async def start(self, forwarding: str) -> None:
+        await self.start_servers(forwarding)
+        for name in CLUSTERS:
+            self.clients[name] = await until(f"cluster {name}", partial(self.connect, name))
+        await self.join()
+        if WITNESS in self.servers:
+            await self.form_quorum()
+
+    async def start_servers(self, forwarding: str) -> None:
         for version, name in enumerate(self.servers, 1):
             config = (WITNESS_CONFIG if name == WITNESS else CLUSTER_CONFIG).format(
                 name=name,
@@ -97,11 +105,6 @@ class Deployment:
             proxy = await self.network.listen(self.proxy_ports[name], name, self.ports[name])
             self.cleanup.callback(proxy.close)
             await self.start_server(name)
-        for name in CLUSTERS:
-            self.clients[name] = await until(f"cluster {name}", partial(self.connect, name))
-        await self.join()
-        if WITNESS in self.servers:
-            await self.form_quorum()
 
     async def connect(self, cluster: str) -> Client:
         try:
@@ -136,13 +139,16 @@ class Deployment:
             await until(command, partial(self.json, "a", command))
 
     async def start_server(self, name: str) -> None:
-        command = [str(self.program), "witness" if name == WITNESS else "server", "--config", f"{name}.yaml"]
+        await self.launch(name, ["witness" if name == WITNESS else "server", "--config", f"{name}.yaml"], {})
+
+    async def launch(self, name: str, arguments: list[str], variables: dict[str, str]) -> None:
         with (self.folder / f"{name}.log").open("ab") as log:
             self.processes[name] = await asyncio.create_subprocess_exec(
                 *machine.END_WITH_PARENT,
-                *command,
+                self.program,
+                *arguments,
                 cwd=self.folder,
-                env=machine.ENVIRONMENT,
+                env={**machine.ENVIRONMENT, **variables},
                 stdin=DEVNULL,
                 stdout=log,
                 stderr=log,

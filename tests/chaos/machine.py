@@ -5,7 +5,11 @@ import contextlib
 import fcntl
 import os
 import socket
+from asyncio.subprocess import DEVNULL, PIPE
+from collections.abc import Mapping
 from pathlib import Path
+
+from .waiting import Failed
 
 TESTS = Path(__file__).resolve().parent.parent
 PROVISIONED = TESTS / ".provision"
@@ -48,3 +52,14 @@ async def kill(process: asyncio.subprocess.Process) -> None:
     with contextlib.suppress(ProcessLookupError):
         process.kill()
     await process.wait()
+
+
+async def run(*command: str, variables: Mapping[str, str] | None = None) -> str:
+    """The output of a command that must succeed."""
+    process = await asyncio.create_subprocess_exec(
+        *command, cwd="/", env={**ENVIRONMENT, **(variables or {})}, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+    )
+    out, err = await process.communicate()
+    if process.returncode:
+        raise Failed(f"{' '.join(command)}: exit code {process.returncode}: {err.decode().strip()}")
+    return out.decode()

@@ -12,6 +12,8 @@ from .deployment import CLUSTERS, Deployment
 from .evidence import Evidence, Input, Promise, Violation
 from .faults import Faults
 from .load import Load
+from .operations import OPERATIONS, Operations
+from .regions import Regions
 from .waiting import Failed, until
 from .workers import DRIVERS, Worker
 
@@ -26,7 +28,8 @@ class Options:
 
 async def run(options: Options, folder: Path) -> list[Violation]:
     async with contextlib.AsyncExitStack() as cleanup:
-        deployment = Deployment(options.mode, folder, cleanup)
+        regions = Regions(OPERATIONS[options.mode], folder, cleanup) if options.mode in OPERATIONS else None
+        deployment = regions or Deployment(options.mode, folder, cleanup)
         await deployment.start("all-apis-forwarding" if options.seed % 2 else "selected-apis-forwarding")
         places = [(sdk, cluster) for sdk in DRIVERS for cluster in CLUSTERS]
         started = await asyncio.gather(*(Worker.start(deployment, *place) for place in places))
@@ -36,7 +39,8 @@ async def run(options: Options, folder: Path) -> list[Violation]:
         planted = await load.plant()
         await deployment.converge()
 
-        faults = Faults(deployment, load, options.seed)
+        seed = options.seed
+        faults = Operations(regions, load, seed, options.mode) if regions else Faults(deployment, load, seed)
         sending = asyncio.create_task(load.run(options.rate))
         try:
             await faults.run(options.faults)
@@ -58,7 +62,7 @@ async def run(options: Options, folder: Path) -> list[Violation]:
                 collector.add("a history does not replay", (name, run_id), str(error)[-500:])
 
     evidence = Evidence(
-        promise(options.mode, was_forced=bool(faults.forced_versions)),
+        promise(deployment.mode, was_forced=bool(faults.forced_versions)),
         load.inputs,
         ledgers,
         collector.schedules(),

@@ -15,6 +15,7 @@ RELEASES = ("4c97147", "250960a6")
 
 CHAOS_MODES = ("graceful", "forced", "automatic", "remote")
 CHAOS_SEEDS = range(1, 6)
+CHAOS_OPERATIONS = ("region-loss", "process-loss", "partition", "upgrade", "reshard", "replace")
 
 FUZZ_SECONDS = 10
 
@@ -78,6 +79,7 @@ def chaos(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     steps = [
         suites.chaos(build, f"{mode} {seed}", mode, f"--seed={seed}") for mode in CHAOS_MODES for seed in CHAOS_SEEDS
     ]
+    steps += [suites.chaos(build, operation, operation) for operation in CHAOS_OPERATIONS]
     for step in filter(is_wanted, steps):
         report.run(step)
 
