@@ -138,7 +138,7 @@ witness:
 # Creates the schema before the server is installed.
 schema:
   enabled: true
-  # Also upgrades an older schema. All servers must be stopped first: see docs/upgrading.md.
+  # Also upgrades an older schema. Servers of release 0.2 must be stopped first: see docs/upgrading.md.
   update: false
   backoffLimit: 20
 
