@@ -21,7 +21,7 @@ use crate::{
     ports::Ports,
     registry::Registry,
     view::View,
-    wire::MAX_NAME_BYTES,
+    wire::{self, MAX_NAME_BYTES},
 };
 
 /// The membership handle for the other components of a host. Clones share all state.
@@ -107,6 +107,7 @@ impl Membership {
                 return Err(JoinError::TooLong(name, text.clone()));
             }
         }
+        let me = wire::fit_release(me);
         let registry = Registry {
             rows: ports.rows,
             clock: ports.clock,

@@ -96,6 +96,14 @@ pub(crate) fn member_to_wire(member: &Member) -> wire::Member {
     }
 }
 
+/// Shortens the release number, which is only displayed, to the room that long names leave in a payload.
+pub(crate) fn fit_release(mut member: Member) -> Member {
+    let room = (2 * MAX_NAME_BYTES).saturating_sub(member.host.len() + member.address.len()).min(MAX_RELEASE_BYTES);
+    let version = &member.release.version;
+    member.release.version = version[..version.floor_char_boundary(room)].into();
+    member
+}
+
 /// Parses a member from a message or from the store. Services unknown to this release are omitted.
 pub(crate) fn member_from_wire(member: wire::Member) -> Result<Member, Malformed> {
     let field = Malformed::Field;
@@ -260,7 +268,9 @@ mod tests {
     }
 
     fn identity(port: u16) -> Identity {
-        Identity { member: member(port), generation: u32::MAX }
+        // The release number takes the room of the host name's last bytes.
+        let host = "h".repeat(MAX_NAME_BYTES - 1);
+        Identity { member: fit_release(Member { host, ..member(port) }), generation: u32::MAX }
     }
 
     #[test]
