@@ -77,9 +77,8 @@ async fn incompatible_clusters_are_rejected() {
     a.upsert(serve(larger).await).await.unwrap();
     let b = ClusterName::from("b");
     assert_eq!(a.metadata.clusters().view().peers[&b].shard_count, 16, "multiples go together");
-    let other = serve(own("b", 2, "b:1")).await;
-    let text = "Unable to persist cluster info with error: cluster b has the shard count 16, not 4.";
-    check(a.upsert(other).await, Code::InvalidArgument, text);
+    a.upsert(serve(own("b", 2, "b:1")).await).await.unwrap();
+    assert_eq!(a.metadata.clusters().view().peers[&b].shard_count, 4, "the same cluster may be resharded");
 }
 
 #[tokio::test]
