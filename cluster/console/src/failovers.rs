@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -20,7 +21,7 @@ use proto::{
 use replicator_types::time::duration;
 use tonic::{Status, Streaming};
 
-use super::{PageRequest, Spawner, channel::UserChannel, view::View};
+use super::{PageRequest, Spawner, channel::UserChannel, overview, view::View};
 
 /// The progress of failovers started from this console, by namespace. Clones share all state.
 #[derive(Clone, Default)]
@@ -28,6 +29,8 @@ pub(super) struct Failovers(Arc<Mutex<BTreeMap<String, FailoverProgress>>>);
 
 #[derive(Clone)]
 struct FailoverProgress {
+    /// Tells this failover from one that another process has started since.
+    id: u64,
     to: String,
     is_over: bool,
     text: String,
@@ -65,15 +68,15 @@ pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<V
 }
 
 impl Failovers {
-    /// Start a failover.
+    /// Start a failover. Returns its id.
     pub(super) async fn begin(
         &self,
         channel: UserChannel,
         name: &str,
         page_request: &PageRequest,
         spawn: &Spawner,
-    ) -> Result<(), Status> {
-        let to = page_request.field("to").to_owned();
+    ) -> Result<u64, Status> {
+        let (id, to) = (RandomState::new().hash_one(name), page_request.field("to").to_owned());
         if page_request.field("how") == "forced" {
             if page_request.field("sure") != "yes" {
                 return Err(Status::failed_precondition("a forced failover must be confirmed"));
@@ -88,22 +91,22 @@ impl Failovers {
             let moved = WorkflowServiceClient::new(channel).update_namespace(request).await?.into_inner();
             let text =
                 format!("The namespace is active in {to} at failover version {}, forced.", moved.failover_version);
-            self.record(name, FailoverProgress { to, is_over: true, text });
-            return Ok(());
+            self.record(name, FailoverProgress { id, to, is_over: true, text });
+            return Ok(id);
         }
         let request =
             HandOverRequest { namespace: name.to_owned(), to_cluster: to.clone(), ..HandOverRequest::default() };
         let stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
         self.record(
             name,
-            FailoverProgress { to: to.clone(), is_over: false, text: "The failover has started.".to_owned() },
+            FailoverProgress { id, to: to.clone(), is_over: false, text: "The failover has started.".to_owned() },
         );
         let (failovers, name) = (self.clone(), name.to_owned());
-        spawn(Box::pin(async move { failovers.follow(name, to, stages).await }));
-        Ok(())
+        spawn(Box::pin(async move { failovers.follow(name, id, to, stages).await }));
+        Ok(id)
     }
 
-    async fn follow(&self, name: String, to: String, mut stages: Streaming<HandoverProgress>) {
+    async fn follow(&self, name: String, id: u64, to: String, mut stages: Streaming<HandoverProgress>) {
         loop {
             let (is_over, text) = match stages.message().await {
                 Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => {
@@ -122,7 +125,7 @@ impl Failovers {
                 Ok(None) => (true, "The server closed the progress stream.".to_owned()),
                 Err(status) => (true, format!("The outcome of the failover is unknown: {}.", status.message())),
             };
-            self.record(&name, FailoverProgress { to: to.clone(), is_over, text });
+            self.record(&name, FailoverProgress { id, to: to.clone(), is_over, text });
             if is_over {
                 return;
             }
@@ -133,11 +136,13 @@ impl Failovers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), moved);
     }
 
-    /// The page with the progress of a namespace's latest failover.
-    pub(super) fn show(&self, name: &str) -> Result<View, Status> {
+    /// The page with the progress of a failover, by default the namespace's latest. If another process has started it,
+    /// the namespace's page.
+    pub(super) async fn show(&self, channel: UserChannel, name: &str, id: &str) -> Result<View, Status> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
-        let known =
-            known.ok_or_else(|| Status::not_found("no failover of this namespace was started from this console"))?;
+        let Some(known) = known.filter(|known| id.is_empty() || id == known.id.to_string()) else {
+            return overview::namespace(channel, name).await;
+        };
         let page = ProgressPage { name, is_over: known.is_over, text: &known.text };
         View::live(format!("Failover of {name} to {}", known.to), &page)
     }

@@ -162,7 +162,7 @@ impl Console {
             [] => overview::show(channel, page_request).await,
             ["namespaces", name] => overview::namespace(channel, name).await,
             ["namespaces", name, "plan"] => failovers::plan(channel, name, page_request.field("to")).await,
-            ["namespaces", name, "move"] => self.failovers.show(name),
+            ["namespaces", name, "move"] => self.failovers.show(channel, name, page_request.field("id")).await,
             ["namespaces", name, "diverged"] => runs::diverged(channel, name, page_request).await,
             ["namespaces", name, "workflows"] => runs::run(channel, name, page_request).await,
             ["quarantine"] => operations::quarantine(channel).await,
@@ -180,8 +180,8 @@ impl Console {
         let path: Vec<&str> = page_request.path.iter().map(String::as_str).collect();
         match path[..] {
             ["namespaces", name, "move"] => {
-                self.failovers.begin(channel, name, page_request, &self.spawn).await?;
-                Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move", encoded(name))))
+                let id = self.failovers.begin(channel, name, page_request, &self.spawn).await?;
+                Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move?id={id}", encoded(name))))
             }
             ["namespaces", name, "abort"] => {
                 failovers::abort(channel, name).await?;
