@@ -32,7 +32,7 @@ impl Apart {
     /// When the database cannot be prepared, or a process does not start.
     #[must_use]
     pub fn start(name: &str, server: &scratch_postgres::Server, services: &[&'static str]) -> Self {
-        Self::start_as("a", name, server, services)
+        Self::start_as("a", name, server, services, "")
     }
 
     /// Like [`Self::start`], but the hosts connect to each other only over TLS and accept only each other's gossip.
@@ -89,14 +89,21 @@ impl Apart {
         })
     }
 
-    /// Like [`Self::start`], for cluster `a` or `b`. The clusters are not joined yet.
+    /// Like [`Self::start`], for cluster `a` or `b`, with more lines in the section `global`. The clusters are not joined
+    /// yet.
     ///
     /// # Panics
     ///
     /// As [`Self::start`].
     #[must_use]
-    pub fn start_as(cluster: &str, name: &str, server: &scratch_postgres::Server, services: &[&'static str]) -> Self {
-        Start::of(cluster, name, services).on(server, |_| {})
+    pub fn start_as(
+        cluster: &str,
+        name: &str,
+        server: &scratch_postgres::Server,
+        services: &[&'static str],
+        global: &str,
+    ) -> Self {
+        Start { global, ..Start::of(cluster, name, services) }.on(server, |_| {})
     }
 
     /// Like [`Self::start`], but the database records each host's writes.
@@ -135,6 +142,12 @@ impl Apart {
     #[must_use]
     pub fn internal_address(&self, host: usize) -> String {
         self.address(host, INTERNAL)
+    }
+
+    /// The address of a frontend's HTTP API and console.
+    #[must_use]
+    pub fn http_address(&self, host: usize) -> String {
+        self.address(host, HTTP)
     }
 
     /// A host's metrics.
@@ -264,7 +277,7 @@ const REFRESH: &str = "    refreshInterval: 200ms\n";
 /// The configuration file of a process whose ports start at `port`, in a cluster whose first process is at `first`.
 fn config(cluster: &str, service: &str, sql: &str, first: u16, port: u16) -> String {
     let version = if cluster == "a" { 1 } else { 2 };
-    let (internal, gossip, metrics) = (port + INTERNAL, port + 20, port + METRICS);
+    let (internal, gossip, metrics, http) = (port + INTERNAL, port + 20, port + METRICS, port + HTTP);
     // A process with several services listens on the ports of the first.
     let own = match service.split(',').next().unwrap_or(service) {
         "frontend" => format!("  internal-frontend: {{rpc: {{grpcPort: {internal}, bindOnLocalHost: true}}}}"),
@@ -280,7 +293,7 @@ persistence:
   numHistoryShards: 16
   datastores: {{default: {{sql: {sql}}}}}
 services:
-  frontend: {{rpc: {{grpcPort: {port}, membershipPort: {gossip}, bindOnLocalHost: true}}}}
+  frontend: {{rpc: {{grpcPort: {port}, httpPort: {http}, membershipPort: {gossip}, bindOnLocalHost: true}}}}
 {own}
 clusterMetadata:
   enableGlobalNamespace: true
@@ -305,6 +318,9 @@ const INTERNAL: u16 = 10;
 
 /// The offset of the metrics port from a process's first port.
 const METRICS: u16 = 30;
+
+/// The offset of the HTTP port from a process's first port.
+const HTTP: u16 = 40;
 
 /// The distance between the ports of consecutive processes.
 const PORTS: u16 = 100;

@@ -31,8 +31,22 @@ impl Regions {
     ///
     /// When something does not start.
     pub async fn start(name: &str, server: &scratch_postgres::Server, services: &[&'static str]) -> Self {
+        Self::start_with_global(name, server, services, "").await
+    }
+
+    /// Like [`Self::start`], with more lines in the section `global` of each configuration.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::start`].
+    pub async fn start_with_global(
+        name: &str,
+        server: &scratch_postgres::Server,
+        services: &[&'static str],
+        global: &str,
+    ) -> Self {
         let clusters =
-            ["a", "b"].map(|cluster| Apart::start_as(cluster, &format!("{name}-{cluster}"), server, services));
+            ["a", "b"].map(|cluster| Apart::start_as(cluster, &format!("{name}-{cluster}"), server, services, global));
         let links = clusters.each_ref().map(|cluster| Proxy::to_any(&cluster.addresses()));
         for (cluster, peer) in [(0, 1), (1, 0)] {
             pair::introduce(&clusters[cluster].addresses()[0], links[peer].address());

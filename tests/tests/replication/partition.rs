@@ -69,6 +69,7 @@ pub(crate) fn run_with_hosts(name: &str, scripts: &[Script]) {
         name,
         scratch_postgres::shared(),
         &["frontend", "history", "history", "matching", "worker"],
+        "",
     );
     b.until_shards_acquired();
     run_on(&a, &b.client_address(0), &callbacks, scripts);

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tests::{
     cli,
     load::{Load, Running},
+    pages, provision,
     quorum::Witness,
     raw::Client,
     regions::Regions,
@@ -76,9 +77,51 @@ async fn a_cluster_that_cannot_serve_is_replaced_although_its_member_runs() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn drills_the_console_and_recommendations_work_and_each_is_notified_once() {
+    let file = provision::scratch("regions-quorum-notified").join("messages");
+    let global = format!("  notifications: [{{command: [sh, -c, 'cat >> {}']}}]\n", file.display());
+    let (mut regions, _witness) = start_with_global("regions-quorum-operated", &HOSTS[..2], &global).await;
+    let notified = || -> Vec<String> {
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        let messages = serde_json::Deserializer::from_str(&text).into_iter::<Value>().map_while(Result::ok);
+        let mut events: Vec<_> = messages.map(|it| format!("{} {}", it["event"], it["to"]).replace('"', "")).collect();
+        events.sort();
+        events
+    };
+    let expect = |events: &[&str]| wait::until_eq(&events.iter().map(ToString::to_string).collect(), notified);
+
+    let drill = at(&regions, 0, &["drill", "run", "default", "--to", "b", "--stay", "0", "-o", "json"]).json();
+    assert_eq!(drill["state"], "passed", "{drill}");
+    expect(&["moved a", "moved b"]);
+
+    regions.until_ready("b");
+    let (console, same_origin) = (regions.clusters[0].http_address(1), [("sec-fetch-site", "same-origin")]);
+    let (code, text) = pages::ask(&console, "POST", "/console/namespaces/default/move", &same_origin, "to=b");
+    assert_eq!(code, 303, "{text}");
+    // A load balancer may send the next request to another process.
+    for (host, text) in ["<strong>b</strong> at failover version 12", "The namespace is active in b"].iter().enumerate()
+    {
+        wait::until("the console to show the failover", || {
+            let (_, page) = pages::page(&regions.clusters[0].http_address(host), "/console/namespaces/default/move");
+            if page.contains(text) { Ok(()) } else { Err(page) }
+        });
+    }
+    expect(&["moved a", "moved b", "moved b"]);
+
+    let _ = at(&regions, 0, &["policy", "default", "--mode", "recommend"]).ok();
+    regions.clusters[1].hosts.iter_mut().for_each(|(_, host)| host.kill());
+    expect(&["moved a", "moved b", "moved b", "should-move a"]);
+    assert_eq!(moves(&regions, 0).len(), 3);
+}
+
 /// Forms the quorum, and waits until `b` is the synchronous replica of the namespace.
 async fn start(name: &str, services: &[&'static str]) -> (Regions, Witness) {
-    let regions = Regions::start(name, scratch_postgres::shared(), services).await;
+    start_with_global(name, services, "").await
+}
+
+async fn start_with_global(name: &str, services: &[&'static str], global: &str) -> (Regions, Witness) {
+    let regions = Regions::start_with_global(name, scratch_postgres::shared(), services, global).await;
     let witness = Witness::start(&format!("{name}-witness"));
     regions.until_ready("b");
     let _ = at(&regions, 0, &["quorum", "add", "b"]).ok();
