@@ -81,15 +81,16 @@ pub fn build_request(
             let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
             (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(CloseChild { asks }))
         }
-        ExternalKind::Child(Child { attributes, started: Some((_, run)), restart: None, .. }) => {
-            (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(AskChild {}))
+        ExternalKind::Child(child @ Child { attributes, started: Some((_, run)), restart: None, .. }) => {
+            let ask = AskChild { parent_history: history_for_adoption(state, child) };
+            (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(ask))
         }
         ExternalKind::Child(child) => start_child(state, child, name, request_id, namespace_id == namespace.id),
         ExternalKind::Signal(signal)
             if signal.control == schedules::REQUEST_CLOSE_REPORT
                 && schedules::is_initiated_by_schedule(signal.workflow_task_completed_event_id) =>
         {
-            (signal.workflow_execution.clone().unwrap_or_default(), errand::What::AskChild(AskChild {}))
+            (signal.workflow_execution.clone().unwrap_or_default(), errand::What::AskChild(AskChild::default()))
         }
         ExternalKind::Signal(signal) => {
             let to = signal.workflow_execution.clone().unwrap_or_default();

@@ -4,8 +4,11 @@ use alloc::vec::Vec;
 
 use proto::{
     meridian::errand::v1::{CloseOrphan, Errand, RetractClose, Sender, StartChild},
-    temporal::api::history::v1::{
-        WorkflowExecutionCancelRequestedEventAttributes, WorkflowExecutionOptionsUpdatedEventAttributes,
+    temporal::{
+        api::history::v1::{
+            WorkflowExecutionCancelRequestedEventAttributes, WorkflowExecutionOptionsUpdatedEventAttributes,
+        },
+        server::api::history::v1 as history,
     },
 };
 
@@ -59,13 +62,13 @@ pub(super) fn is_initiated_by(state: &MutableState, from: &Sender) -> bool {
         && (start.parent_initiated_event_id, start.parent_initiated_event_version) == (from.event_id, from.version)
 }
 
-/// The current run, if the parent that is starting a child initiated it on an older branch that has lost.
-pub(super) fn find_orphan(draft: &Draft<'_>, from: &Sender, body: &StartChild) -> Option<RunId> {
+/// The current run, if the sender initiated it on an older branch that has lost to `branch`.
+pub(super) fn find_orphan(draft: &Draft<'_>, from: &Sender, branch: &[history::VersionHistoryItem]) -> Option<RunId> {
     let run = draft.resolve(None)?;
     let start = &draft.runs[&run].state.execution.start.attributes;
     let (event, version) = (start.parent_initiated_event_id, start.parent_initiated_event_version);
-    let on_branch = body.parent_history.iter().find(|item| event <= item.event_id).map(|item| item.version);
-    let is_older = 0 < version && version < body.parent_history.last()?.version;
+    let on_branch = branch.iter().find(|item| event <= item.event_id).map(|item| item.version);
+    let is_older = 0 < version && version < branch.last()?.version;
     (start.parent_workflow_execution == from.execution && is_older && on_branch != Some(version)).then_some(run)
 }
 

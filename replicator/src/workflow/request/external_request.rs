@@ -3,7 +3,7 @@
 use alloc::{collections::BTreeSet, format};
 
 use proto::{
-    meridian::errand::v1::{Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
+    meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
     temporal::api::{
         enums::v1::{RetryState, WorkflowExecutionStatus, WorkflowIdReusePolicy},
         history::v1::{
@@ -44,8 +44,8 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
         Some(errand::What::Cancel(body)) => receive_cancel(draft, request, from, body),
         Some(errand::What::CloseChild(body)) => close_child(draft, errand, from, *body),
         Some(errand::What::ChildClosed(closed)) => child_closed(draft, request, from, closed),
-        Some(errand::What::AskChild(_)) => {
-            let handled = handle_recheck(draft, request, from);
+        Some(errand::What::AskChild(body)) => {
+            let handled = handle_recheck(draft, request, from, body);
             return unless_in_flight(draft, errand, handled);
         }
         Some(errand::What::AskHandler(body)) => {
@@ -85,7 +85,7 @@ fn start_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: &Sta
     }
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
-    let Some(orphan) = compensation::find_orphan(draft, from, body) else {
+    let Some(orphan) = compensation::find_orphan(draft, from, &body.parent_history) else {
         return match start::start(draft, request, parent) {
             Err(Failure::AlreadyStarted { .. }) if compensation::may_be_vacated(draft, errand, from, body) => {
                 Err(Failure::Unavailable("the workflow id is held by a child of a run that may have lost".into()))
@@ -219,10 +219,18 @@ fn close_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: Clos
 
 /// Handle a parent's recheck of this child. An open child reports its close when it happens; a closed child reports it
 /// again.
-fn handle_recheck(draft: &mut Draft<'_>, request: &Request, from: &Sender) -> Result<Handled, Failure> {
+fn handle_recheck(
+    draft: &mut Draft<'_>,
+    request: &Request,
+    from: &Sender,
+    body: &AskChild,
+) -> Result<Handled, Failure> {
     let named = scheduled_run(draft, from).map_or_else(|| find::run(draft, request), Ok);
+    let has_open_twin = compensation::find_orphan(draft, from, &body.parent_history)
+        .is_some_and(|twin| draft.runs[&twin].state.execution.is_running());
     match (named.and_then(|first| report_close(draft, request, from, first)), current_child(draft, from)) {
         (Err(Failure::NotFound(_)), Some(current)) => report_close(draft, request, from, current),
+        (Err(Failure::NotFound(_)), None) if has_open_twin => Ok(Handled::Replied(Response::Done)),
         (handled, _) => handled,
     }
 }
