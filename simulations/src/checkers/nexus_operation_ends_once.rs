@@ -1,15 +1,19 @@
 //! A Nexus operation ends once, with the outcome that its handler determines. That it ends at all is checked as part of
 //! quiescence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use replicator::{
     history::event::{self, Attributes, HistoryEvent, OperationEvent},
+    ndc::placement::CLOSED_REMOTELY_REASON,
     time::Timestamp,
     workflow::nexus::lost_handlers::LOST_REASON,
 };
 
-use super::{Checker, Finding, Observation, QuiescentWorld, state_of, workflows::Workflows};
+use super::{
+    Checker, Finding, Observation, QuiescentWorld, state_of,
+    workflows::{Run, Workflows},
+};
 use crate::{
     exemption::{Exemption, Exemptions},
     plan::Plan,
@@ -71,15 +75,23 @@ impl Checker for NexusOperationEndsOnce {
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let mut runs = workflows.values().filter(|_| self.is_used).flat_map(|workflow| workflow.runs.values());
+        let is_closed_remotely = |run: &&Run<'_>| {
+            matches!(run.current().end(), Some(Attributes::WorkflowExecutionTerminatedEventAttributes(it))
+                if it.reason == CLOSED_REMOTELY_REASON)
+        };
+        let expired = runs.clone().filter(is_closed_remotely);
+        let expired = BTreeSet::from_iter(expired.map(|run| run.state().execution.start.request_id.as_str()));
         runs.try_for_each(|run| {
-            check(self, run.current().events(), exemptions).map_err(|text| Finding::of(run.key(), text))
+            check(self, run.current().events(), &expired, exemptions).map_err(|text| Finding::of(run.key(), text))
         })
     }
 }
 
+/// `expired`: the requests that started a run which was terminated because a peer had closed and removed it.
 fn check<'a>(
     world: &NexusOperationEndsOnce,
     events: impl Iterator<Item = &'a HistoryEvent>,
+    expired: &BTreeSet<&str>,
     exemptions: &mut Exemptions,
 ) -> Result<(), String> {
     let mut pending = BTreeMap::new();
@@ -98,11 +110,12 @@ fn check<'a>(
                 (result.data == request) == (handler == SYNCHRONOUS) && handler != NEVER && !handler.ends_with("fail")
             }),
             Attributes::NexusOperationFailedEventAttributes(failed)
-                if failed
-                    .failure
-                    .as_ref()
-                    .and_then(|it| it.cause.as_ref())
-                    .is_some_and(|it| it.message == LOST_REASON) =>
+                if expired.contains(request)
+                    || failed
+                        .failure
+                        .as_ref()
+                        .and_then(|it| it.cause.as_ref())
+                        .is_some_and(|it| it.message == LOST_REASON) =>
             {
                 exemptions.hit(Exemption::OperationOfExpiredHandler);
                 world.has_retention
