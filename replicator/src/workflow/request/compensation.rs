@@ -72,8 +72,8 @@ pub(super) fn find_orphan(draft: &Draft<'_>, from: &Sender, branch: &[history::V
     (start.parent_workflow_execution == from.execution && is_older && on_branch != Some(version)).then_some(run)
 }
 
-/// Whether the current run is an open child of another run of the sender's workflow that may have lost the last
-/// failover. That run applies its parent close policy when it learns so, which races with the winner's start of that id.
+/// Whether the workflow id is held by an open child whose parent may be a losing run of the sender's workflow. A losing
+/// run applies its parent close policy, which races with the winner's start of a child with that id.
 pub(super) fn may_be_vacated(draft: &Draft<'_>, errand: &Errand, from: &Sender, body: &StartChild) -> bool {
     let Some((run, sender)) = draft.resolve(None).zip(from.execution.as_ref()) else { return false };
     let execution = &draft.runs[&run].state.execution;
