@@ -55,7 +55,7 @@ pub struct Decisions {
     pub is_paused: bool,
     /// The latest journal entries, oldest first.
     pub journal: VecDeque<JournalEntry>,
-    /// For each cluster, the log index of the last forced takeover from it.
+    /// For each member cluster, the log index of the last forced takeover from it.
     pub(crate) last_takeover: BTreeMap<ClusterName, u64>,
 }
 
@@ -158,6 +158,10 @@ impl Decisions {
             Action::Promote(_) => Ok(()),
             Action::Leave(id) => {
                 let gone = self.members.remove(id).ok_or("it is not a member")?;
+                // Should the cluster join again, it gets no lease before it has applied that later entry.
+                if self.named(&gone.name).is_none() {
+                    self.last_takeover.remove(&gone.name);
+                }
                 self.append_journal(index, command, gone.name.to_string(), Kind::Left);
                 Ok(())
             }

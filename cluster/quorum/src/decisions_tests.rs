@@ -93,6 +93,20 @@ fn a_namespace_is_taken_over_only_from_a_cluster_that_needs_a_lease() {
 }
 
 #[test]
+fn a_takeover_is_forgotten_with_the_last_member_of_its_cluster() {
+    let mut log = Log::new();
+    log.policy(Mode::Automatic).unwrap();
+    log.accept("a", log.shop().revision, 1).unwrap();
+    log.fail_over("b", true).unwrap();
+    let restored = Peer { id: MemberId(4), ..log.decisions.members[&MemberId(1)].clone() };
+    log.append(Action::Join(restored)).unwrap();
+    log.append(Action::Leave(MemberId(1))).unwrap();
+    assert_eq!(log.decisions.last_takeover.len(), 1);
+    log.append(Action::Leave(MemberId(4))).unwrap();
+    assert_eq!(log.decisions.last_takeover.len(), 0);
+}
+
+#[test]
 fn after_a_pause_a_cluster_may_not_know_that_it_needs_a_lease_again() {
     let mut log = Log::new();
     log.policy(Mode::Automatic).unwrap();
