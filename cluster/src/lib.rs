@@ -26,4 +26,4 @@ pub mod dev;
 pub mod entry_point;
 pub mod process;
 
-pub use crate::{cluster::Cluster, ports::Ports};
+pub use crate::{cluster::Cluster, ports::Ports, storage::copying::copy_store};

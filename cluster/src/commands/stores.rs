@@ -9,18 +9,13 @@ use std::{
 };
 
 use cli::{CommandResult, Output, Text};
-use replicator::{io::StoredRun, workflow::MutableState};
 use serde::Serialize;
-use store::{
-    Failed, cassandra,
-    copy::{self, CopyableStore, RunOutline},
-    mysql, postgres, sqlite,
-};
+use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
 use tokio::time::Instant;
 use tracing::Span;
 
 use super::store_url::{StoreTarget, StoreUrl};
-use crate::{Ports, storage::resharding};
+use crate::{Ports, copy_store};
 
 /// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]
@@ -113,18 +108,10 @@ async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget, shards: Option<u32
             let _ = writeln!(io::stderr(), "{runs} runs so far");
         }
     };
-    let runs = match shards {
-        Some(shards) => resharding::copy(&*from, &*to, shards, decode_run, progress).await,
-        None => copy::copy(&*from, &*to, decode_run, progress).await,
-    };
+    let runs = copy_store(&*from, &*to, shards, progress).await;
     from.close().await;
     to.close().await;
     runs
-}
-
-fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
-    let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
-    Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
 }
 
 /// Writes a backup under a temporary name, and renames it to `file` once it is complete.

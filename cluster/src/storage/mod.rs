@@ -1,10 +1,10 @@
 //! The store that holds a cluster's data, and the components around it: archives, visibility, namespace removal.
 
 pub(crate) mod archiving;
+pub(crate) mod copying;
 pub(crate) mod counted_store;
 pub(crate) mod promotion;
 pub(crate) mod removals;
-pub(crate) mod resharding;
 pub(crate) mod visibility_stores;
 
 use std::sync::Arc;

@@ -92,9 +92,12 @@ pub struct Source<'a> {
 /// Counters that peers have seen, and that therefore must not restart.
 #[derive(Clone, Copy, Debug)]
 pub struct Counters {
-    last_message: i64,
-    incarnation: i64,
-    store_incarnation: i64,
+    /// The id of the last message in the namespace replication queue.
+    pub last_message: i64,
+    /// How often a server has started on the store.
+    pub incarnation: i64,
+    /// The store incarnation.
+    pub store_incarnation: i64,
 }
 
 impl Counters {

@@ -1,4 +1,4 @@
-//! Copies a stopped cluster to a store with another number of shards.
+//! Copies a stopped cluster to another store, which may have another number of shards.
 
 use bytes::Bytes;
 use proto::temporal::server::api::persistence::v1::ClusterMetadata;
@@ -8,21 +8,27 @@ use replicator::{
     resharding::Resharding,
     task::HistoryTask,
     version::{Topology, failover::TopologyError},
+    workflow::MutableState,
 };
 use store::{
     Failed,
-    copy::{self, CopyableStore, DecodeRun, ShardLayout, Source},
+    copy::{self, CopyableStore, RunOutline, ShardLayout, Source},
 };
 use visibility::rebuild;
 
-/// Like [`copy::copy`], but the target has this number of shards.
-pub(crate) async fn copy(
+/// Copies a store that is not being written to an empty one, which gets `shards` shards if that is set. Calls
+/// `progress` with the number of runs copied so far, and returns the total.
+///
+/// # Errors
+///
+/// [`Failed`]. The source is unchanged, and no server starts on an incomplete copy.
+pub async fn copy_store(
     from: &dyn CopyableStore,
     to: &dyn CopyableStore,
-    shards: u32,
-    decode: DecodeRun,
+    shards: Option<u32>,
     progress: impl FnMut(u64),
 ) -> Result<u64, Failed> {
+    let Some(shards) = shards else { return copy::copy(from, to, decode_run, progress).await };
     let refused = |why: &dyn std::fmt::Display| Failed(format!("--shards {shards}: {why}"));
     let plan = |source: &Source<'_>| {
         if source.own.history_shard_count.unsigned_abs() == shards {
@@ -32,7 +38,7 @@ pub(crate) async fn copy(
         let plan = Resharding::new(topology, source.shards, shards).map_err(|refusal| refused(&refusal))?;
         Ok(Some(Box::new(Layout(plan)) as _))
     };
-    let runs = copy::copy_with_layout(from, to, decode, plan, progress).await?;
+    let runs = copy::copy_with_layout(from, to, decode_run, plan, progress).await?;
     // A rebuild of a visibility index keeps its progress by shard.
     let indexes = rebuild::describe(to).await?.indexes.into_iter();
     let unfinished: Vec<_> =
@@ -41,6 +47,11 @@ pub(crate) async fn copy(
         rebuild::begin(to, &unfinished, shards).await?;
     }
     Ok(runs)
+}
+
+fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
+    let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
+    Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
 }
 
 fn topology(source: &Source<'_>) -> Result<Topology, TopologyError> {
