@@ -116,9 +116,11 @@ impl Shard {
         let peers: Vec<(TaskId, bool)> = known.map(|(_, id)| of_peer(id)).collect();
         let acked = peers.iter().map(|(min_acked, _)| *min_acked);
         let acked_by_all = if planted(Defect::LetGoTooEarly) { acked.max() } else { acked.min() }.unwrap_or_default();
+        let end = TaskId(self.storage.readable_end().0 - 1);
+        // The last peer was retired.
+        let acked_by_all = if peers.is_empty() && !self.topology.retired().is_empty() { end } else { acked_by_all };
         let acked_by_connected =
             peers.iter().filter(|(_, is_connected)| *is_connected).map(|(min_acked, _)| *min_acked).min();
-        let end = TaskId(self.storage.readable_end().0 - 1);
         let excess = self.sender.queue.last_over_limit(now).unwrap_or_default();
         let min_acked = acked_by_all.max(excess.min(acked_by_connected.unwrap_or(end)));
         (min_acked > TaskId(0)).then_some(min_acked)

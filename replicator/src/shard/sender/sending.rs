@@ -148,7 +148,7 @@ impl Shard {
                 self.send_gap(now, key, end);
                 continue;
             }
-            self.fill_lanes(key, end);
+            self.fill_lanes(now, key, end);
             if !self.send_frame(key, end) {
                 break;
             }
@@ -159,7 +159,7 @@ impl Shard {
 
     /// Adds the readable rows that have not been scanned to the lanes, up to their capacity, and refills lanes with the
     /// rows that did not fit earlier. Rows that are not in memory are read from the store.
-    fn fill_lanes(&mut self, key: StreamKey, end: TaskId) {
+    fn fill_lanes(&mut self, now: Timestamp, key: StreamKey, end: TaskId) {
         while let Some(source) = self.sender.sources.get(&key).filter(|source| !source.is_reading()) {
             let (after, refill) = match source.lanes.needs_refill() {
                 Some((lane, after)) => (after, Some(lane)),
@@ -178,7 +178,7 @@ impl Shard {
             };
             let rows: Vec<BacklogTask> = rows.take(SCAN_BATCH_SIZE).cloned().collect();
             let is_exhaustive = rows.len() < SCAN_BATCH_SIZE;
-            self.add_to_lanes(key, rows, is_exhaustive.then_some(end), refill);
+            self.add_to_lanes(now, key, rows, is_exhaustive.then_some(end), refill);
         }
     }
 
@@ -186,12 +186,14 @@ impl Shard {
     /// given, these are all the rows below it.
     fn add_to_lanes(
         &mut self,
+        now: Timestamp,
         key: StreamKey,
         rows: Vec<BacklogTask>,
         end: Option<TaskId>,
         refill: Option<lanes::LaneKey>,
     ) {
         let Some(last) = end.map(|end| TaskId(end.0 - 1)).or(rows.last().map(|row| row.task.key.id)) else { return };
+        let has_rows = !rows.is_empty();
         let rows: Vec<BacklogTask> = rows.into_iter().filter(|row| self.is_for_stream(key, row)).collect();
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         match refill {
@@ -202,7 +204,12 @@ impl Shard {
                 source.lanes.skip_to(last);
             }
         }
+        let acked = source.acked;
         source.on_sent([]);
+        // No acknowledgement follows for the tasks of the peer's other shards, which may have waited only for this stream.
+        if has_rows && acked < source.acked && self.topology.overlapping_shards(self.id, key.cluster).nth(1).is_some() {
+            self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.id, self.namespaces.count()));
+        }
     }
 
     /// Announces a gap, because tasks that the peer lacks were deleted. The stream continues with new writes.
@@ -322,7 +329,7 @@ impl Shard {
         };
         let is_exhaustive = rows.len() < MAX_FRAME_TASKS;
         rows.retain(|row| row.task.key.id < end);
-        self.add_to_lanes(key, rows, is_exhaustive.then_some(end), refill);
+        self.add_to_lanes(now, key, rows, is_exhaustive.then_some(end), refill);
         self.send_to_peer(now, key);
         self.check_handovers();
     }
