@@ -190,7 +190,10 @@ impl Interceptor for Guard {
                     tracing::info!(%cluster, reason, "rejected a call from a cluster that is not connected");
                 }
             })?;
-            caller.check_shard_counts(&view).inspect_err(|_| self.0.follow_shard_count(&caller.name))?;
+            // Only a stream is rejected for that, by its shard's host. Failovers must still be replicated.
+            if caller.check_shard_counts(&view).is_err() {
+                self.0.follow_shard_count(&caller.name);
+            }
         }
         // Streams name their reader by cluster id. Streams of Temporal clusters carry no other identity.
         let reader = request.metadata().get(READER).and_then(|id| id.to_str().ok()?.parse().ok());
