@@ -78,6 +78,16 @@ impl Store {
         Self { restored: before.restored + 1, ..self.clone() }
     }
 
+    /// The range id and the record of every shard that was ever acquired.
+    pub fn shards(&self) -> impl Iterator<Item = (ShardId, (RangeId, Bytes))> {
+        self.shards.iter().map(|(shard, row)| (*shard, (RangeId(row.range), row.record.clone())))
+    }
+
+    /// Makes this store continue the incarnation of the one that it is a copy of.
+    pub fn set_store_incarnation(&mut self, number: u8) {
+        self.restored = number - 1;
+    }
+
     /// The range id under which a shard may be written, if it was ever acquired.
     #[must_use]
     pub fn range(&self, shard: ShardId) -> Option<RangeId> {

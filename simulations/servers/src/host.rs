@@ -29,6 +29,7 @@ use hyper_util::{
 use membership::Socket;
 use replicator::time::Timestamp;
 use simulations::random::Random;
+use store::release::Release;
 use tokio::{
     sync::Notify,
     task::AbortHandle,
@@ -40,7 +41,7 @@ use crate::{
     datagrams::Datagrams,
     ledger::Ledger,
     network::{Network, Site},
-    store::{Disk, Storage},
+    store::{Disk, Storage, Tables},
     wire::Stream,
 };
 
@@ -106,7 +107,8 @@ pub(crate) struct Host {
     name: String,
     /// The storage that the hosts of a cluster share.
     storage: Arc<Storage>,
-    config: Config,
+    /// What the next process starts with.
+    installed: Mutex<(Config, &'static Release)>,
     /// Whether the host runs a witness, with the name and the address of the configuration's cluster.
     is_witness: bool,
     network: Network,
@@ -126,6 +128,8 @@ struct Process {
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     /// Signals connections to close once their requests in flight are complete.
     closing: Arc<Closing>,
+    /// Set when it has ended by itself.
+    has_exited: Arc<AtomicBool>,
 }
 
 /// Signals connections to close, in the order in which they were opened. A `watch` would wake them in random order.
@@ -189,7 +193,7 @@ impl Host {
             site: Site::Host(site.0, site.1),
             name: format!("{}-{}", config.cluster.name, site.1),
             storage,
-            config,
+            installed: Mutex::new((config, Release::current())),
             is_witness: false,
             network: network.clone(),
             ledger: ledger.clone(),
@@ -213,6 +217,29 @@ impl Host {
         self.process().is_some()
     }
 
+    /// Whether a process has started successfully, and has not ended.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.process().as_ref().is_some_and(|process| process.cluster.get().is_some())
+    }
+
+    /// Sets the release of the next process.
+    pub(crate) fn install(&self, release: &'static Release) {
+        self.installed().1 = release;
+    }
+
+    /// Sets the number of shards in the configuration of the next process.
+    pub(crate) fn configure_shards(&self, shards: u32) {
+        self.installed().0.persistence.num_history_shards = shards;
+    }
+
+    pub(crate) fn configured_shards(&self) -> u32 {
+        self.installed().0.persistence.num_history_shards
+    }
+
+    fn installed(&self) -> MutexGuard<'_, (Config, &'static Release)> {
+        self.installed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Starts the process, unless it is running.
     pub(crate) fn start(&self) {
         let mut process = self.process();
@@ -221,7 +248,12 @@ impl Host {
         }
         let background = Background::new(&self.ledger);
         let number = self.starts.fetch_add(1, Ordering::Relaxed);
-        let started = Process { background: background.clone(), cluster: Arc::default(), closing: Arc::default() };
+        let started = Process {
+            background: background.clone(),
+            cluster: Arc::default(),
+            closing: Arc::default(),
+            has_exited: Arc::default(),
+        };
         background.spawn(self.run(started.clone(), Random::of(self.seed, &self.name, number)));
         *process = Some(started);
     }
@@ -261,13 +293,16 @@ impl Host {
     }
 
     fn process(&self) -> MutexGuard<'_, Option<Process>> {
-        self.process.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut process = self.process.lock().unwrap_or_else(PoisonError::into_inner);
+        process.take_if(|process| process.has_exited.load(Ordering::Relaxed));
+        process
     }
 
     /// The main task of the process.
     fn run(&self, process: Process, mut random: Random) -> impl Future<Output = ()> + Send + use<> {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
-        let (config, storage, clock) = (self.config.clone(), self.storage.clone(), self.clock.clone());
+        let (config, release) = self.installed().clone();
+        let (storage, clock, ledger) = (self.storage.clone(), self.clock.clone(), self.ledger.clone());
         let is_witness = self.is_witness;
         async move {
             let (cluster, address) = (&config.cluster, config.cluster.rpc_address.clone());
@@ -275,12 +310,13 @@ impl Host {
                 let gossip = config.host.map(|host| host.gossip_address());
                 let ports = Ports {
                     host: name.clone(),
+                    release,
                     gossip: gossip.map(|address| -> Arc<dyn Socket> {
                         Arc::new(Datagrams::open(&network, site, address, &process.background))
                     }),
                     ..ports(&network, site, &clock, &process.background, random.number())
                 };
-                let disk = Arc::new(Disk::open(storage.clone()));
+                let disk = Arc::new(Disk::open(storage.clone()).observed(check_format(release, &name, &ledger)));
                 if is_witness {
                     if let Ok(routes) =
                         witness::start_on(disk, &cluster.name, &address, Default::default(), &ports).await
@@ -304,7 +340,22 @@ impl Host {
                 };
                 network.listen(site, &address, Arc::new(accept));
             }
-            pending::<()>().await;
+            let Some(cluster) = process.cluster.get() else { return pending().await };
+            ledger.note(format!("{name} exits: {}", cluster.superseded().await));
+            ledger.count("upgrade: superseded process exits");
+            process.has_exited.store(true, Ordering::Relaxed);
+            network.remove_site(site);
+            process.background.kill();
+        }
+    }
+}
+
+/// Checks after a commit that the process supports the format of the store.
+fn check_format(release: &'static Release, name: &str, ledger: &Ledger) -> impl Fn(&Tables) + use<> {
+    let (name, ledger) = (name.to_owned(), ledger.clone());
+    move |tables| {
+        if release.newest_format() < tables.format() {
+            ledger.report_violation("an earlier release writes nothing after an upgrade is finalized", &name);
         }
     }
 }
@@ -327,7 +378,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         host: "simulated".to_owned(),
         access_control: Default::default(),
         gossip: None,
-        release: store::release::Release::current(),
+        release: Release::current(),
     }
 }
 

@@ -81,6 +81,11 @@ impl Ledger {
         self.observe(&Observation::Committed { cluster, transaction, runs: &runs, store: &tables.rows });
     }
 
+    /// Records that a cluster continues on a store with another number of shards.
+    pub fn resharded(&self, cluster: usize, tables: &Tables) {
+        self.observe(&Observation::Resharded { cluster, store: &tables.rows });
+    }
+
     /// Records a fact that was acknowledged to a caller.
     pub fn acknowledged(&self, fact: &Fact) {
         self.observe(&Observation::Acknowledged { fact });

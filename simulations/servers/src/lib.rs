@@ -25,6 +25,7 @@ mod operator;
 mod worker;
 
 mod machines;
+mod maintenance;
 mod quiescence;
 mod world;
 

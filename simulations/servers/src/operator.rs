@@ -79,7 +79,7 @@ pub(crate) async fn prepare(callers: &Callers, addresses: &[String]) -> Namespac
 }
 
 /// Retries a call until it succeeds.
-async fn retry<T, A>(method: &'static str, callers: &Callers, mut call: impl FnMut() -> A) -> T
+pub(crate) async fn retry<T, A>(method: &'static str, callers: &Callers, mut call: impl FnMut() -> A) -> T
 where
     A: Future<Output = Result<tonic::Response<T>, Status>>,
 {

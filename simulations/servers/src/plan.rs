@@ -34,6 +34,10 @@ pub struct Plan {
     pub failovers: Vec<Failover>,
     /// The faults, and when each begins.
     pub faults: Vec<(Duration, Fault)>,
+    /// Upgrades and changes of the shard count, one after the other, each at its time or later.
+    pub maintenance: Vec<(Duration, Maintenance)>,
+    /// Whether the standby is retired at the end, and how.
+    pub retirement: Option<Retirement>,
     /// When faults end. Everything is then repaired, and must become quiescent.
     pub duration: Duration,
 }
@@ -89,6 +93,42 @@ pub enum Fault {
     Jump(usize, usize, i64),
 }
 
+/// An operator's change to a cluster.
+#[derive(Clone, Copy, Debug)]
+pub enum Maintenance {
+    /// The cluster is stopped, copied to a store with another number of shards, and started.
+    Reshard {
+        /// The cluster.
+        cluster: usize,
+        /// The new number.
+        shards: u32,
+        /// Whether its processes are killed instead of asked to stop.
+        is_killed: bool,
+        /// How long it stays down.
+        downtime: Duration,
+    },
+    /// The processes are replaced one by one, while the operator keeps trying to finalize the upgrade.
+    Upgrade {
+        /// The cluster.
+        cluster: usize,
+        /// Whether the first process goes back to the earlier release once.
+        rolls_back: bool,
+        /// Whether the last process is suspended for so long that the upgrade is finalized without it.
+        suspends: bool,
+        /// The time between two steps.
+        pause: Duration,
+    },
+}
+
+/// How the standby is retired.
+#[derive(Clone, Copy, Debug)]
+pub struct Retirement {
+    /// Whether it is lost before, so that a backlog remains.
+    pub is_lost: bool,
+    /// Whether the remaining cluster crashes right after it.
+    pub is_interrupted: bool,
+}
+
 impl Plan {
     /// Generates the plan of a seed.
     #[must_use]
@@ -111,6 +151,10 @@ impl Plan {
             clients: clients(&mut random, duration),
             failovers: failovers(&mut random, duration),
             faults: faults(&mut random, duration, hosts),
+            maintenance: maintenance(&mut random, duration),
+            retirement: random
+                .chance(250_000)
+                .then(|| Retirement { is_lost: random.chance(500_000), is_interrupted: random.chance(500_000) }),
             duration,
         }
     }
@@ -208,6 +252,26 @@ fn faults(random: &mut Random, duration: Duration, hosts: [usize; CLUSTERS]) -> 
         .collect();
     faults.sort_by_key(|(at, _)| *at);
     faults
+}
+
+fn maintenance(random: &mut Random, duration: Duration) -> Vec<(Duration, Maintenance)> {
+    let count = *random.pick(&[0, 0, 1, 3]);
+    let mut changes: Vec<(Duration, Maintenance)> = (0..count)
+        .map(|_| {
+            let at = random.duration(Range(Duration::from_secs(1), duration));
+            let (cluster, time) = (random.index(CLUSTERS), random.duration(Range::millis(50, 4_000)));
+            let change = if random.chance(600_000) {
+                let shards = *random.pick(&[1, 2, 3, 4, 8]);
+                Maintenance::Reshard { cluster, shards, is_killed: random.chance(500_000), downtime: time }
+            } else {
+                let (rolls_back, suspends) = (random.chance(400_000), random.chance(400_000));
+                Maintenance::Upgrade { cluster, rolls_back, suspends, pause: time }
+            };
+            (at, change)
+        })
+        .collect();
+    changes.sort_by_key(|(at, _)| *at);
+    changes
 }
 
 fn millis(count: u64) -> i64 {

@@ -11,7 +11,7 @@ use proto::temporal::api::{
     },
 };
 use replicator::{
-    ids::{RunKey, ShardId},
+    ids::RunKey,
     io::{Load, Loaded},
     task::{Category, HistoryTask, TaskKind, TransferTask},
     workflow::{MutableState, state::execution::Phase},
@@ -28,16 +28,16 @@ use crate::{
 };
 
 /// Why the world is not quiescent yet, if it is not.
-pub(crate) async fn pending_work(callers: &Callers, disks: &[Arc<Storage>], plan: &Plan) -> Option<String> {
+pub(crate) async fn pending_work(callers: &Callers, disks: &[Arc<Storage>]) -> Option<String> {
     let active = active(callers).await;
     if active.iter().any(|name| *name != active[0]) {
         return Some(format!("clusters disagree about which is active: {active:?}"));
     }
-    pending_work_in_stores(disks, plan, &active[0])
+    pending_work_in_stores(disks, &active[0])
 }
 
 /// The active cluster according to each cluster.
-async fn active(callers: &Callers) -> Vec<String> {
+pub(crate) async fn active(callers: &Callers) -> Vec<String> {
     let mut active = Vec::new();
     for cluster in 0..CLUSTERS {
         let request = DescribeNamespaceRequest { namespace: NAMESPACE.into(), ..Default::default() };
@@ -49,7 +49,7 @@ async fn active(callers: &Callers) -> Vec<String> {
     active
 }
 
-fn pending_work_in_stores(disks: &[Arc<Storage>], plan: &Plan, active: &str) -> Option<String> {
+fn pending_work_in_stores(disks: &[Arc<Storage>], active: &str) -> Option<String> {
     let mut snapshots = Vec::new();
     for (cluster, disk) in disks.iter().enumerate() {
         let mut tables = disk.tables();
@@ -57,7 +57,7 @@ fn pending_work_in_stores(disks: &[Arc<Storage>], plan: &Plan, active: &str) -> 
             Ok(picture) => snapshots.push(picture),
             Err(text) => return Some(format!("{text} in {}", name(cluster))),
         }
-        for shard in (1..=plan.shards[cluster]).map(ShardId) {
+        for (shard, _) in Vec::from_iter(tables.rows.shards()) {
             for category in [Category::Transfer, Category::Replication] {
                 let load = Load::Tasks { category, after: None, limit: usize::MAX };
                 let Loaded::Tasks(mut tasks) = tables.rows.read(shard, &load, 1) else { continue };

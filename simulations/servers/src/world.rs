@@ -19,6 +19,7 @@ use crate::{
     host::{Background, Clock, Host},
     ledger::Ledger,
     machines::Machines,
+    maintenance,
     network::Network,
     operator::{self, name},
     plan::{CLUSTERS, Plan},
@@ -79,9 +80,12 @@ impl World {
         self.start_workers(namespace);
         self.schedule_faults(begin);
         let clients: Vec<_> = self.start_clients(begin, namespace);
-        sleep_until(begin + self.plan.duration).await;
+        let operator = maintenance::Operator { machines: self.machines(), callers: self.callers.clone() };
+        tokio::join!(biased; operator.maintain(begin, &self.plan.maintenance), async {
+            sleep_until(begin + self.plan.duration).await;
+            self.heal();
+        });
 
-        self.heal();
         let healed = Instant::now();
         for (number, client) in clients.into_iter().enumerate() {
             if timeout_at(healed + QUIESCENCE_TIMEOUT, client).await.is_err() {
@@ -92,7 +96,7 @@ impl World {
                 );
             }
         }
-        while let Some(reason) = quiescence::pending_work(&self.callers, &self.disks, &self.plan).await {
+        while let Some(reason) = quiescence::pending_work(&self.callers, &self.disks).await {
             if healed.elapsed() > QUIESCENCE_TIMEOUT {
                 return self.ledger.report_violation(
                     QUIESCENCE_INVARIANT,
@@ -104,6 +108,9 @@ impl World {
         self.ledger.note("the world is quiescent".into());
         self.check_stores();
         quiescence::check_results(&self.callers, &self.plan).await;
+        if let Some(retirement) = self.plan.retirement {
+            operator.retire_standby(retirement, namespace, &self.plan).await;
+        }
     }
 
     /// Starts the workers.

@@ -129,6 +129,13 @@ pub enum Observation<'a> {
         /// Workflows that permanently lost data, because no other cluster had it.
         lost: &'a BTreeSet<WorkflowKey>,
     },
+    /// A stopped cluster was copied to a store with another number of shards.
+    Resharded {
+        /// The cluster.
+        cluster: usize,
+        /// Its new store.
+        store: &'a Store,
+    },
     /// Runs that are open in a restored backup have closed since, and no peer can prove that.
     MayReopen {
         /// The runs.

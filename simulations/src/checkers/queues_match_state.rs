@@ -25,7 +25,7 @@ impl Checker for QueuesMatchState {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
-        if let Observation::Restored { cluster, store, .. } = seen {
+        if let Observation::Restored { cluster, store, .. } | Observation::Resharded { cluster, store } = seen {
             self.by_run.retain(|(of, _), _| of != cluster);
             self.runs.retain(|(of, _), _| of != cluster);
             store.tasks().for_each(|(shard, task)| self.add(*cluster, shard, task));

@@ -19,6 +19,7 @@ use simulations::random::{Random, Range};
 use store::{
     ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
     NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
+    copy::{CopyableStore, Counters, Inventory},
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use tokio::time::{Instant, sleep, sleep_until};
@@ -143,13 +144,21 @@ impl State {
 pub struct Disk {
     storage: Arc<Storage>,
     is_closed: AtomicBool,
+    /// Sees the tables after each commit of this process.
+    on_commit: Box<dyn Fn(&Tables) + Send + Sync>,
 }
 
 impl Disk {
     /// Opens the storage that an earlier process left.
     #[must_use]
     pub fn open(storage: Arc<Storage>) -> Self {
-        Self { storage, is_closed: AtomicBool::new(false) }
+        Self { storage, is_closed: AtomicBool::new(false), on_commit: Box::new(|_| {}) }
+    }
+
+    /// Calls `on_commit` after each commit through this handle.
+    #[must_use]
+    pub fn observed(self, on_commit: impl Fn(&Tables) + Send + Sync + 'static) -> Self {
+        Self { on_commit: Box::new(on_commit), ..self }
     }
 
     /// Generates the timing and faults of an operation, unless the store is closed.
@@ -199,6 +208,7 @@ impl Store for Disk {
                 let outcome = tables.commit(&transaction);
                 if outcome == CommitOutcome::Committed {
                     lock(&self.storage.observer)(&transaction, &tables);
+                    (self.on_commit)(&tables);
                 }
                 outcome
             };
@@ -370,6 +380,19 @@ impl Store for Disk {
         Box::pin(async {
             self.is_closed.store(true, Ordering::Relaxed);
         })
+    }
+}
+
+impl CopyableStore for Disk {
+    fn inventory(&self) -> StoreFuture<'_, Result<Inventory, Unavailable>> {
+        Box::pin(self.read(|tables| Inventory { shards: tables.rows.shards().collect(), ..tables.shared.inventory() }))
+    }
+
+    fn set_counters(&self, counters: Counters) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(self.write(move |tables| {
+            tables.rows.set_store_incarnation(counters.store_incarnation as u8);
+            tables.shared.set_counters(counters);
+        }))
     }
 }
 

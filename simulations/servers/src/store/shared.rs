@@ -6,6 +6,7 @@ use bytes::Bytes;
 use replicator::ids::NamespaceId;
 use store::{
     ClusterRecord, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten,
+    copy::{Counters, Inventory},
 };
 use uuid::Uuid;
 
@@ -137,6 +138,16 @@ impl Shared {
 
     pub(super) fn remove_members(&mut self, ids: &[Uuid]) {
         ids.iter().for_each(|id| drop(self.members.remove(id)));
+    }
+
+    /// What a copy has to know of these tables.
+    pub(super) fn inventory(&self) -> Inventory {
+        Inventory { identity: self.identity, documents: self.documents.keys().cloned().collect(), ..Default::default() }
+    }
+
+    pub(super) fn set_counters(&mut self, counters: Counters) {
+        self.appended = counters.last_message + 1;
+        self.identity = self.identity.map(|identity| Identity { incarnation: counters.incarnation, ..identity });
     }
 
     pub(super) fn begin_incarnation(&mut self, fresh: Uuid) -> Identity {

@@ -1,5 +1,7 @@
 //! The durable state of a cluster: the simulator's store, plus what the server's store contract additionally requires.
 
+use prost::Message as _;
+use proto::meridian::persistence::v1::Upgrade;
 use replicator::{
     ids::{NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, RunChange, Transaction, VisibilityWrite},
@@ -24,6 +26,19 @@ pub struct Tables {
 }
 
 impl Tables {
+    /// The format of the last finalized upgrade.
+    #[must_use]
+    pub fn format(&self) -> u32 {
+        let upgrade = self.shared.document("upgrade").and_then(|(_, bytes)| Upgrade::decode(bytes).ok());
+        upgrade.map_or(0, |upgrade| upgrade.format)
+    }
+
+    /// The clusters for which the namespace replication queue is retained.
+    #[must_use]
+    pub fn namespace_queue_readers(&self) -> Vec<String> {
+        self.shared.published_acks().into_keys().collect()
+    }
+
     /// Write a transaction if its conditions hold.
     pub(super) fn commit(&mut self, transaction: &Transaction) -> CommitOutcome {
         let outcome = self.rows.check(transaction);
