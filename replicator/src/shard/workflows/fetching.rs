@@ -25,6 +25,7 @@ use crate::{
         Incoming,
         incoming::{self, IncomingHistory, IncomingKind},
     },
+    task::Removal,
     time::Timestamp,
     version::{Gap, VersionHistoryItem},
     workflow::conflicts::reapplied::is_input,
@@ -100,8 +101,11 @@ impl Shard {
         let is_obsolete = !is_other_run && gap.0.is_some() && is_on_dropped_branch(&first.incoming, gap, &loaded);
         let has_arrived =
             gap.0.is_none() && self.workflows.get(workflow).is_some_and(|slot| slot.runs.contains_key(&run));
+        let is_unknown = gap.0.is_none() && !has_arrived && !is_other_run && matches!(loaded, Loaded::PeerNotFound);
+        let removal = is_unknown.then(|| self.implied_removal(now, first)).flatten();
         let missing = match loaded {
             _ if is_obsolete => Err(String::new()),
+            _ if removal.is_some() => Ok(None),
             // The close of its predecessor has created the run meanwhile.
             Loaded::PeerNotFound if has_arrived => Ok(None),
             // The peer has no later events of the run, or has been unreachable for a while.
@@ -141,7 +145,7 @@ impl Shard {
                 rejected = waiting.pop_front().map(|inbound| (inbound, reason));
             }
         }
-        for inbound in waiting.into_iter().rev() {
+        for inbound in removal.into_iter().chain(waiting).rev() {
             slot.parked.push_front(Work::Incoming(Box::new(inbound)));
         }
         match rejected {
@@ -159,6 +163,26 @@ impl Shard {
         let run = self.workflows.get(workflow).and_then(|slot| slot.runs.get(&run));
         run.zip(self.namespaces.get(&workflow.namespace))
             .is_none_or(|(run, namespace)| now.since(run.state.execution.start.time) >= namespace.retention / 2)
+    }
+
+    /// The removal of a run that neither cluster has, if its task is so old that retention explains that. Had the sender
+    /// read the task any later, it would have sent the removal in its place. The tombstone makes the run's earlier tasks
+    /// obsolete too, which may be retried after this one. A restored sender may still get the run back.
+    fn implied_removal(&self, now: Timestamp, task: &InboundTask) -> Option<InboundTask> {
+        let incoming = &task.incoming;
+        let retention = self.namespaces.get(&incoming.run.workflow.namespace)?.retention;
+        if now.since(incoming.written_at) < retention || self.receiver.has_restored_peer() {
+            return None;
+        }
+        let versions = match &incoming.kind {
+            IncomingKind::History(history) => &history.versions,
+            IncomingKind::Reference { versions, .. } => versions,
+            IncomingKind::Activity { .. } | IncomingKind::Deletion { .. } => return None,
+        };
+        let removal = Some(Box::new(Removal::from_versions(versions.clone())));
+        let kind = IncomingKind::Deletion { removal, events_missing: false };
+        let incoming = Incoming { kind, earlier_removal: None, ..incoming.clone() };
+        Some(InboundTask { stream: task.stream, incoming, origin: InboundOrigin::Piggybacked })
     }
 
     /// Treats a task as done without applying it.
