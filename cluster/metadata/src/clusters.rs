@@ -329,6 +329,15 @@ impl Clusters {
         Ok(())
     }
 
+    /// Whether the cluster of this name is retired, according to a new read. Another cluster may have taken its name.
+    pub(crate) async fn is_retired(&self, name: &str) -> Result<bool, Status> {
+        let read = documents::read::<RetiredClusters>(&self.ports, RETIRED).await;
+        let (retired, _) = read.map_err(|cause| unavailable(&cause))?;
+        let view = self.view();
+        let id = view.records.get(&ClusterName::from(name)).map(|record| &record.cluster_id);
+        Ok(retired.clusters.iter().any(|it| it.name == name && id.is_none_or(|id| *id == it.cluster_id)))
+    }
+
     /// Reloads the records if another host has changed any.
     pub(crate) async fn refresh_from_store(&self) -> Result<(), Status> {
         let before = self.view();

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{NamespaceId, StoreIncarnation, TaskId},
+    ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
     task::{Category, TaskKey},
@@ -59,6 +59,9 @@ impl Shard {
         };
         // An unreadable record is treated as missing: peers are sent tasks that they may already have.
         let mut record = ShardRecord::decode(state).unwrap_or_default();
+        let retired = self.topology.retired();
+        let has_retired_peer =
+            record.peer_shard_counts.iter().any(|peer| retired.contains(&ClusterId(peer.cluster_id)));
         resharding::follow_topology(&mut record, self.id, &self.topology);
         let written_in = store_incarnation_of(&record);
         let is_restored =
@@ -67,7 +70,7 @@ impl Shard {
             return self.acquire_range(true);
         }
         self.storage.become_owned(range);
-        if written_in != Some(store_incarnation) {
+        if written_in != Some(store_incarnation) || has_retired_peer {
             self.timers.set(Timer::Record, now);
         }
         self.store_incarnation = Some(store_incarnation);
