@@ -416,10 +416,14 @@ impl Driver {
             (&load, &self.ports.claim, &mut self.ownership)
         {
             let claimed = claim(shard, std::mem::replace(reason, AcquireReason::Renewal));
+            let claim = Arc::clone(claim);
             self.in_flight.push(Box::pin(async move {
-                match claimed.await {
-                    true => Completion::Loaded(id, store.load(shard, load).await),
-                    false => Completion::NotOwner,
+                if !claimed.await {
+                    return Completion::NotOwner;
+                }
+                match store.load(shard, load).await {
+                    Loaded::Shard { .. } if !claim(shard, AcquireReason::Confirmation).await => Completion::NotOwner,
+                    loaded => Completion::Loaded(id, loaded),
                 }
             }));
             return;

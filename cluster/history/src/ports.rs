@@ -45,6 +45,8 @@ pub enum AcquireReason {
     Lost,
     /// It belongs to this host, and needs a new range id.
     Renewal,
+    /// The shard has just been acquired, and has written nothing. The process may have been suspended since its claim.
+    Confirmation,
 }
 
 /// Sends the outbound requests of runs to Nexus handlers and callback receivers.

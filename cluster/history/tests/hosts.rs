@@ -85,6 +85,17 @@ async fn a_shard_is_not_acquired_if_its_claim_is_denied() {
     assert_eq!(one.held(), BTreeSet::new());
 }
 
+#[tokio::test]
+async fn a_shard_is_released_if_its_claim_is_not_confirmed() {
+    let world = World::new().await;
+    let claim: Claim = Arc::new(|_, reason| async move { reason != AcquireReason::Confirmation }.boxed());
+    let one = world.host(1, Some(claim));
+    one.hold_all();
+    assert_eq!(ask(&one, "w").await, Err(Failure::ShardMoved));
+    one.released(&(1..=SHARDS).map(ShardId).collect::<Vec<_>>()).await;
+    assert_eq!(one.held(), BTreeSet::new());
+}
+
 /// A workflow is to start in an hour, and the clock jumps over that hour, as it does when a machine was suspended.
 #[tokio::test]
 async fn a_timer_is_not_late_when_the_clock_jumps() {

@@ -56,6 +56,7 @@ impl Claims {
         match occasion {
             // No other host owns the shard.
             AcquireReason::Renewal => return true,
+            AcquireReason::Confirmation => return self.upgrades.is_usable().await,
             AcquireReason::Assigned => {
                 let assigned = self.assigned.lock().unwrap_or_else(PoisonError::into_inner).remove(&shard);
                 if let Some(assigned) = assigned

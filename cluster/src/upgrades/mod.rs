@@ -3,7 +3,7 @@
 //! No process of an earlier release may run once an upgrade is finalized. A starting process writes its member row, and
 //! then rewrites the upgrade's document. Finalizing reads that document, then the member rows, and writes it on condition
 //! that it is unchanged. So either the finalization sees the process, or the process sees the finalization. A process
-//! that was suspended meanwhile reads the document before it acquires a shard, and stops.
+//! that was suspended meanwhile reads the document before and after it acquires a shard, and stops.
 
 mod backfills;
 mod service;
