@@ -27,7 +27,7 @@ pub trait TaskSink: Send + Sync + 'static {
 }
 
 /// Asks whether a shard may be acquired. `true`: its last owner has released it, or is unreachable. `false`: it belongs
-/// to another host.
+/// to another host, or this release may not use the store. It is asked again after the acquisition.
 pub type Claim = Arc<dyn Fn(ShardId, AcquireReason) -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// Forwards an external request to the host or cluster of its target workflow. `None`: it must be retried.
@@ -45,7 +45,7 @@ pub enum AcquireReason {
     Lost,
     /// It belongs to this host, and needs a new range id.
     Renewal,
-    /// The shard has just been acquired, and has written nothing. The process may have been suspended since its claim.
+    /// It was just acquired and has not written yet. An upgrade may have been finalized while the process was suspended.
     Confirmation,
 }
 

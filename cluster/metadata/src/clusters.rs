@@ -329,7 +329,7 @@ impl Clusters {
         Ok(())
     }
 
-    /// Whether the cluster of this name is retired, according to a new read. Another cluster may have taken its name.
+    /// Reads from the store whether a cluster is retired. A new cluster that reuses a retired name is not.
     pub(crate) async fn is_retired(&self, name: &str) -> Result<bool, Status> {
         let read = documents::read::<RetiredClusters>(&self.ports, RETIRED).await;
         let (retired, _) = read.map_err(|cause| unavailable(&cause))?;

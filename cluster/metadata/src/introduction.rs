@@ -190,7 +190,7 @@ impl Interceptor for Guard {
                     tracing::info!(%cluster, reason, "rejected a call from a cluster that is not connected");
                 }
             })?;
-            // Only a stream is rejected for that, by its shard's host. Failovers must still be replicated.
+            // Only streams are rejected for wrong shard counts, where they are served. Namespace replication must go on.
             if caller.check_shard_counts(&view).is_err() {
                 self.0.follow_shard_count(&caller.name);
             }

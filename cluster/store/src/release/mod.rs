@@ -78,7 +78,7 @@ const THIS: Release = Release {
 };
 
 /// The name of the document that holds the last finalized upgrade.
-const DOCUMENT: &str = "upgrade";
+pub const DOCUMENT: &str = "upgrade";
 
 impl Release {
     /// The release of this program.

@@ -117,7 +117,7 @@ impl Shard {
         let acked = peers.iter().map(|(min_acked, _)| *min_acked);
         let acked_by_all = if planted(Defect::LetGoTooEarly) { acked.max() } else { acked.min() }.unwrap_or_default();
         let end = TaskId(self.storage.readable_end().0 - 1);
-        // The last peer was retired.
+        // Once the last peer is retired, nobody needs the tasks.
         let acked_by_all = if peers.is_empty() && !self.topology.retired().is_empty() { end } else { acked_by_all };
         let acked_by_connected =
             peers.iter().filter(|(_, is_connected)| *is_connected).map(|(min_acked, _)| *min_acked).min();

@@ -206,7 +206,7 @@ impl Shard {
         }
         let acked = source.acked;
         source.on_sent([]);
-        // No acknowledgement follows for the tasks of the peer's other shards, which may have waited only for this stream.
+        // The stream skipped tasks of the peer's other shards. That may allow truncation, but no acknowledgement will trigger it.
         if has_rows && acked < source.acked && self.topology.overlapping_shards(self.id, key.cluster).nth(1).is_some() {
             self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.id, self.namespaces.count()));
         }

@@ -165,9 +165,9 @@ impl Shard {
             .is_none_or(|(run, namespace)| now.since(run.state.execution.start.time) >= namespace.retention / 2)
     }
 
-    /// The removal of a run that neither cluster has, if its task is so old that retention explains that. Had the sender
-    /// read the task any later, it would have sent the removal in its place. The tombstone makes the run's earlier tasks
-    /// obsolete too, which may be retried after this one. A restored sender may still get the run back.
+    /// The removal that a task implies if neither cluster has its run and the task is older than the retention period.
+    /// Dropping the task is not enough: without a tombstone, an earlier task that is retried later would create the run.
+    /// `None` while a peer is restored from a backup, because it may still get the run back.
     fn implied_removal(&self, now: Timestamp, task: &InboundTask) -> Option<InboundTask> {
         let incoming = &task.incoming;
         let retention = self.namespaces.get(&incoming.run.workflow.namespace)?.retention;

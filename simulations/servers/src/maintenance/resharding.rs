@@ -17,8 +17,8 @@ impl Operator {
         let (hosts, disk, ledger) =
             (&self.machines.hosts[cluster], &self.machines.disks[cluster], &self.callers.ledger);
         // The copy checks the number only against what the cluster has heard of its peer.
-        let peers = self.machines.hosts[1 - cluster][0].configured_shards();
-        if shards.max(peers) % shards.min(peers) != 0 {
+        let peer_shards = self.machines.hosts[1 - cluster][0].configured_shards();
+        if !shards.max(peer_shards).is_multiple_of(shards.min(peer_shards)) {
             return;
         }
         if !is_killed {

@@ -29,7 +29,7 @@ impl Tables {
     /// The format of the last finalized upgrade.
     #[must_use]
     pub fn format(&self) -> u32 {
-        let upgrade = self.shared.document("upgrade").and_then(|(_, bytes)| Upgrade::decode(bytes).ok());
+        let upgrade = self.shared.document(store::release::DOCUMENT).and_then(|(_, bytes)| Upgrade::decode(bytes).ok());
         upgrade.map_or(0, |upgrade| upgrade.format)
     }
 
