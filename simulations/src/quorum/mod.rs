@@ -532,15 +532,19 @@ impl QuorumWorld {
         let id = namespace(number);
         let governed = decisions.namespaces.get(&id).cloned();
         match (governed, self.random.below(12)) {
-            (None, _) => self.set_policy(asked, number, Mode::Automatic),
+            (None, _) => self.set_policy(asked, number, Mode::Automatic, None),
             (Some(governed), _) if governed.policy.mode == Mode::Manual => {
-                self.set_policy(asked, number, Mode::Automatic);
+                self.set_policy(asked, number, Mode::Automatic, None);
             }
             (Some(_), 0) => self.submit(asked, Action::Pause { namespace: None, is_paused: !decisions.is_paused }),
             (Some(governed), 1) => {
                 self.submit(asked, Action::Pause { namespace: Some(id), is_paused: !governed.is_paused });
             }
-            (Some(_), 2) => self.set_policy(asked, number, Mode::Manual),
+            (Some(_), 2) => self.set_policy(asked, number, Mode::Manual, None),
+            (Some(governed), 6..8) if self.plan.drains.is_some() => {
+                let without = self.plan.drains.filter(|_| governed.policy.order.len() == self.plan.clusters);
+                self.set_policy(asked, number, Mode::Automatic, without);
+            }
             (Some(_), 3..6) => {
                 let to = self.hosts[self.random.index(self.plan.clusters)].name.clone();
                 self.request_failover(asked, id, &to, false);
@@ -550,11 +554,12 @@ impl QuorumWorld {
         }
     }
 
-    fn set_policy(&mut self, asked: usize, number: usize, mode: Mode) {
+    fn set_policy(&mut self, asked: usize, number: usize, mode: Mode, without: Option<usize>) {
+        let clusters = (0..self.plan.clusters).filter(|cluster| Some(*cluster) != without);
         let (active_cluster, version) = self.hosts[asked].records[number].clone();
         let policy = Policy {
             mode,
-            order: (0..self.plan.clusters).map(|cluster| self.hosts[cluster].name.clone()).collect(),
+            order: clusters.map(|cluster| self.hosts[cluster].name.clone()).collect(),
             is_fast: self.plan.is_fast,
             minimum_stay: Duration::from_secs(5),
             fails_back: self.plan.returns,
@@ -663,15 +668,21 @@ impl QuorumWorld {
                 continue;
             }
             self.coverage.hit("path: quorum serves after a death");
+            let stray = governed.sync_replica.as_ref().filter(|replica| !governed.policy.order.contains(replica));
             let is_served = (0..self.plan.clusters).any(|cluster| {
                 let host = &self.hosts[cluster];
                 host.can_write()
                     && host.serving_version(number, self.now).is_some()
                     && host.writes[number].is_served(self.now)
             });
-            *silent = if is_served { 0 } else { *silent + 1 };
+            *silent = if is_served && stray.is_none() { 0 } else { *silent + 1 };
             // A namespace that is failing over is served a moment later.
-            if LIVENESS_CHECKS <= *silent {
+            if let Some(stray) = stray.filter(|_| LIVENESS_CHECKS <= *silent) {
+                self.fail(
+                    REPLICA_IS_IN_ORDER,
+                    format!("{stray} confirms the writes of namespace {number}: {governed:?}"),
+                );
+            } else if LIVENESS_CHECKS <= *silent {
                 let why: Vec<String> = self.hosts.iter().map(|host| host.explain_unserved(number, self.now)).collect();
                 self.fail(IS_SERVED, format!("no cluster serves namespace {number}: {governed:?}; {why:?}"));
             }
@@ -714,6 +725,7 @@ const SYNC_REPLICA_HAS_WRITES: &str =
 const SAME_LOG_SAME_STATE: &str = "members that applied the same log prefix have the same state";
 const PACKETS_DECODE: &str = "members of the quorum can decode each other's packets";
 const IS_SERVED: &str = "a namespace with automatic failover is served while a majority of the members is up";
+const REPLICA_IS_IN_ORDER: &str = "a cluster that leaves a policy stops being its synchronous replica";
 const NO_NEEDLESS_FAILOVER: &str = "no namespace fails over without a reason";
 
 const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);

@@ -23,6 +23,9 @@ pub struct Plan {
     pub(super) returns: bool,
     #[serde(with = "DurabilityName")]
     pub(super) durability: Durability,
+    /// A cluster that the operator takes out of the policies' order, and puts back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) drains: Option<usize>,
     pub(super) latency: Range,
     pub(super) disk: Range,
     /// Lost and duplicated packets, per million.
@@ -101,6 +104,9 @@ impl Plan {
         }
         if self.rates.len() != members {
             return Err(format!("quorum.rates: {} clocks, and there are {members} members", self.rates.len()));
+        }
+        if self.drains.is_some_and(|cluster| clusters < 3 || clusters <= cluster) {
+            return Err("quorum.drains: it must be one of at least 3 clusters".into());
         }
         let is_valid = |fault: &Fault| match *fault {
             Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Clog(one, _) => one < members,
@@ -181,8 +187,10 @@ impl Plan {
         }
         let mut last = Random::of(seed, "quorum's last fault", 0);
         let store_dies = last.chance(400_000).then(|| last.duration(Range::millis(0, 5_000)));
+        let mut drains = Random::of(seed, "quorum's drained cluster", 0);
         Self {
             seed,
+            drains: (2 < clusters && drains.chance(400_000)).then(|| drains.index(clusters)),
             store_dies,
             members,
             clusters,

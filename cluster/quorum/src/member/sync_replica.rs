@@ -127,7 +127,8 @@ impl Member {
         self.outbox.push_now(Output::SetSyncReplica(namespace, sync_replica));
     }
 
-    /// The desired synchronous replica: the current one while it is healthy, otherwise the first eligible cluster.
+    /// The desired synchronous replica: the current one while it is healthy and in the policy, otherwise the first
+    /// eligible cluster.
     fn desired_sync_replica(
         &self,
         id: NamespaceId,
@@ -139,6 +140,7 @@ impl Member {
             return None;
         }
         let evaluator = self.evaluator();
+        let enforced = enforced.filter(|sync_replica| governed.policy.order.contains(&sync_replica.name));
         let is_healthy =
             |name: &ClusterName| *name != self.me.name && evaluator.replica_problem(id, governed, name).is_none();
         let known = enforced
