@@ -13,14 +13,23 @@ use crate::{
 };
 
 impl Operator {
+    /// The copy checks the number only against what the cluster has heard of its peer. If it turns out not to suit the
+    /// peer, replication of workflows stops, and the operator copies the cluster back to its earlier number.
     pub(super) async fn reshard(&self, cluster: usize, shards: u32, is_killed: bool, downtime: Duration) {
+        let shards_of = |cluster: usize| self.machines.hosts[cluster][0].configured_shards();
+        let before = shards_of(cluster);
+        self.copy(cluster, shards, is_killed, downtime).await;
+        let (own, peer) = (shards_of(cluster), shards_of(1 - cluster));
+        if !own.max(peer).is_multiple_of(own.min(peer)) {
+            self.callers.ledger.count("operator: resharded to an incompatible number");
+            sleep(TIME_TO_NOTICE).await;
+            self.copy(cluster, before, is_killed, downtime).await;
+        }
+    }
+
+    async fn copy(&self, cluster: usize, shards: u32, is_killed: bool, downtime: Duration) {
         let (hosts, disk, ledger) =
             (&self.machines.hosts[cluster], &self.machines.disks[cluster], &self.callers.ledger);
-        // The copy checks the number only against what the cluster has heard of its peer.
-        let peer_shards = self.machines.hosts[1 - cluster][0].configured_shards();
-        if !shards.max(peer_shards).is_multiple_of(shards.min(peer_shards)) {
-            return;
-        }
         if !is_killed {
             join_all(hosts.iter().map(shut_down)).await;
         }
@@ -55,3 +64,5 @@ fn ideal_disk(tables: Tables) -> Arc<Storage> {
 /// The refusals that depend on the plan: the number does not fit the peer's, the peer has not connected yet, or the
 /// cluster was upgraded beyond the release that makes the copy.
 const REFUSALS: [&str; 3] = ["must be a multiple of the other", "has not announced", "was finalized"];
+
+const TIME_TO_NOTICE: Duration = Duration::from_secs(8);
