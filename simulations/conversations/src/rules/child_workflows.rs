@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use proto::temporal::api::{
     enums::v1::ParentClosePolicy as Policy,
-    history::v1::{StartChildWorkflowExecutionInitiatedEventAttributes as Initiated, history_event::Attributes as E},
+    history::v1::{
+        HistoryEvent, StartChildWorkflowExecutionInitiatedEventAttributes as Initiated,
+        WorkflowExecutionTerminatedEventAttributes as Terminated, history_event::Attributes as E,
+    },
 };
 use replicator::{
     ids::{EventId, NamespaceId, WorkflowKey},
@@ -85,14 +88,12 @@ fn check(context: Context<'_>, parent: &MutableState) -> Verdict {
             continue;
         };
         // The run created by a reset adopts the children.
-        let was_reset = context.events(parent, EventId::FIRST).any(|event| {
-            matches!(&event.attributes, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
-            if it.identity == "history-resetter")
-        });
+        let was_reset = termination(context, parent).is_some_and(|it| it.identity == "history-resetter");
         match (parent.is_open(), initiated.parent_close_policy()) {
             (true, _) => require(child.is_open(), "a parent knows that its child has closed")?,
             (false, Policy::Terminate) => {
-                require(!child.is_open() || was_reset, "a child is terminated when its parent closes")?
+                let is_terminated = !child.is_open() || is_reset_after_termination(context, child);
+                require(is_terminated || was_reset, "a child is terminated when its parent closes")?
             }
             (false, Policy::RequestCancel) => {
                 let is_cancel_requested =
@@ -106,6 +107,24 @@ fn check(context: Context<'_>, parent: &MutableState) -> Verdict {
         }
     }
     Ok(())
+}
+
+fn termination<'a>(context: Context<'a>, run: &MutableState) -> Option<&'a Terminated> {
+    context.events(run, EventId::FIRST).find_map(|event| match &event.attributes {
+        Some(E::WorkflowExecutionTerminatedEventAttributes(it)) => Some(it),
+        _ => None,
+    })
+}
+
+/// Whether the parent close policy terminated a run of the child's chain, which an operator then reset.
+fn is_reset_after_termination(context: Context<'_>, child: &MutableState) -> bool {
+    let chain = || {
+        let runs = context.here().states().filter(|run| run.run.workflow == child.run.workflow);
+        runs.filter(|run| run.execution.start.first_run == child.execution.start.first_run)
+    };
+    let is_reset = |event: &HistoryEvent| matches!(&event.attributes, Some(E::WorkflowTaskFailedEventAttributes(it)) if !it.new_run_id.is_empty());
+    chain().any(|run| termination(context, run).is_some_and(|it| it.reason == "by parent close policy"))
+        && chain().any(|run| context.events(run, EventId::FIRST).any(is_reset))
 }
 
 /// The parent's event that initiated a child.
