@@ -187,6 +187,7 @@ impl Search<'_> {
 fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
     plan.old_wire.remove(gone);
+    plan.is_paired &= 1 < plan.shards.len();
     let renumbered = |cluster: &mut usize| *cluster -= usize::from(*cluster > gone);
     plan.steps.retain(|step| !references(&step.what).0.contains(&gone));
     for active in &mut plan.namespaces {
@@ -321,6 +322,7 @@ mod tests {
                 drop_cluster(&mut plan, gone);
                 assert_eq!(written::read(&written::write(&plan)).as_ref(), Ok(&plan), "seed {seed}");
             }
+            assert!(!plan.is_paired, "seed {seed}: a single cluster has no synchronous replica");
             while plan.namespaces.len() > 1 {
                 drop_namespace(&mut plan, 0);
                 assert_eq!(written::read(&written::write(&plan)).as_ref(), Ok(&plan), "seed {seed}");
