@@ -87,8 +87,11 @@ impl Shard {
         let is_other_run = waiting_run != run;
         // The peer may respond later. But if it does not, the newer run matters more than the end of the older one.
         let is_streamed = |task: &InboundTask| matches!(task.origin, InboundOrigin::Streamed(_));
+        // The task for which `first` was fetched may still be parked behind a read.
+        let is_parked = |work: &Work| matches!(work, Work::Incoming(task) if is_streamed(task) && task.incoming.run.run == waiting_run);
+        let has_streamed = waiting.iter().any(is_streamed) || slot.parked.iter().any(is_parked);
         let can_wait = is_streamed(first)
-            || waiting.iter().any(is_streamed) && !self.quarantine.contains_workflow(workflow)
+            || has_streamed && !self.quarantine.contains_workflow(workflow)
             || self.quarantine.recent_runs(workflow).contains(&waiting_run);
         // A restored peer responds only after its resync, which is waiting for this task.
         // A removal is never quarantined.
