@@ -127,6 +127,12 @@ impl Resyncs {
             || self.is_resyncing(namespace) && !self.awaiting_streams.contains(&namespace)
     }
 
+    /// Whether the namespace has ever been resynced.
+    #[must_use]
+    pub fn has_completed(&self, namespace: NamespaceId) -> bool {
+        self.completed.contains_key(&namespace)
+    }
+
     /// Whether the namespace has been resynced and no further resync is pending.
     #[must_use]
     pub fn is_complete(&self, namespace: NamespaceId) -> bool {

@@ -147,9 +147,12 @@ impl Shard {
         // A resync page in flight may have been read before the run closed. A disconnected cluster reads its pages
         // later.
         let is_resyncing = self.is_receiving_resync(run.workflow.namespace);
+        // Before its first complete copy, this shard's lack of a run would prove nothing to a peer that is restored.
+        let is_incomplete = has_peers && !self.receiver.resyncs().has_completed(run.workflow.namespace);
         let may_get_late_tasks = has_several_writers
             || has_inbound_tasks
             || is_resyncing
+            || is_incomplete
             || self.quarantine.contains_workflow(&run.workflow);
         let may_resurrect = !awaits.is_empty() || may_get_late_tasks;
         if !is_required && (!may_resurrect || planted(Defect::EndIsForgotten)) {
