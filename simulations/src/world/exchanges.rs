@@ -31,6 +31,8 @@ pub(super) struct PendingRequest {
     before: Option<Arc<MutableState>>,
     /// The number of the workflow's runs that the cluster had removed when the request arrived.
     removed: Option<u64>,
+    /// Likewise, the number of those that it had created.
+    created: Option<u64>,
     /// Whether the shard had heard from every other cluster by then.
     knows_peers: bool,
     /// Whether the namespace had a single cluster then.
@@ -63,6 +65,7 @@ impl World {
             has_own_write: false,
             before,
             removed: here.removed.get(&request.workflow).copied(),
+            created: here.created.get(&request.workflow).copied(),
             knows_peers: self.nodes[&node].heard_from.len() + 1 == self.clusters.len(),
             was_unreplicated: here.records.get(&request.workflow.namespace).is_some_and(|it| it.members().count() < 2),
         };
@@ -85,7 +88,9 @@ impl World {
         // second.
         let is_one_write =
             before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
-        let is_same_run = before.is_some_and(|old| here.store.current(&request.workflow) == Some(old.run.run));
+        // A run that the request started may have lost to the earlier one since.
+        let is_same_run = before.is_some_and(|old| here.store.current(&request.workflow) == Some(old.run.run))
+            && arrived.created == here.created.get(&request.workflow).copied();
         let is_unchanged = record(before) == record(named) || arrived.has_own_write && is_one_write && is_same_run;
         let exemption = first_applicable([
             (is_retryable, Exemption::CallWithRetryableError),

@@ -162,6 +162,8 @@ struct Cluster {
     runs: BTreeMap<RunKey, RunSummary>,
     /// How many runs of each workflow it has removed.
     removed: BTreeMap<WorkflowKey, u64>,
+    /// Likewise, how many it has created.
+    created: BTreeMap<WorkflowKey, u64>,
     /// When it was last seen to lack a namespace.
     incomplete_at: Timestamp,
     /// The config version with which it was last removed from each namespace. It may learn of that after it has rejoined.
@@ -589,6 +591,7 @@ impl Cluster {
             closes: BTreeMap::new(),
             runs: BTreeMap::new(),
             removed: BTreeMap::new(),
+            created: BTreeMap::new(),
             incomplete_at: BEGIN,
             left_with: BTreeMap::new(),
             states: BTreeMap::new(),

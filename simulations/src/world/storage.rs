@@ -114,6 +114,9 @@ impl World {
                 *here.removed.entry(write.run.workflow.clone()).or_default() += 1;
                 continue;
             }
+            if write.expected.is_none() {
+                *here.created.entry(write.run.workflow.clone()).or_default() += 1;
+            }
             let stored = here.store.run(&write.run).expect("it was just written");
             let state = MutableState::decode(stored).expect("the shard wrote a decodable state");
             let summary = RunSummary::of(&state);
