@@ -329,13 +329,19 @@ impl Clusters {
         Ok(())
     }
 
-    /// Reads from the store whether a cluster is retired. A new cluster that reuses a retired name is not.
-    pub(crate) async fn is_retired(&self, name: &str) -> Result<bool, Status> {
-        let read = documents::read::<RetiredClusters>(&self.ports, RETIRED).await;
-        let (retired, _) = read.map_err(|cause| unavailable(&cause))?;
+    /// Removes the positions that retired clusters have in the namespace replication queue. A call that was in flight during
+    /// a retirement can store one afterwards. A new cluster that reuses a retired name keeps its own.
+    pub(crate) async fn remove_retired_readers(&self) -> Result<(), Unavailable> {
         let view = self.view();
-        let id = view.records.get(&ClusterName::from(name)).map(|record| &record.cluster_id);
-        Ok(retired.clusters.iter().any(|it| it.name == name && id.is_none_or(|id| *id == it.cluster_id)))
+        let names = view.retired.clusters.iter().map(|retired| retired.name.as_str());
+        let gone: BTreeSet<_> = names.filter(|name| !view.records.contains_key(&ClusterName::from(*name))).collect();
+        if gone.is_empty() {
+            return Ok(());
+        }
+        for reader in self.ports.store.published_acks().await?.keys().filter(|name| gone.contains(name.as_str())) {
+            self.ports.store.ack_published(reader, None).await?;
+        }
+        Ok(())
     }
 
     /// Reloads the records if another host has changed any.

@@ -90,10 +90,6 @@ impl Feed {
             let last = store.last_published().await.map_err(|cause| unavailable(&cause))?;
             if processed <= last {
                 store.ack_published(reader, Some(processed)).await.map_err(|cause| unavailable(&cause))?;
-                // A retirement that began meanwhile may have removed the position before this write.
-                if self.clusters.is_retired(reader).await? {
-                    store.ack_published(reader, None).await.map_err(|cause| unavailable(&cause))?;
-                }
                 acks.insert(reader.to_owned(), processed);
                 self.trim(&acks, last).await;
             }

@@ -94,6 +94,11 @@ impl Pullers {
                 biased;
                 () = self.stop.cancelled() => return,
                 changed = view.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(CLEANUP_INTERVAL) => {
+                    if let Err(cause) = self.clusters.remove_retired_readers().await {
+                        tracing::debug!(%cause, "cannot remove the positions of retired clusters");
+                    }
+                }
             }
         }
     }
@@ -231,6 +236,9 @@ fn type_name(task: &ReplicationTask) -> String {
 
 /// A position that no queue has. A Meridian cluster responds to it with a snapshot of all namespaces.
 const SNAPSHOT_POSITION: i64 = i64::MAX;
+
+/// How often the queue is searched for positions of retired clusters.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Poll interval for a Temporal cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
