@@ -2,6 +2,7 @@
 
 use alloc::{
     boxed::Box,
+    collections::VecDeque,
     string::{String, ToString},
     vec::Vec,
 };
@@ -85,18 +86,7 @@ impl Shard {
         let Some(first) = waiting.front() else { return };
         let waiting_run = first.incoming.run.run;
         let is_other_run = waiting_run != run;
-        // The peer may respond later. But if it does not, the newer run matters more than the end of the older one.
-        let is_streamed = |task: &InboundTask| matches!(task.origin, InboundOrigin::Streamed(_));
-        // The task for which `first` was fetched may still be parked behind a read.
-        let is_parked = |work: &Work| matches!(work, Work::Incoming(task) if is_streamed(task) && task.incoming.run.run == waiting_run);
-        let has_streamed = waiting.iter().any(is_streamed) || slot.parked.iter().any(is_parked);
-        let can_wait = is_streamed(first)
-            || has_streamed && !self.quarantine.contains_workflow(workflow)
-            || self.quarantine.recent_runs(workflow).contains(&waiting_run);
-        // A restored peer responds only after its resync, which is waiting for this task.
-        // A removal is never quarantined.
-        let can_wait = can_wait && !first.incoming.is_deletion();
-        let can_wait = can_wait && !self.sender.is_restored_peer_waiting(first.stream.cluster, workflow.namespace);
+        let can_wait = self.can_wait(workflow, &waiting);
         let may_lack_close = || {
             self.may_have_expired(now, workflow, run)
                 && self.has_unquiesced_third_peer(workflow.namespace, first.stream.cluster)
@@ -158,6 +148,25 @@ impl Shard {
         }
         reapplications.into_iter().for_each(|task| self.execute_task(now, task));
         self.advance(now, workflow);
+    }
+
+    /// Whether the first of the tasks that waited for the end of an older run can wait longer, in quarantine. The peer may
+    /// respond later. But if it does not, the newer run matters more.
+    fn can_wait(&self, workflow: &WorkflowKey, waiting: &VecDeque<InboundTask>) -> bool {
+        let (Some(first), Some(slot)) = (waiting.front(), self.workflows.get(workflow)) else { return false };
+        let run = first.incoming.run.run;
+        let is_streamed = |task: &InboundTask| matches!(task.origin, InboundOrigin::Streamed(_));
+        // The task for which `first` was fetched may still be parked behind a read.
+        let is_parked =
+            |work: &Work| matches!(work, Work::Incoming(task) if is_streamed(task) && task.incoming.run.run == run);
+        let has_streamed = waiting.iter().any(is_streamed) || slot.parked.iter().any(is_parked);
+        let is_retried = is_streamed(first)
+            || has_streamed && !self.quarantine.contains_workflow(workflow)
+            || self.quarantine.recent_runs(workflow).contains(&run);
+        // A removal is never quarantined. A restored peer responds only after its resync, which is waiting for this task.
+        is_retried
+            && !first.incoming.is_deletion()
+            && !self.sender.is_restored_peer_waiting(first.stream.cluster, workflow.namespace)
     }
 
     /// Whether a run is old enough for another cluster to have closed and removed it. Half the retention period allows
