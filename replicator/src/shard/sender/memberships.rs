@@ -228,6 +228,11 @@ impl RunFootprint {
         ended.max(self.close_task_id)
     }
 
+    /// Whether another cluster wrote the close.
+    pub(crate) fn is_closed_by_peer(&self) -> bool {
+        self.remote_close.is_some()
+    }
+
     /// Whether the close never arrived here.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open

@@ -2,8 +2,8 @@
 //!
 //! Every run that a caller deleted leaves a tombstone. So does a run that retention removed while another cluster may
 //! still have it open (`sender/memberships.rs` determines which), while peers' tasks of its workflow are pending here,
-//! while a connected cluster is sending a resync, or before the first resync is complete. So does a run to which several
-//! clusters wrote.
+//! or while a connected cluster is sending a resync. So does a run to which several clusters wrote, and a peer's run before
+//! the first resync is complete.
 //!
 //! A tombstone records how far the run had progressed. A peer's task that goes no further is stale, and is dropped. One
 //! that goes further was written by a cluster that did not know of the deletion; the whole run is then fetched again,

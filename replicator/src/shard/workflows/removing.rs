@@ -137,6 +137,7 @@ impl Shard {
         let ended = if let RemovalReason::Retention(ended) = reason { ended } else { self.storage.next_task_id() };
         let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
         let was_open = footprint.as_ref().is_some_and(RunFootprint::is_open);
+        let is_from_peer = footprint.as_ref().is_some_and(RunFootprint::is_closed_by_peer);
         let awaits = footprint
             .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
             .unwrap_or_default();
@@ -147,8 +148,8 @@ impl Shard {
         // A resync page in flight may have been read before the run closed. A disconnected cluster reads its pages
         // later.
         let is_resyncing = self.is_receiving_resync(run.workflow.namespace);
-        // Before its first complete copy, this shard's lack of a run would prove nothing to a peer that is restored.
-        let is_incomplete = has_peers && !self.receiver.resyncs().has_completed(run.workflow.namespace);
+        // Before its first complete copy, this shard's lack of the run would prove nothing to its writer after a restore.
+        let is_incomplete = is_from_peer && !self.receiver.resyncs().has_completed(run.workflow.namespace);
         let may_get_late_tasks = has_several_writers
             || has_inbound_tasks
             || is_resyncing
