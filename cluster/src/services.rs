@@ -20,6 +20,7 @@ use proto::{
         },
         lifecycle::v1::lifecycle_service_server::LifecycleServiceServer,
         membership::v1::membership_service_server::MembershipServiceServer,
+        migration::v1::migration_service_server::MigrationServiceServer,
         nexus::v1::nexus_service_server::NexusServiceServer,
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
         quorum::v1::{member_service_server::MemberServiceServer, quorum_service_server::QuorumServiceServer},
@@ -152,9 +153,14 @@ impl Services {
             .add_service(AuthMiddleware::internal(admin(runs.clone())))
             .add_service(ShardServiceServer::new(shards_here))
             .add_service(StatusServiceServer::new(measured.clone()))
-            .add_service(FailoverServiceServer::new(Failovers { driver: driver.clone(), hosts: None }))
+            .add_service(FailoverServiceServer::new(Failovers {
+                driver: driver.clone(),
+                hosts: None,
+                operations: Arc::new(operations.clone()),
+            }))
             .add_service(DivergenceServiceServer::new(operations_here.clone()))
             .add_service(LookupServiceServer::new(operations_here.clone()))
+            .add_service(migration(operations_here.clone()))
             .add_service(VerificationServiceServer::new(operations_here))
             .add_service(members.clone())
             .add_service(lifecycle.clone())
@@ -165,6 +171,7 @@ impl Services {
             None => runs,
             Some(hosts) => Arc::new(RoutingEndpoint { local: runs, hosts, metadata: metadata.clone() }),
         };
+        let everywhere = history::ForTemporal { inner: everywhere, metadata: Arc::new(metadata.clone()) };
         let external_requests =
             ErrandServiceServer::new(ExternalRequests { history: history.clone(), hosts: hosts.clone() });
         let operator = OperatorServiceServer::new(Operator::new(metadata.clone()).with_governed({
@@ -177,8 +184,8 @@ impl Services {
             check: metadata::Guard::new(metadata.clusters().clone()),
             clusters: frontend.cluster_tokens().clone(),
         };
-        let of_peers = doors.wrap(StreamProxy { local: admin(everywhere), hosts: hosts.clone() });
-        let failovers = Failovers { driver, hosts: hosts.clone() };
+        let of_peers = doors.wrap(StreamProxy { local: admin(Arc::new(everywhere)), hosts: hosts.clone() });
+        let failovers = Failovers { driver, hosts: hosts.clone(), operations: Arc::new(operations.clone()) };
         // The quorum requests no handover before the first call.
         let _ = engine.handover_service.set(failovers.clone());
         let drills = Drills::new(base.store.clone(), metadata.clusters().clone(), notifications);
@@ -196,6 +203,7 @@ impl Services {
             .add_service(doors.wrap(QuarantineServiceServer::new(operations.clone())))
             .add_service(doors.wrap(DivergenceServiceServer::new(operations.clone())))
             .add_service(doors.wrap(VerificationServiceServer::new(operations.clone())))
+            .add_service(doors.wrap(migration(operations.clone())))
             .add_service(doors.wrap(FailoverServiceServer::new(failovers)))
             .add_service(
                 doors.wrap(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)),
@@ -207,6 +215,11 @@ impl Services {
             .add_service(health_service);
         Self { public: reflection::add_to(public), internal, health, lags: measured, operations, draining }
     }
+}
+
+/// An imported history is one message.
+fn migration(operations: Operations) -> MigrationServiceServer<Operations> {
+    MigrationServiceServer::new(operations).max_decoding_message_size(MAX_FRAME_BYTES)
 }
 
 /// Adds the services through which the other hosts reach the quorum member, while this host runs it.

@@ -239,6 +239,7 @@ impl Engine {
                 spawn: ports.spawn.clone(),
                 seed: entropy.next_u64(),
                 sink: Arc::new(BatchJobRouter { offered, workers }),
+                metadata: Arc::new(metadata.clone()),
                 clusters: metadata.clusters().watch(),
                 report: base.metrics.reporter(metadata.clone(), ports.now.clone()),
                 handover: {

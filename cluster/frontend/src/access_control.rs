@@ -152,6 +152,7 @@ mod tests {
             "CompleteNexusOperation",
             "AddOrUpdateRemoteCluster",
             "RemoveRemoteCluster",
+            "ReapplyEvents",
             "SetDraining",
             "RetryQuarantined",
             "SkipQuarantined",
@@ -162,6 +163,12 @@ mod tests {
             "SetPaused",
             "TakeOver",
             "AbortDrill",
+            "CopyNextRuns",
+            "CopyRuns",
+            "ImportNamespace",
+            "ImportRun",
+            "ImportSettings",
+            "RecordStep",
             "FinalizeUpgrade",
             "RetireCluster",
             "HandOver",
@@ -175,6 +182,6 @@ mod tests {
         for quiet in ["PollWorkflowTaskQueue", "RespondWorkflowTaskCompleted", "RecordActivityTaskHeartbeatById"] {
             assert!(!is_mutation(quiet), "{quiet}");
         }
-        assert_eq!(path(mutations[12]), "meridian.membership.v1.MembershipService/SetDraining");
+        assert_eq!(path(mutations[13]), "meridian.membership.v1.MembershipService/SetDraining");
     }
 }

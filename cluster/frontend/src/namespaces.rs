@@ -22,6 +22,11 @@ pub trait Namespaces: Send + Sync + 'static {
     /// Waits until a namespace differs from `seen`. Returns `None` if it was removed.
     fn changed<'a>(&'a self, seen: &'a Arc<Namespace>) -> BoxFuture<'a, Option<Arc<Namespace>>>;
 
+    /// Whether a Temporal cluster has the namespace, too.
+    fn is_shared_with_temporal(&self, _id: NamespaceId) -> bool {
+        false
+    }
+
     /// The worker deployments of a namespace, and the settings of its task queues.
     fn routing(&self, id: NamespaceId) -> Arc<Routing>;
 
@@ -53,6 +58,7 @@ pub trait Namespaces: Send + Sync + 'static {
 
 /// The namespaces of a running cluster.
 pub struct Registry {
+    clusters: metadata::Clusters,
     namespaces: metadata::Namespaces,
     routings: Routings,
     calls: NamespaceCalls,
@@ -62,7 +68,12 @@ impl Registry {
     /// Creates a registry from the metadata and the calls that change namespaces.
     #[must_use]
     pub fn new(metadata: &Metadata, calls: NamespaceCalls) -> Self {
-        Self { namespaces: metadata.namespaces().clone(), routings: metadata.routings().clone(), calls }
+        Self {
+            clusters: metadata.clusters().clone(),
+            namespaces: metadata.namespaces().clone(),
+            routings: metadata.routings().clone(),
+            calls,
+        }
     }
 }
 
@@ -77,6 +88,12 @@ impl Namespaces for Registry {
 
     fn changed<'a>(&'a self, seen: &'a Arc<Namespace>) -> BoxFuture<'a, Option<Arc<Namespace>>> {
         self.namespaces.changed(seen).boxed()
+    }
+
+    fn is_shared_with_temporal(&self, id: NamespaceId) -> bool {
+        let view = self.clusters.view();
+        view.federation.topology.has_temporal()
+            && self.by_id(id).is_some_and(|it| view.federation.topology.find_temporal(it.members()).is_some())
     }
 
     fn routing(&self, id: NamespaceId) -> Arc<Routing> {

@@ -293,7 +293,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services that operators and other clusters call.
-pub(crate) static OTHERS: [Service; 16] = {
+pub(crate) static OTHERS: [Service; 17] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
         rpc(name, ClusterRouting::Local, Scope::Cluster, HostRouting::Shard, ADMIN).and_peers()
@@ -346,7 +346,10 @@ pub(crate) static OTHERS: [Service; 16] = {
                 local("GetNamespace", Cluster, ADMIN).and_peers(),
                 shard_scoped("StreamWorkflowReplicationMessages"),
                 shard_scoped("GetWorkflowExecutionRawHistoryV2"),
+                shard_scoped("GetWorkflowExecutionRawHistory"),
                 shard_scoped("DescribeMutableState"),
+                local("ReapplyEvents", Cluster, ADMIN).and_peers(),
+                local("ListQueues", Cluster, ADMIN),
             ],
         },
         Service {
@@ -413,6 +416,20 @@ pub(crate) static OTHERS: [Service; 16] = {
                 local("ListDrills", Cluster, READ),
                 local("GetDrill", Cluster, READ),
                 local("AbortDrill", Cluster, ADMIN).and_peers(),
+            ],
+        },
+        Service {
+            name: "meridian.migration.v1.MigrationService",
+            rows: &[
+                local("CopyNextRuns", Name(1), ADMIN),
+                local("CopyRuns", Name(1), ADMIN),
+                local("ImportNamespace", Cluster, ADMIN),
+                local("ImportRun", Name(1), ADMIN),
+                local("ListImportedRuns", Name(1), READ),
+                // Nexus endpoints belong to the whole cluster.
+                local("ImportSettings", Cluster, ADMIN),
+                local("GetMigration", Name(1), READ),
+                local("RecordStep", Name(1), ADMIN),
             ],
         },
         Service {

@@ -9,10 +9,15 @@
 //!
 //! A token is valid wherever the run is: in another process, under another owner of the shard, in another cluster. A
 //! modified token is [`Malformed`]. Forging a token lets a caller do nothing that it could not do without one.
+//!
+//! Task tokens have a second form, Temporal's. It is always accepted, and given out while Temporal has the namespace.
 
 use bytes::Bytes;
 use prost::Message;
-use proto::{meridian::token::v1 as wire, temporal::server::api::history::v1::VersionHistoryItem as WireItem};
+use proto::{
+    meridian::token::v1 as wire,
+    temporal::server::api::{history::v1::VersionHistoryItem as WireItem, token::v1::Task as TemporalToken},
+};
 use replicator::{
     ids::{EventId, NamespaceId, RunId, WorkflowId, WorkflowKey},
     io::{ActivityClaim, TaskClaim},
@@ -87,6 +92,30 @@ impl TaskToken {
     /// Encodes the token for a worker.
     #[must_use]
     pub fn encode(&self) -> Bytes {
+        seal(Kind::Task, &self.to_wire())
+    }
+
+    /// Encodes the token so that Temporal accepts it, too.
+    #[must_use]
+    pub fn encode_for_temporal(&self) -> Bytes {
+        let token = self.to_wire();
+        let token = TemporalToken {
+            namespace_id: token.namespace_id,
+            workflow_id: token.workflow_id,
+            run_id: token.run_id,
+            scheduled_event_id: token.scheduled_event_id,
+            attempt: token.attempt,
+            activity_id: token.activity_id,
+            started_event_id: token.started_event_id,
+            version: token.version,
+            started_time: token.started_time,
+            start_version: token.start_version,
+            component_ref: Bytes::new(),
+        };
+        token.encode_to_vec().into()
+    }
+
+    fn to_wire(&self) -> wire::TaskToken {
         let mut token = wire::TaskToken {
             namespace_id: self.workflow.namespace.to_string(),
             workflow_id: self.workflow.workflow.to_string(),
@@ -109,7 +138,7 @@ impl TaskToken {
                 token.activity_id.clone_from(activity_id);
             }
         }
-        seal(Kind::Task, &token)
+        token
     }
 
     /// Decodes a worker's token.
@@ -118,7 +147,7 @@ impl TaskToken {
     ///
     /// [`Malformed`].
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let token: wire::TaskToken = open(Kind::Task, bytes)?;
+        let token = if bytes.first() == Some(&FORMAT) { open(Kind::Task, bytes)? } else { from_temporal(bytes)? };
         let namespace = NamespaceId::parse(&token.namespace_id).map_err(|_| Malformed)?;
         let workflow = WorkflowKey { namespace, workflow: WorkflowId::from(token.workflow_id) };
         let run = RunId::parse(&token.run_id).map_err(|_| Malformed)?;
@@ -153,6 +182,24 @@ impl TaskToken {
             TaskRef::Workflow(_) => None,
         }
     }
+}
+
+/// Reads a task token in Temporal's form.
+fn from_temporal(bytes: &[u8]) -> Result<wire::TaskToken, Malformed> {
+    let token = TemporalToken::decode(bytes).ok().filter(|token| 0 < token.scheduled_event_id).ok_or(Malformed)?;
+    Ok(wire::TaskToken {
+        namespace_id: token.namespace_id,
+        workflow_id: token.workflow_id,
+        run_id: token.run_id,
+        scheduled_event_id: token.scheduled_event_id,
+        started_event_id: token.started_event_id,
+        started_time: token.started_time,
+        attempt: token.attempt,
+        version: token.version,
+        activity_id: token.activity_id,
+        start_version: token.start_version,
+        ..Default::default()
+    })
 }
 
 impl QueryToken {
@@ -249,7 +296,7 @@ impl Direction {
 /// [`Malformed`].
 pub fn namespace_of(bytes: &[u8]) -> Result<NamespaceId, Malformed> {
     match bytes {
-        [_, kind, ..] if *kind == Kind::Query as u8 => QueryToken::decode(bytes).map(|token| token.namespace),
+        [FORMAT, kind, ..] if *kind == Kind::Query as u8 => QueryToken::decode(bytes).map(|token| token.namespace),
         _ => TaskToken::decode(bytes).map(|token| token.workflow.namespace),
     }
 }

@@ -4,16 +4,11 @@ use std::{
     collections::BTreeMap,
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
 };
 
 use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
-use metadata::clusters::View;
-use proto::temporal::{
-    api::common::v1::WorkflowExecution, server::api::adminservice::v1::GetWorkflowExecutionRawHistoryV2Request,
-};
 use replicator::{
-    ids::{ClusterId, NamespaceId, RunKey, WorkflowKey},
+    ids::{NamespaceId, WorkflowKey},
     io::{
         self, Call, CallId, CommitOutcome, Delivery, Failure, HistoryWrite, Load, LoadId, Loaded, OutboundId, Output,
         Reply, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
@@ -22,15 +17,14 @@ use replicator::{
     task::TaskKey,
     time::Timestamp,
     version::Topology,
-    version::VersionHistoryItem,
 };
 use tokio::sync::{mpsc, oneshot};
-use tonic::Status;
 use tracing::{Instrument, Span, info_span};
 
 use crate::{
     event::{Event, QuarantineRequest},
     memory::{MemoryShare, Reservation},
+    peer_history::peer_history,
     ports::{AcquireReason, Ports},
     recent::RecentBatches,
     router::ShardRouter,
@@ -196,7 +190,7 @@ impl Driver {
     fn end(mut self, mut inbox: mpsc::UnboundedReceiver<Event>) {
         inbox.close();
         while let Ok(event) = inbox.try_recv() {
-            if let Event::Request(_, caller, ..) = event {
+            if let Event::Request(_, caller, ..) | Event::Apply(.., caller) = event {
                 let _ = caller.send(Err(Failure::ShardMoved));
             }
         }
@@ -261,7 +255,7 @@ impl Driver {
         let now = (self.ports.clock)();
         match event {
             // The caller may have stopped waiting.
-            Event::Request(_, caller, ..) if self.ownership == ShardOwnership::Releasing => {
+            Event::Request(_, caller, ..) | Event::Apply(.., caller) if self.ownership == ShardOwnership::Releasing => {
                 drop(caller.send(Err(Failure::ShardMoved)))
             }
             Event::Request(request, caller, reservation, span, gone) => {
@@ -283,6 +277,10 @@ impl Driver {
                 }
                 self.shard.set_routings((self.ports.routings)());
                 self.shard.handle_request(now, id, *request);
+            }
+            Event::Apply(from, task, caller) => {
+                let id = self.expect_reply(caller, None);
+                self.shard.apply_task(now, id, from, &task);
             }
             Event::Namespaces(snapshot, Some(id)) => self.shard.handle_namespaces(now, &snapshot, &[id]),
             Event::Namespaces(snapshot, None) => {
@@ -433,12 +431,14 @@ impl Driver {
             let read = async move { Completion::Loaded(id, scans.load(shard, namespace, after, limit).await) };
             return self.in_flight.push(Box::pin(read));
         }
-        let view = self.ports.clusters.borrow().clone();
+        let ports = Arc::clone(&self.ports);
         let turn = self.shard.is_background_read(id).then(|| self.share.background_read());
         self.in_flight.push(Box::pin(async move {
             let _turn = OptionFuture::from(turn).await;
             let loaded = match load {
-                Load::PeerHistory { from, run, after, before } => peer_history(&view, from, &run, after, before).await,
+                Load::PeerHistory { from, run, after, before } => {
+                    Box::pin(peer_history(&ports.metadata, from, &run, after, before)).await
+                }
                 load => store.load(shard, load).await,
             };
             Completion::Loaded(id, loaded)
@@ -478,50 +478,3 @@ impl Driver {
 
 /// Tracing target of call spans. The crate `hosts` uses the same name.
 pub(crate) const CALLS: &str = "calls";
-
-/// Fetch events from a peer: after `after` and before `before`, both exclusive.
-async fn peer_history(
-    view: &View,
-    from: ClusterId,
-    run: &RunKey,
-    after: Option<VersionHistoryItem>,
-    before: Option<VersionHistoryItem>,
-) -> Loaded {
-    let Some(peer) = view.peer(from) else { return Loaded::Failed("the peer is not connected".into()) };
-    let mut request = GetWorkflowExecutionRawHistoryV2Request {
-        namespace_id: run.workflow.namespace.to_string(),
-        execution: Some(WorkflowExecution {
-            workflow_id: run.workflow.workflow.to_string(),
-            run_id: run.run.to_string(),
-        }),
-        start_event_id: after.map_or(0, |item| item.event_id.0),
-        start_event_version: after.map_or(0, |item| item.version.0),
-        end_event_id: before.map_or(0, |item| item.event_id.0),
-        end_event_version: before.map_or(0, |item| item.version.0),
-        maximum_page_size: 1000,
-        ..GetWorkflowExecutionRawHistoryV2Request::default()
-    };
-    let mut client = peer.admin();
-    let mut merged = None;
-    loop {
-        let asked = client.get_workflow_execution_raw_history_v2(request.clone());
-        let response = tokio::time::timeout(FETCH_TIMEOUT, asked).await;
-        let page = match response.unwrap_or_else(|_| Err(Status::deadline_exceeded("the peer does not respond"))) {
-            Ok(page) => page.into_inner(),
-            Err(status) if status.code() == tonic::Code::NotFound => return Loaded::PeerNotFound,
-            Err(status) => return Loaded::Failed(status.message().to_owned()),
-        };
-        request.next_page_token = page.next_page_token.clone();
-        match &mut merged {
-            None => merged = Some(page),
-            Some(merged) => merged.history_batches.extend(page.history_batches),
-        }
-        if request.next_page_token.is_empty() {
-            return merged.map_or(Loaded::PeerNotFound, |page| Loaded::PeerHistory(Box::new(page)));
-        }
-    }
-}
-
-/// Timeout for fetching one page of events from a peer. After it, the tasks that need the events are quarantined, so
-/// that the stream can proceed.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(30);

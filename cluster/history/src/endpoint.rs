@@ -1,6 +1,8 @@
 //! Serves peers' calls about runs: replication streams, missing events, and the state of a run.
 
-use metadata::{MessageStream, Metadata, ReplicationEndpoint};
+use std::sync::Arc;
+
+use metadata::{Introduction, MessageStream, Metadata, ReplicationEndpoint};
 use prost::Message;
 use proto::meridian::replication::v1::HistoryExtension;
 use proto::temporal::{
@@ -30,6 +32,7 @@ use crate::{
     ports::Ports,
     stream_wire::ShardSet,
     streams::{self, Sources},
+    temporal::Edge,
 };
 
 /// Serves peers. Clones share all state.
@@ -162,6 +165,47 @@ impl ReplicationEndpoint for Endpoint {
     }
 }
 
+/// An endpoint that translates the events which a Temporal peer fetches. Only Meridian clusters introduce themselves.
+pub struct ForTemporal {
+    /// Serves the calls.
+    pub inner: Arc<dyn ReplicationEndpoint>,
+    /// The namespaces and peers.
+    pub metadata: Arc<Metadata>,
+}
+
+#[async_trait]
+impl ReplicationEndpoint for ForTemporal {
+    async fn stream_workflow_replication_messages(
+        &self,
+        request: Request<MessageStream<admin::StreamWorkflowReplicationMessagesRequest>>,
+    ) -> Result<Response<MessageStream<admin::StreamWorkflowReplicationMessagesResponse>>, Status> {
+        self.inner.stream_workflow_replication_messages(request).await
+    }
+
+    async fn get_workflow_execution_raw_history_v2(
+        &self,
+        request: Request<admin::GetWorkflowExecutionRawHistoryV2Request>,
+    ) -> Result<Response<admin::GetWorkflowExecutionRawHistoryV2Response>, Status> {
+        let is_anonymous = Introduction::from_metadata(request.metadata())?.is_none();
+        let id = NamespaceId::parse(&request.get_ref().namespace_id).ok().filter(|_| is_anonymous);
+        let mut response = self.inner.get_workflow_execution_raw_history_v2(request).await?;
+        if let Some(namespace) = id.and_then(|id| self.metadata.namespaces().get_by_id(id))
+            && let Some((peer, _)) = self.metadata.clusters().view().temporal_member(&namespace)
+            && let Some(edge) = Edge::to(&self.metadata, peer.id)
+        {
+            edge.export(namespace.id, &mut response.get_mut().history_batches);
+        }
+        Ok(response)
+    }
+
+    async fn describe_mutable_state(
+        &self,
+        request: Request<admin::DescribeMutableStateRequest>,
+    ) -> Result<Response<admin::DescribeMutableStateResponse>, Status> {
+        self.inner.describe_mutable_state(request).await
+    }
+}
+
 impl Sources for History {
     fn ports(&self) -> &Ports {
         self.ports()
@@ -185,10 +229,10 @@ fn single_branch(branch: &replicator::version::histories::BranchHistory) -> repl
     replicator::version::VersionHistories::new(branch.branch.clone(), branch.versions.clone())
 }
 
-/// One end of a range; `None` when its id or version is zero.
+/// One end of a range; `None` when its id is zero.
 fn bound(event: i64, version: i64) -> Option<VersionHistoryItem> {
     let item = VersionHistoryItem { event_id: EventId(event), version: FailoverVersion(version) };
-    (event > 0 && version > 0).then_some(item)
+    (event > 0 && version >= 0).then_some(item)
 }
 
 /// The status returned to a peer. `NOT_FOUND` only if the run certainly does not exist here, because peers act on it.

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use proto::temporal::server::api::replication::v1::ReplicationTask;
 use replicator::{
-    ids::{NamespaceId, TaskId},
+    ids::{ClusterId, NamespaceId, TaskId},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::NamespaceSnapshot,
     shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
@@ -21,6 +22,8 @@ pub(crate) enum Event {
     /// A caller's request, with its memory reservation. The span is the caller's, if calls are traced. A query also has
     /// a channel that closes when its caller stops waiting.
     Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<oneshot::Receiver<()>>),
+    /// A replication task of the named cluster that came on no stream. The reply is sent once it is durable.
+    Apply(ClusterId, Box<ReplicationTask>, oneshot::Sender<Reply>),
     /// A namespace is new or has changed; `None`: all are new.
     Namespaces(NamespaceSnapshot, Option<NamespaceId>),
     /// The worker deployments have changed.

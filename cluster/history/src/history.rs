@@ -5,9 +5,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use proto::temporal::server::api::replication::v1::ReplicationTask;
 use replicator::{
     history::branch::BranchRange,
-    ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
+    ids::{ClusterId, EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
     shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
@@ -97,6 +98,19 @@ impl History {
     /// waiting, a query is cancelled; any other request is still executed.
     pub async fn call(&self, request: Request) -> Reply {
         self.shards.call(request).await
+    }
+
+    /// Applies a replication task of a workflow that came on no stream, and waits until it is durable. Missing events are
+    /// fetched from the cluster `from`.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::FailedPrecondition`] if it cannot be applied, and the failures of [`Self::call`].
+    pub async fn apply(&self, workflow: &WorkflowKey, from: ClusterId, task: ReplicationTask) -> Result<(), Failure> {
+        let (reply_to, reply) = oneshot::channel();
+        let handle = self.handle(self.shard_of(workflow)).ok_or(Failure::ShardMoved)?;
+        handle.events.send(Event::Apply(from, Box::new(task), reply_to)).map_err(|_| Failure::ShardMoved)?;
+        reply.await.unwrap_or_else(|_| Err(Failure::Unavailable("the shard is shutting down".into()))).map(drop)
     }
 
     /// Stored batches of the view's current branch with the events from `first` to before `end`, oldest first, up to

@@ -2,8 +2,8 @@
 //! writes of the store, dispatches to matching, frames to and from peers, and the clock.
 //!
 //! [`History`] is the handle for the other parts of the process. Each shard in `shards` has a task that owns it
-//! (`driver`). `streams` dials peers and serves their streams, in the form of `stream_wire`.
-//! `recent` caches what was just written, so that it is not
+//! (`driver`). `streams` dials peers and serves their streams, in the form of `stream_wire`. `peer_history` fetches
+//! missing events, and `temporal` translates them for Temporal peers. `recent` caches what was just written, so that it is not
 //! read again. `watches` wakes callers that wait for a run to change. `router` forwards external requests between
 //! workflows. `memory` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
@@ -15,6 +15,7 @@ mod event;
 mod history;
 mod memory;
 mod page;
+mod peer_history;
 mod ports;
 mod quarantine;
 mod recent;
@@ -24,9 +25,10 @@ mod scans;
 mod shards;
 mod stream_wire;
 mod streams;
+mod temporal;
 mod watches;
 
-pub use endpoint::Endpoint;
+pub use endpoint::{Endpoint, ForTemporal};
 pub use history::History;
 pub use memory::Memory;
 pub use page::Events;

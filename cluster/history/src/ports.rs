@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use metadata::clusters::View;
+use metadata::{Metadata, clusters::View};
 use replicator::{
     ids::{EventId, NamespaceId, RunKey, ShardId},
     io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request, StoredBacklog},
@@ -73,6 +73,8 @@ pub struct Ports {
     pub seed: u64,
     /// Matching.
     pub sink: Arc<dyn TaskSink>,
+    /// For the namespaces, whose search attributes are translated for Temporal peers.
+    pub metadata: Arc<Metadata>,
     /// The clusters, as they change.
     pub clusters: watch::Receiver<Arc<View>>,
     /// Receives the shards' reports for operators.

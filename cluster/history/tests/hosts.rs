@@ -228,6 +228,7 @@ impl World {
             spawn: spawner(),
             seed,
             sink: Arc::new(Worker(self.offered.clone())),
+            metadata: Arc::new(self.metadata.clone()),
             clusters: self.metadata.clusters().watch(),
             report: Arc::new(|_, _| {}),
             handover: Arc::new(|_, _, _| {}),

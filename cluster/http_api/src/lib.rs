@@ -17,6 +17,7 @@ mod writing;
 
 mod routes;
 
+mod history_file;
 mod responses;
 
 mod cors;
@@ -26,6 +27,7 @@ mod api;
 
 pub use crate::{
     api::{HttpApi, HttpResponse, Policy},
+    history_file::read_history_file,
     responses::error_response,
 };
 

@@ -16,7 +16,7 @@ use proto::temporal::server::api::{
 };
 use replicator_types::{
     ids::ClusterId,
-    namespace::{Federation, archival::ArchivalSupport},
+    namespace::{Federation, Namespace, archival::ArchivalSupport},
     version::{ClusterName, Feature, Topology, failover::TopologyError},
 };
 use store::{ClusterRecord, Unavailable};
@@ -27,9 +27,10 @@ use uuid::Uuid;
 use crate::{
     documents,
     introduction::{Introduction, ShardCounts},
-    peer::{Peer, PeerChannel, is_address},
+    peer::{Peer, PeerChannel, TemporalPeer, is_address},
     ports::Ports,
     status::{cluster_not_found, unavailable},
+    temporal_tags,
 };
 
 /// This cluster, as its configuration describes it.
@@ -88,6 +89,13 @@ impl View {
     pub fn peer(&self, id: ClusterId) -> Option<&Peer> {
         self.peers.values().find(|peer| peer.id == id)
     }
+
+    /// The connected Temporal cluster that has a namespace, if there is one.
+    #[must_use]
+    pub fn temporal_member(&self, namespace: &Namespace) -> Option<(&Peer, &TemporalPeer)> {
+        let peer = self.peers.get(self.federation.topology.find_temporal(namespace.members())?.0)?;
+        Some((peer, peer.temporal.as_ref()?))
+    }
 }
 
 /// The known clusters, including this one. Clones share them.
@@ -100,7 +108,7 @@ pub struct Clusters {
     view: Arc<watch::Sender<Arc<View>>>,
     /// Serializes writes: each is checked against the result of the previous one.
     writing: Arc<Mutex<()>>,
-    /// The peers that are being asked for their shard count.
+    /// The peers that are being asked to describe themselves.
     asking: Arc<std::sync::Mutex<BTreeSet<ClusterName>>>,
 }
 
@@ -218,6 +226,7 @@ impl Clusters {
         let view = self.view();
         self.check_remote(&view, &response).map_err(invalid_config)?;
         let name = ClusterName::from(response.cluster_name.as_str());
+        let tags = temporal_tags::of(&response);
         let record = ClusterMetadata {
             cluster_name: response.cluster_name,
             history_shard_count: response.history_shard_count,
@@ -229,7 +238,7 @@ impl Clusters {
             is_global_namespace_enabled: response.is_global_namespace_enabled,
             is_connection_enabled: join.connection,
             is_replication_enabled: join.replication,
-            tags: response.tags,
+            tags,
             ..Default::default()
         };
         if let Some(before) = view.records.get(&name) {
@@ -240,32 +249,36 @@ impl Clusters {
         self.put(&view, &record).await
     }
 
-    /// Asks a peer for its shard count in the background, and records it if it has changed.
-    pub(crate) fn follow_shard_count(&self, name: &ClusterName) {
+    /// Asks a peer for its shard count and its release in the background, and records them if they have changed.
+    pub(crate) fn refresh_peer(&self, name: &ClusterName) {
         if !self.asking.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone()) {
             return;
         }
         let (clusters, name) = (self.clone(), name.clone());
         (self.ports.spawn)(Box::pin(async move {
-            if let Err(status) = clusters.update_shard_count(&name).await {
-                tracing::warn!(cluster = %name, reason = status.message(), "cannot update the shard count of a peer");
+            if let Err(status) = clusters.update_peer(&name).await {
+                tracing::warn!(cluster = %name, reason = status.message(), "cannot update the record of a peer");
             }
             tokio::time::sleep(ASK_INTERVAL).await;
             clusters.asking.lock().unwrap_or_else(PoisonError::into_inner).remove(&name);
         }));
     }
 
-    async fn update_shard_count(&self, name: &ClusterName) -> Result<(), Status> {
+    async fn update_peer(&self, name: &ClusterName) -> Result<(), Status> {
         self.refresh_from_store().await?;
         let Some(address) = self.view().peers.get(name).map(|peer| peer.address.clone()) else { return Ok(()) };
         let response = self.describe(&address, "").await?;
         let _writing = self.writing.lock().await;
         let (view, shards) = (self.view(), response.history_shard_count);
         let known = view.records.get(name).filter(|known| known.cluster_id == response.cluster_id);
-        let Some(known) = known.filter(|known| known.history_shard_count != shards) else { return Ok(()) };
+        let tags = temporal_tags::of(&response);
+        let is_outdated = |known: &&ClusterMetadata| known.history_shard_count != shards || known.tags != tags;
+        let Some(known) = known.filter(is_outdated) else { return Ok(()) };
         self.check_remote(&view, &response).map_err(invalid_config)?;
-        tracing::info!(cluster = %name, before = known.history_shard_count, shards, "a peer has another shard count");
-        self.put(&view, &ClusterMetadata { history_shard_count: shards, ..known.clone() }).await
+        if known.history_shard_count != shards {
+            tracing::info!(cluster = %name, before = known.history_shard_count, shards, "a peer has another shard count");
+        }
+        self.put(&view, &ClusterMetadata { history_shard_count: shards, tags, ..known.clone() }).await
     }
 
     /// Writes the record of a peer, unless it has changed since `view`.
@@ -469,7 +482,7 @@ fn add_retired(all: &mut RetiredClusters, record: &ClusterMetadata) {
 const RETIRED: &str = "retired clusters";
 const MAX_RETIRED: usize = 256;
 
-/// The minimum time between two questions for a peer's shard count.
+/// The minimum time between two requests for a peer's description.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a peer is to be connected.
@@ -579,6 +592,8 @@ fn build(
                 .map_err(|error| OpenError::Contradiction(format!("cluster {name}: {error}")))?;
             let shard_count = u32::try_from(record.history_shard_count).unwrap_or(0);
             view.federation.topology.set_shards(id, shard_count);
+            let server = temporal_tags::server(&record);
+            server.iter().for_each(|server| view.federation.topology.set_temporal(id, server.clone()));
             if record.is_connection_enabled {
                 let known = before.and_then(|view| view.peers.get(&name));
                 let known = known.filter(|peer| peer.address == record.cluster_address);
@@ -590,8 +605,17 @@ fn build(
                 let channel = PeerChannel::new(unsigned.clone(), signature.clone());
                 let address = record.cluster_address.clone();
                 let introduction = own.introduction(id, shard_count);
+                let temporal = server.map(|server| match known.and_then(|peer| peer.temporal.clone()) {
+                    Some(connected) => TemporalPeer { server, ..connected },
+                    None => TemporalPeer {
+                        server,
+                        client: signature.temporal_client(unsigned.clone()),
+                        streams: signature.temporal_client((ports.dial)(&address)),
+                    },
+                });
                 let name = name.clone();
-                let peer = Peer { name, id, address, shard_count, channel, unsigned, signature, introduction };
+                let peer =
+                    Peer { name, id, address, shard_count, channel, unsigned, signature, introduction, temporal };
                 view.peers.insert(peer.name.clone(), peer);
             } else {
                 view.federation.topology.disconnect(name.clone());

@@ -8,7 +8,7 @@ use tonic::Status;
 
 use crate::{clusters::Clusters, peer::Peer};
 
-/// Compares documents with all peers concurrently, for at most `max_wait`. `subject` names the documents in the log.
+/// Compares documents with all Meridian peers concurrently, for at most `max_wait`. `subject` names the documents in the log.
 pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
     clusters: &Clusters,
     subject: &str,
@@ -16,7 +16,7 @@ pub(crate) async fn compare_with_peers<F: Future<Output = Result<(), Status>>>(
     compare: impl Fn(Peer) -> F,
 ) {
     let mut comparisons = Vec::new();
-    for peer in clusters.view().peers.values() {
+    for peer in clusters.view().peers.values().filter(|peer| peer.temporal.is_none()) {
         let (cluster, comparison) = (peer.name.clone(), compare(peer.clone()));
         comparisons.push(async move {
             if let Err(status) = comparison.await {

@@ -192,7 +192,7 @@ impl Interceptor for Guard {
             })?;
             // Only streams are rejected for wrong shard counts, where they are served. Namespace replication must go on.
             if caller.check_shard_counts(&view).is_err() {
-                self.0.follow_shard_count(&caller.name);
+                self.0.refresh_peer(&caller.name);
             }
         }
         // Streams name their reader by cluster id. Streams of Temporal clusters carry no other identity.

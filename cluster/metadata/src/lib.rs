@@ -13,6 +13,7 @@ pub mod status;
 
 mod certificate;
 pub mod clusters;
+mod temporal_tags;
 
 mod documents;
 pub mod introduction;
@@ -41,7 +42,7 @@ pub use introduction::{Guard, Introduction};
 pub use named_peers::name_peers;
 pub use namespaces::Namespaces;
 pub use nexus_endpoints::NexusEndpoints;
-pub use peer::{Peer, PeerChannel, Signature};
+pub use peer::{Peer, PeerChannel, Signature, TemporalPeer};
 pub use ports::{Ports, Sign};
 pub use pull::SkippedMessage;
 pub use restore::{Arbiter, Ruling};
@@ -53,9 +54,10 @@ use std::{
 };
 
 use futures_util::future::join;
+use proto::{meridian::migration::v1::Migration, temporal::api::workflowservice::v1::RegisterNamespaceRequest};
 use replicator_types::{
     ids::{ClusterId, NamespaceId, StoreIncarnation},
-    namespace::{Collision, Namespace, NamespaceState},
+    namespace::{Collision, Namespace, NamespaceState, register::register},
     version::{ClusterName, FailoverVersion},
 };
 use tokio_util::sync::CancellationToken;
@@ -97,12 +99,19 @@ impl Metadata {
         let named = NamedPeers::open(ports.store.clone(), clusters.clone(), &namespaces).await;
         let recovery =
             RestoreRecovery::new(clusters.clone(), namespaces.clone(), named.map_err(OpenError::Unavailable)?);
-        let pullers = Pullers::new(ports.clone(), clusters.clone(), namespaces.clone(), recovery.clone(), stop.clone());
+        let routings = Routings::new(ports.clone(), clusters.clone(), namespaces.clone());
+        routings.read().await.map_err(OpenError::Unavailable)?;
+        let pullers = Pullers::new(
+            ports.clone(),
+            clusters.clone(),
+            namespaces.clone(),
+            routings.clone(),
+            recovery.clone(),
+            stop.clone(),
+        );
         let refresher = Refresher::new(clusters.clone(), namespaces.clone());
         let nexus_endpoints = NexusEndpoints::new(ports.clone(), clusters.clone());
         nexus_endpoints.read().await.map_err(OpenError::Unavailable)?;
-        let routings = Routings::new(ports.clone(), clusters.clone(), namespaces.clone());
-        routings.read().await.map_err(OpenError::Unavailable)?;
         Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, recovery, refresher, stop })
     }
 
@@ -164,6 +173,58 @@ impl Metadata {
     #[must_use]
     pub fn nexus_endpoints(&self) -> &NexusEndpoints {
         &self.nexus_endpoints
+    }
+
+    /// The progress and the report of a namespace's migration from Temporal.
+    ///
+    /// # Errors
+    ///
+    /// When the store is unavailable.
+    pub async fn migration(&self, namespace: NamespaceId) -> Result<Migration, Status> {
+        let read = documents::read(&self.ports, &migration_document(namespace)).await;
+        Ok(read.map_err(|cause| status::unavailable(&cause))?.0)
+    }
+
+    /// Changes it. `change` is called again after a conflict with another host.
+    ///
+    /// # Errors
+    ///
+    /// When `change` fails, or the store is unavailable.
+    pub async fn change_migration(
+        &self,
+        namespace: NamespaceId,
+        change: impl FnMut(&mut Migration) -> Result<(), Status>,
+    ) -> Result<Migration, Status> {
+        Ok(documents::change(&self.ports, &migration_document(namespace), change).await?.0)
+    }
+
+    /// Creates a local namespace under a given id, for an import. Does nothing if that import has begun already.
+    ///
+    /// # Errors
+    ///
+    /// When the name or the id is taken, the request is invalid, or the store is unavailable.
+    pub async fn import_namespace(&self, id: NamespaceId, mut request: RegisterNamespaceRequest) -> Result<(), Status> {
+        match self.namespaces.get_by_id(id) {
+            Some(known) if known.is_importing() && known.name == request.namespace => return Ok(()),
+            Some(known) => {
+                let text = format!("namespace {} has that id here, and is not being imported", known.name);
+                return Err(Status::already_exists(text));
+            }
+            None => {}
+        }
+        request.is_global_namespace = false;
+        request.data.insert(Namespace::IMPORT_KEY.into(), Namespace::IMPORT_RUNNING.into());
+        let name = request.namespace.clone();
+        self.namespaces.add(name, move |taken, _, federation| register(&request, taken, id, federation)).await.map(drop)
+    }
+
+    /// Like [`Self::refresh`], but fetches the namespace even if another fetch is in flight.
+    ///
+    /// # Errors
+    ///
+    /// When the peer does not respond, or the store is unavailable.
+    pub async fn fetch_namespace(&self, namespace: NamespaceId, from: ClusterId) -> Result<(), Status> {
+        self.refresher.fetch(namespace, from).await
     }
 
     /// The clusters.
@@ -266,4 +327,8 @@ fn in_use(clusters: &Clusters, namespaces: &Namespaces, other: &ClusterName) -> 
         is_alive && namespace.is_replicated() && namespace.is_on(here) && namespace.is_on(other)
     });
     shared.map(|namespace| namespace.name.clone())
+}
+
+fn migration_document(namespace: NamespaceId) -> String {
+    format!("migration-{namespace}")
 }

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use proto::temporal::server::api::adminservice::v1::admin_service_client::AdminServiceClient;
-use replicator_types::{ids::ClusterId, version::ClusterName};
+use replicator_types::{
+    ids::ClusterId,
+    version::{ClusterName, TemporalServer},
+};
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
@@ -27,6 +30,12 @@ impl Signature {
     #[must_use]
     pub fn new(to: ClusterName, sign: Sign) -> Self {
         Self { to, sign }
+    }
+
+    /// A client of a Temporal cluster that signs its calls.
+    pub(crate) fn temporal_client(&self, channel: Channel) -> temporal_client::Client {
+        let Self { to, sign } = self.clone();
+        temporal_client::Client::new(channel, move |headers| sign(&to, headers))
     }
 }
 
@@ -71,6 +80,20 @@ pub struct Peer {
     pub(crate) signature: Signature,
     /// The identity that this cluster sends with every call.
     pub introduction: Introduction,
+    /// Set if it is a Temporal cluster.
+    pub temporal: Option<TemporalPeer>,
+}
+
+/// A peer that is a Temporal cluster.
+#[derive(Clone, Debug)]
+pub struct TemporalPeer {
+    /// What it says of itself.
+    pub server: TemporalServer,
+    /// For all calls but streams.
+    pub client: temporal_client::Client,
+    /// For streams. A stream that is not read uses up the flow-control window of its connection, and must not block the
+    /// calls that would let it go on.
+    pub streams: temporal_client::Client,
 }
 
 impl Peer {

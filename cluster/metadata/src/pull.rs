@@ -23,6 +23,7 @@ use crate::{
     peer::Peer,
     ports::Ports,
     restore::RestoreRecovery,
+    routings::Routings,
 };
 
 /// Reads the queue of every connected peer.
@@ -31,6 +32,7 @@ pub(crate) struct Pullers {
     ports: Ports,
     clusters: Clusters,
     namespaces: Namespaces,
+    routings: Routings,
     recovery: RestoreRecovery,
     stop: CancellationToken,
     skipped: Arc<Mutex<VecDeque<SkippedMessage>>>,
@@ -52,10 +54,11 @@ impl Pullers {
         ports: Ports,
         clusters: Clusters,
         namespaces: Namespaces,
+        routings: Routings,
         recovery: RestoreRecovery,
         stop: CancellationToken,
     ) -> Self {
-        Self { ports, clusters, namespaces, recovery, stop, skipped: Arc::default() }
+        Self { ports, clusters, namespaces, routings, recovery, stop, skipped: Arc::default() }
     }
 
     /// A clone with a different stop token.
@@ -141,6 +144,10 @@ impl Puller {
                     if WARN_AFTER_FAILURES <= failures {
                         tracing::info!(peer = %self.peer.name, "receiving namespaces from the peer again");
                     }
+                    // A Temporal cluster may have been upgraded meanwhile, or connected by an earlier release.
+                    if !is_long_poll && (0 < failures || snapshot_from == Some(SNAPSHOT_POSITION)) {
+                        self.shared.clusters.refresh_peer(&self.peer.name);
+                    }
                     (backoff, failures) = (Duration::ZERO, 0);
                     if snapshot_from == Some(SNAPSHOT_POSITION) && !is_long_poll {
                         // A Temporal cluster has nothing at that position. Reading from position 0 gets what it has
@@ -193,27 +200,21 @@ impl Puller {
 
     /// Applies a message, or skips and records it when that is impossible.
     async fn apply(&self, task: ReplicationTask) {
-        let cause = match &task.attributes {
-            Some(Attributes::NamespaceTaskAttributes(attributes)) => {
-                let namespaces = &self.shared.namespaces;
-                namespaces.names().receive(namespaces, &self.peer.name, attributes);
-                let mut attempt = 1;
-                loop {
-                    match namespaces.receive(attributes.clone()).await {
-                        Ok(_) => return,
-                        Err(status) if is_permanent(&status) => break status.message().to_owned(),
-                        // The store is unavailable. That is not the message's fault, and no other message could be
-                        // applied either.
-                        Err(status) if status.code() == Code::Unavailable => {}
-                        Err(status) if attempt == MAX_ATTEMPTS => break status.message().to_owned(),
-                        Err(_) => attempt += 1,
-                    }
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
+        if let Some(Attributes::NamespaceTaskAttributes(attributes)) = &task.attributes {
+            self.shared.namespaces.names().receive(&self.shared.namespaces, &self.peer.name, attributes);
+        }
+        let mut attempt = 1;
+        let cause = loop {
+            match self.try_apply(&task).await {
+                Ok(()) => return,
+                Err(status) if is_permanent(&status) => break status.message().to_owned(),
+                // The store is unavailable. That is not the message's fault, and no other message could be applied
+                // either.
+                Err(status) if status.code() == Code::Unavailable => {}
+                Err(status) if attempt == MAX_ATTEMPTS => break status.message().to_owned(),
+                Err(_) => attempt += 1,
             }
-            // Task queues have no user data here.
-            Some(Attributes::TaskQueueUserDataAttributes(_)) => return,
-            _ => format!("messages of type {} are not known", type_name(&task)),
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
         tracing::error!(peer = %self.peer.name, cause, "skipped a namespace message that cannot be applied");
         let mut skipped = self.shared.skipped.lock().unwrap_or_else(PoisonError::into_inner);
@@ -221,6 +222,18 @@ impl Puller {
             skipped.pop_front();
         }
         skipped.push_back(SkippedMessage { from: self.peer.name.clone(), task, cause });
+    }
+
+    async fn try_apply(&self, task: &ReplicationTask) -> Result<(), Status> {
+        match &task.attributes {
+            Some(Attributes::NamespaceTaskAttributes(attributes)) => {
+                self.shared.namespaces.receive(attributes.clone()).await.map(drop)
+            }
+            Some(Attributes::TaskQueueUserDataAttributes(attributes)) => {
+                self.shared.routings.receive_user_data(attributes.clone()).await
+            }
+            _ => Err(Status::unimplemented(format!("messages of type {} are not known", type_name(task)))),
+        }
     }
 }
 

@@ -31,6 +31,10 @@ impl Refresher {
     /// Fetches a namespace from a peer, and merges it. Does nothing when a fetch is already in flight.
     pub(crate) async fn refresh(&self, namespace: NamespaceId, from: ClusterId) -> Result<(), Status> {
         let Some(_guard) = FetchGuard::begin(&self.in_flight, namespace) else { return Ok(()) };
+        self.fetch(namespace, from).await
+    }
+
+    pub(crate) async fn fetch(&self, namespace: NamespaceId, from: ClusterId) -> Result<(), Status> {
         let view = self.clusters.view();
         let peer = view.peer(from).ok_or_else(|| Status::not_found(format!("no peer has the id {from}")))?;
         let request = GetNamespaceRequest { attributes: Some(Attributes::Id(namespace.to_string())) };

@@ -15,6 +15,7 @@ use proto::meridian::routing::v1::{
     Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
     routing_service_server::RoutingService,
 };
+use proto::temporal::server::api::replication::v1::TaskQueueUserDataAttributes;
 use replicator_types::{
     ids::NamespaceId,
     routing::{self, Overridden, Routing},
@@ -110,8 +111,46 @@ impl Routings {
     ///
     /// # Errors
     ///
-    /// When `decide` fails, the record would be too large, or the store is unavailable.
+    /// When `decide` fails, the record would be too large, or the store is unavailable. Also if a Temporal cluster has
+    /// the namespace and would route tasks differently, because it receives no changes.
     pub async fn change(&self, namespace: NamespaceId, mut decide: Decide) -> Result<(), Status> {
+        let (known, view) = (self.0.namespaces.get_by_id(namespace), self.0.clusters.view());
+        let temporal = known.and_then(|known| Some(view.federation.topology.find_temporal(known.members())?.0.clone()));
+        let Some(temporal) = temporal else { return self.import(namespace, decide).await };
+        let checked = move |record: &mut Record| {
+            let before = record.clone();
+            decide(record)?;
+            if routes_alike(&before, record) {
+                return Ok(());
+            }
+            Err(Status::failed_precondition(format!(
+                "cluster {temporal} of the namespace is Temporal, which cannot take over changes to the routing of worker \
+                 deployments, to versioning rules or to task queue settings: make them there while it is active, or finish \
+                 the migration"
+            )))
+        };
+        self.import(namespace, Box::new(checked)).await
+    }
+
+    /// Takes over the user data of a task queue from Temporal, if this cluster has its namespace.
+    pub(crate) async fn receive_user_data(&self, message: TaskQueueUserDataAttributes) -> Result<(), Status> {
+        let (Some(namespace), Some(data)) = (self.shared(&message.namespace_id), message.user_data) else {
+            return Ok(());
+        };
+        let now = (self.0.ports.clock)();
+        let apply = move |record: &mut Record| {
+            routing::temporal::apply_user_data(record, &message.task_queue_name, &data, now);
+            Ok(())
+        };
+        self.import(namespace, Box::new(apply)).await
+    }
+
+    /// Like [`Self::change`], for a change that Temporal has already.
+    ///
+    /// # Errors
+    ///
+    /// When `decide` fails, the record would be too large, or the store is unavailable.
+    pub async fn import(&self, namespace: NamespaceId, mut decide: Decide) -> Result<(), Status> {
         let cluster = self.0.clusters.own().name.to_string();
         let bounded = move |record: &mut Record| {
             let (before, size) = (record.clone(), |record: &Record| routing::without_stamps(record).encoded_len());
@@ -222,6 +261,14 @@ impl RoutingService for Routings {
         }
         Ok(Response::new(TellRoutingsResponse { records }))
     }
+}
+
+/// Whether two records differ at most in their workflow rules, and in which versions exist.
+fn routes_alike(one: &Record, other: &Record) -> bool {
+    let configs = |record: &Record| {
+        Vec::from_iter(record.deployments.values().filter_map(|deployment| deployment.routing.clone()))
+    };
+    one.queues == other.queues && configs(one) == configs(other)
 }
 
 fn name(namespace: NamespaceId) -> String {

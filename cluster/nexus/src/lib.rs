@@ -8,6 +8,7 @@
 
 mod headers;
 
+pub mod callback_token;
 pub mod failures;
 mod links;
 mod payloads;

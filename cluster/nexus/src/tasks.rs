@@ -4,8 +4,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use prost::Message;
 use proto::{
     meridian::nexus::v1::{Outcome, Reference, dispatch_response::Answer},
     temporal::api::{
@@ -21,6 +19,7 @@ use proto::{
 use replicator_types::{io::Delivery, nexus::MAX_TOKEN_LENGTH};
 
 use crate::{
+    callback_token::{self, TokenForm},
     failures::{self, handler_error},
     headers::CALLBACK_TOKEN,
     links,
@@ -30,7 +29,7 @@ use crate::{
 #[must_use]
 pub fn start(
     operation: &Scheduled,
-    reference: &Reference,
+    (reference, form): (&Reference, TokenForm<'_>),
     link: &Link,
     timeout: Option<Duration>,
     callback: String,
@@ -41,7 +40,7 @@ pub fn start(
         request_id: operation.request_id.clone(),
         callback,
         payload: operation.input.clone(),
-        callback_header: [(CALLBACK_TOKEN.to_owned(), URL_SAFE_NO_PAD.encode(reference.encode_to_vec()))].into(),
+        callback_header: callback_token::headers(reference, form),
         links: links::write(link).into_iter().collect(),
     };
     let mut request = request(operation, request::Variant::StartOperation(start));
@@ -82,11 +81,15 @@ fn request(operation: &Scheduled, variant: request::Variant) -> Request {
 ///
 /// A handler error, if they refer to none.
 pub fn reference(header: &BTreeMap<String, String>) -> Result<Reference, Box<Failure>> {
-    let bytes = header.get(CALLBACK_TOKEN).and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
-    let named = bytes.and_then(|bytes| Reference::decode(bytes.as_slice()).ok());
-    named
+    (header.get(CALLBACK_TOKEN).and_then(|token| callback_token::decode(token)))
         .filter(|named| !named.request_id.is_empty())
         .ok_or_else(|| handler_error(400, "invalid callback token").into())
+}
+
+/// The operation that the headers of a callback refer to, if their token has Temporal's form.
+#[must_use]
+pub fn temporal_reference(header: &BTreeMap<String, String>) -> Option<Reference> {
+    callback_token::decode_temporal(header.get(CALLBACK_TOKEN)?)
 }
 
 /// Classifies a handler error as retryable or not.

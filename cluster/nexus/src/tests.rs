@@ -69,7 +69,13 @@ fn a_start_arrives_as_it_was_sent_but_for_the_secrets_of_its_caller() {
         nexus_header,
         ..Scheduled::default()
     };
-    let sent = tasks::start(&operation, &Reference::default(), &link(), None, "http://back/?a=b".into());
+    let sent = tasks::start(
+        &operation,
+        (&Reference::default(), crate::callback_token::TokenForm::Meridian),
+        &link(),
+        None,
+        "http://back/?a=b".into(),
+    );
     let (head, body) =
         calling::request("http://there/nexus/endpoints/1/services/", &sent, Duration::ZERO).unwrap().into_parts();
     let Some(Route::Handler(_, path)) = Route::from_path(head.uri.path()) else { panic!("{}", head.uri) };

@@ -7,6 +7,7 @@ pub(crate) mod quorum_member;
 pub(crate) mod readiness;
 pub mod witness;
 
+mod from_temporal;
 mod outage;
 mod plan;
 mod requirements;
@@ -39,6 +40,7 @@ use tonic::{
 };
 
 use self::{handovers::Driver, quorum_member::Author, requirements::Waivers};
+use crate::operations::{Operations, migration::Source};
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]
@@ -46,6 +48,8 @@ pub(crate) struct Failovers {
     pub(crate) driver: Driver,
     /// The other hosts, one of which may drive the handover; `None` in a single-host cluster.
     pub(crate) hosts: Option<Hosts>,
+    /// Copies runs from Temporal.
+    pub(crate) operations: Arc<Operations>,
 }
 
 impl Failovers {
@@ -94,6 +98,52 @@ impl Failovers {
         }
     }
 
+    /// The Temporal cluster in which a namespace is active, if it is active in one.
+    fn active_temporal(&self, namespace: &Namespace) -> Option<Source> {
+        let active = self.driver.metadata.clusters().view().federation.topology.id_of(&namespace.active)?;
+        self.operations.source(&namespace.name).ok().filter(|source| source.id == active)
+    }
+
+    /// Starts a handover from Temporal, in the cluster that is to take over.
+    async fn take_over(&self, source: Source, request: HandOverRequest) -> Result<BoxStream<HandoverProgress>, Status> {
+        let (namespace, view) = (&source.namespace, self.driver.metadata.clusters().view());
+        let to = ClusterName::from(request.to_cluster.as_str());
+        if !namespace.is_on(&to) || to == namespace.active {
+            return Err(Status::failed_precondition(format!("{to} is not a standby of namespace {}", namespace.name)));
+        }
+        if to != *view.current() {
+            let peer = view
+                .peers
+                .get(&to)
+                .ok_or_else(|| Status::failed_precondition(format!("cluster {to} is not connected")))?;
+            let stream = FailoverServiceClient::new(peer.channel.clone()).hand_over(request).await?;
+            return Ok(Box::pin(stream.into_inner()));
+        }
+        let waivers = Waivers { lost_clusters: lost_clusters(namespace, &request)?, is_automatic: false };
+        self.driver.inspector().check(namespace, &to, &waivers).await?;
+        let holdups = source
+            .peer
+            .client
+            .holdups(&namespace.name)
+            .await
+            .map_err(|status| active_cluster_error(namespace, status))?;
+        if !holdups.is_empty() {
+            let text = format!("namespace {} cannot be handed over: {}", namespace.name, holdups.join("; "));
+            return Err(Status::failed_precondition(text));
+        }
+        let (progress, messages) = mpsc::unbounded_channel();
+        let takeover = from_temporal::Takeover {
+            failovers: self.clone(),
+            source,
+            waivers,
+            catch_up: bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?,
+            max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
+            progress,
+        };
+        (self.driver.spawn)(Box::pin(takeover.run()));
+        Ok(Box::pin(UnboundedReceiverStream::new(messages).map(Ok)))
+    }
+
     /// A client for the host that drives the handovers of a namespace; `None` unless that is another host.
     fn handover_owner(&self, namespace: &Namespace) -> Option<FailoverServiceClient<Channel>> {
         match self.hosts.as_ref()?.singleton_owner(&format!("handover {}", namespace.id)) {
@@ -112,6 +162,9 @@ impl FailoverService for Failovers {
         let author = Author::of(&request);
         let (headers, _, request) = request.into_parts();
         let (namespace, elsewhere) = self.find(&request.namespace, &headers)?;
+        if let Some(source) = self.active_temporal(&namespace) {
+            return self.take_over(source, request).await.map(Response::new);
+        }
         if let Some(mut active) = elsewhere {
             self.driver.metadata.check_name(&namespace, &namespace.active).await?;
             let stream = active
@@ -131,13 +184,7 @@ impl FailoverService for Failovers {
         let view = self.driver.metadata.clusters().view();
         let checked = change::check(&namespace, &to, &view.federation);
         checked.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
-        let without: BTreeSet<ClusterName> = request.without_clusters.iter().map(|name| name.as_str().into()).collect();
-        for name in &without {
-            if !namespace.is_on(name) || *name == to || *name == namespace.active {
-                let text = format!("without_clusters: {name} is not a third cluster of namespace {}", namespace.name);
-                return Err(Status::invalid_argument(text));
-            }
-        }
+        let without = lost_clusters(&namespace, &request)?;
         self.driver.metadata.check_name(&namespace, &to).await?;
         let waivers = Waivers { lost_clusters: without, is_automatic: author == Author::quorum() };
         self.driver.inspector().check(&namespace, &to, &waivers).await?;
@@ -170,6 +217,10 @@ impl FailoverService for Failovers {
         if let Some(in_time) = self.driver.running.abort(namespace.id).await {
             return Ok(Response::new(AbortHandoverResponse { in_time }));
         }
+        if let Some(source) = self.active_temporal(&namespace) {
+            let in_time = source.peer.client.abort_handover(&namespace.name, "an operator aborted it").await?;
+            return Ok(Response::new(AbortHandoverResponse { in_time }));
+        }
         match elsewhere {
             Some(mut active) => active
                 .abort_handover(forwarded(request))
@@ -199,6 +250,9 @@ impl FailoverService for Failovers {
             return Ok(Response::new(self.plan(&namespace, &to).await));
         };
         let is_urgent = request.is_urgent;
+        if let Some(source) = self.active_temporal(&namespace) {
+            return Ok(Response::new(self.plan_from_temporal(&source, &to, is_urgent).await));
+        }
         let ask = async {
             self.driver.metadata.check_name(&namespace, &namespace.active).await?;
             active.plan_failover(forwarded(request)).await
@@ -218,6 +272,20 @@ impl FailoverService for Failovers {
     async fn get_readiness(&self, request: Request<GetReadinessRequest>) -> Result<Response<Readiness>, Status> {
         let namespace = self.driver.metadata.namespaces().resolve(&request.into_inner().namespace)?;
         Ok(Response::new(self.driver.inspector().local(&namespace).await))
+    }
+}
+
+/// The third clusters that a handover does not wait for.
+fn lost_clusters(namespace: &Namespace, request: &HandOverRequest) -> Result<BTreeSet<ClusterName>, Status> {
+    let without: BTreeSet<ClusterName> = request.without_clusters.iter().map(|name| name.as_str().into()).collect();
+    let is_third =
+        |name: &ClusterName| namespace.is_on(name) && name.as_str() != request.to_cluster && *name != namespace.active;
+    match without.iter().find(|name| !is_third(name)) {
+        None => Ok(without),
+        Some(name) => Err(Status::invalid_argument(format!(
+            "without_clusters: {name} is not a third cluster of namespace {}",
+            namespace.name
+        ))),
     }
 }
 

@@ -10,7 +10,10 @@ use proto::{
         GetReadinessRequest, NamespaceMetadata, Readiness, UnmetRequirement,
         failover_service_client::FailoverServiceClient,
     },
-    temporal::api::nexus::v1::{EndpointSpec, endpoint_target::Variant},
+    temporal::{
+        api::nexus::v1::{EndpointSpec, endpoint_target::Variant},
+        server::api::adminservice::v1::{GetNamespaceRequest, get_namespace_request::Attributes},
+    },
 };
 use replicator::{
     history::content::content_hash,
@@ -142,11 +145,34 @@ impl Inspector<'_> {
         }
         let view = self.metadata.clusters().view();
         let peer = view.peers.get(cluster).ok_or_else(|| Status::unavailable("it is not connected"))?;
+        if let Some(temporal) = &peer.temporal {
+            let response = tokio::time::timeout(QUERY_TIMEOUT, self.query_temporal(namespace, &temporal.client)).await;
+            return response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+        }
         let mut client = FailoverServiceClient::new(peer.channel.clone());
         let mut request = Request::new(GetReadinessRequest { namespace: namespace.name.clone() });
         request.set_timeout(QUERY_TIMEOUT);
         let response = tokio::time::timeout(QUERY_TIMEOUT, client.get_readiness(request)).await;
         response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(Response::into_inner)
+    }
+
+    /// The readiness of a Temporal cluster. It acknowledges the tasks that it gives up on, so those count as quarantined.
+    /// Its routing cannot differ, because changes are refused while it has the namespace.
+    async fn query_temporal(
+        self,
+        namespace: &Namespace,
+        client: &temporal_client::Client,
+    ) -> Result<Readiness, Status> {
+        let request = GetNamespaceRequest { attributes: Some(Attributes::Id(namespace.id.to_string())) };
+        let theirs = client.admin().get_namespace(request).await?.into_inner();
+        let ours = self.local_metadata(namespace);
+        let settings = if theirs.config_version == ours.config_version { ours.settings } else { !ours.settings };
+        Ok(Readiness {
+            quarantined_tasks: client.dead_letters(self.metadata.clusters().own().name.as_str()).await?,
+            failover_version: theirs.failover_version,
+            metadata: Some(NamespaceMetadata { config_version: theirs.config_version, settings, ..ours }),
+            ..Readiness::default()
+        })
     }
 }
 

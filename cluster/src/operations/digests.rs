@@ -206,6 +206,11 @@ fn run_digest(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
     Ok((digest, number))
 }
 
+pub(super) fn run_name(run: &RunDigest) -> RunName {
+    let run_id = <[u8; 16]>::try_from(&run.run_id[..]).map(RunId::from_bytes);
+    RunName { workflow_id: run.workflow_id.clone(), run_id: run_id.map(|run| run.to_string()).unwrap_or_default() }
+}
+
 fn shard_count(count: u32) -> Result<u32, Status> {
     match count {
         1..=MAX_SHARDS => Ok(count),

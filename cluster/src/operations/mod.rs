@@ -26,6 +26,7 @@ mod digests;
 mod divergence;
 pub(crate) mod drills;
 mod members;
+pub(crate) mod migration;
 mod quarantine;
 mod routing;
 pub(crate) mod status;

@@ -7,10 +7,10 @@ use std::{
 };
 
 use hosts::Owner;
-use metadata::Metadata;
+use metadata::{Metadata, Peer};
 use proto::meridian::status::v1::{
-    CatchingUp, GetReplicationStatusRequest, GetReplicationStatusResponse, NameCollision, PeerStatus, Removal,
-    status_service_client::StatusServiceClient, status_service_server::StatusService,
+    BlockedRun, CatchingUp, GetReplicationStatusRequest, GetReplicationStatusResponse, NameCollision, PeerStatus,
+    Removal, TemporalPeer, status_service_client::StatusServiceClient, status_service_server::StatusService,
 };
 use replicator::{
     ids::{NamespaceId, ShardId},
@@ -106,6 +106,35 @@ impl Lags {
         since.map_or(Duration::ZERO, |since| (self.now)().since(since))
     }
 
+    /// The Temporal peers by name, each with the runs whose tasks are not acknowledged to it.
+    async fn temporal_peers(&self) -> BTreeMap<String, TemporalPeer> {
+        let view = self.metadata.clusters().view();
+        if !view.federation.topology.has_temporal() {
+            return BTreeMap::new();
+        }
+        let quarantined: Vec<_> = self.shards.quarantined().await.into_values().flatten().collect();
+        let status = |peer: &Peer| {
+            let server_version = peer.temporal.as_ref()?.server.version.clone();
+            let mut reasons = BTreeMap::new();
+            for task in quarantined.iter().filter(|task| task.from.cluster == peer.id) {
+                reasons.entry(&task.run).or_insert(&task.reason);
+            }
+            let blocked = reasons.iter().take(MAX_BLOCKED_RUNS).map(|(run, reason)| {
+                let (id, namespaces) = (run.workflow.namespace, self.metadata.namespaces());
+                BlockedRun {
+                    namespace: namespaces.get_by_id(id).map_or_else(|| id.to_string(), |it| it.name.clone()),
+                    workflow_id: run.workflow.workflow.to_string(),
+                    run_id: run.run.to_string(),
+                    reason: (*reason).clone(),
+                }
+            });
+            let status =
+                TemporalPeer { server_version, blocked: blocked.collect(), blocked_runs: count(reasons.len() as u64) };
+            Some((peer.name.to_string(), status))
+        };
+        view.peers.values().filter_map(status).collect()
+    }
+
     /// Names that belong to two namespaces. Only the host that receives namespace changes from peers knows them.
     async fn collisions(&self) -> Vec<NameCollision> {
         let Some(Owner::Remote(host)) =
@@ -185,6 +214,7 @@ impl StatusService for Lags {
             namespace,
             waits_for: others.iter().map(ToString::to_string).collect(),
         });
+        let mut temporal = self.temporal_peers().await;
         let peers = self.peers(&by_shard).into_iter().map(|(name, lag)| {
             let total = lag.total();
             PeerStatus {
@@ -200,6 +230,7 @@ impl StatusService for Lags {
                 held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
                 held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
                 last_heard: self.since_last_contact(lag.contact).map(proto_duration),
+                temporal: temporal.remove(&*name),
             }
         });
         let left = self.removals.left().into_iter().map(|(namespace, runs)| Removal { namespace, runs });
@@ -230,6 +261,9 @@ pub(crate) fn count(count: u64) -> i64 {
 /// How many tasks per shard are read from the store for a peer whose backlog exceeds what is in memory. That is enough
 /// to determine the age of the backlog.
 const MAX_STORED_TASKS: usize = 128;
+
+/// How many of the runs that hold up a Temporal peer are named.
+const MAX_BLOCKED_RUNS: usize = 10;
 
 /// How long another host may take to respond.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -36,7 +36,12 @@ use replicator::{
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, async_trait, codegen::BoxStream};
 
-use super::{Operations, comparison::compare, digests};
+use super::{
+    Operations,
+    comparison::compare,
+    digests::{self, run_name},
+    migration::verifying,
+};
 use crate::failover::readiness::Inspector;
 
 #[async_trait]
@@ -51,7 +56,11 @@ impl VerificationService for Operations {
         let (found, stream) = mpsc::channel(BUFFERED);
         let failed = found.clone();
         (self.spawn)(Box::pin(async move {
-            if let Err(status) = comparison.run(resume, found).await {
+            let outcome = match comparison.with_temporal() {
+                Some(comparison) => comparison.run(resume, found).await,
+                None => comparison.run(resume, found).await,
+            };
+            if let Err(status) = outcome {
                 // The caller may have gone.
                 let _ = failed.send(Err(status)).await;
             }
@@ -134,6 +143,13 @@ impl Comparison {
             time_limit,
             here: here.clone(),
         })
+    }
+
+    /// The comparison to run instead if the peer is a Temporal cluster.
+    fn with_temporal(&self) -> Option<verifying::Comparison> {
+        let peer = self.here.metadata.clusters().view().peers.get(&self.names[0].as_str().into())?.id;
+        let source = self.here.source(&self.namespace).ok().filter(|source| source.id == peer)?;
+        Some(verifying::Comparison { here: self.here.clone(), source, time_limit: self.time_limit })
     }
 
     /// Runs the comparison and streams its findings.
@@ -384,26 +400,42 @@ impl Comparison {
 
     /// Why one side is behind: its quarantined tasks of the run.
     async fn cause(&mut self, name: &RunName) -> Result<String, Status> {
-        let request = ListQuarantinedRequest {
-            namespace: self.namespace.clone(),
-            workflow_id: name.workflow_id.clone(),
-            run_id: name.run_id.clone(),
-            page_size: 1,
-            ..ListQuarantinedRequest::default()
-        };
-        let here = self.here.list(request.clone()).await?;
+        let here = self.here.quarantine_cause(&self.namespace, &name.workflow_id, &name.run_id).await?;
+        let request = first_quarantined(&self.namespace, &name.workflow_id, &name.run_id);
         let there = QuarantineServiceClient::new(self.channel.clone()).list_quarantined(request).await;
         let there = there.map_err(|status| self.peer_error(&status))?.into_inner();
-        let sides = [(&self.names[1], here.tasks), (&self.names[0], there.tasks)];
-        let causes = sides.into_iter().filter_map(|(cluster, tasks)| {
-            tasks.first().map(|task| format!("in quarantine in {cluster}: {}", task.cause))
-        });
+        let sides = [(&self.names[1], here), (&self.names[0], there.tasks.into_iter().next().map(|task| task.cause))];
+        let causes =
+            sides.into_iter().filter_map(|(cluster, cause)| Some(format!("in quarantine in {cluster}: {}", cause?)));
         Ok(causes.collect::<Vec<_>>().join("; "))
     }
 
     fn peer_error(&self, status: &Status) -> Status {
         error_of(&self.names[0], status)
     }
+}
+
+impl Operations {
+    /// Why the first task of a run is in quarantine here, if one is.
+    pub(super) async fn quarantine_cause(
+        &self,
+        namespace: &str,
+        workflow: &str,
+        run: &str,
+    ) -> Result<Option<String>, Status> {
+        Ok(self
+            .list(first_quarantined(namespace, workflow, run))
+            .await?
+            .tasks
+            .into_iter()
+            .next()
+            .map(|task| task.cause))
+    }
+}
+
+fn first_quarantined(namespace: &str, workflow: &str, run: &str) -> ListQuarantinedRequest {
+    let (namespace, workflow_id, run_id) = (namespace.into(), workflow.into(), run.into());
+    ListQuarantinedRequest { namespace, workflow_id, run_id, page_size: 1, ..ListQuarantinedRequest::default() }
 }
 
 /// Names the cluster that returned an error.
@@ -453,11 +485,6 @@ impl Side {
 /// The sort key of a run in the lists.
 fn sort_key(run: &RunDigest) -> (String, Vec<u8>) {
     (run.workflow_id.clone(), run.run_id.to_vec())
-}
-
-fn run_name(run: &RunDigest) -> RunName {
-    let run_id = <[u8; 16]>::try_from(&run.run_id[..]).map(RunId::from_bytes);
-    RunName { workflow_id: run.workflow_id.clone(), run_id: run_id.map(|run| run.to_string()).unwrap_or_default() }
 }
 
 fn key(name: &RunName) -> (String, RunId) {

@@ -353,6 +353,8 @@ pub fn is_close_lost(draft: &Draft<'_>, id: RunId) -> bool {
             && draft.topology.is_mine(last)
             && last == current.state.last_write_version()
             && !draft.is_recovering
+            // An import brings runs in any order, all with one version.
+            && !draft.namespace.is_importing()
     })
 }
 

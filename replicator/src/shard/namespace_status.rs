@@ -19,8 +19,11 @@ impl Shard {
     #[must_use]
     pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
         let namespace = self.namespaces.get(&id).filter(|_| self.is_ready())?;
-        let is_known =
-            |name: &ClusterName| self.topology.id_of(name).is_some_and(|id| self.sender.peer_features().contains(id));
+        let is_known = |name: &ClusterName| {
+            self.topology
+                .id_of(name)
+                .is_some_and(|id| self.topology.is_temporal(id) || self.sender.peer_features().contains(id))
+        };
         let unannounced = namespace.members().filter(|name| *name != self.topology.current() && !is_known(name));
         Some(NamespaceStatus {
             failover_version: namespace.failover_version,

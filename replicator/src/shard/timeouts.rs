@@ -50,6 +50,7 @@ impl Shard {
             | Timer::Recovery
             | Timer::ResyncRetry
             | Timer::UnknownNamespaces
+            | Timer::KeepAlive
             | Timer::Send
             | Timer::OwnershipCheck
             | Timer::StoreAcks
@@ -79,6 +80,7 @@ impl Shard {
             Timer::Recovery => self.finish_recoveries(now),
             Timer::ResyncRetry => self.retry_unreadable_runs(now),
             Timer::UnknownNamespaces => self.expire_unknown_namespaces(now),
+            Timer::KeepAlive => self.keep_streams_alive(now),
             Timer::Ack => self.send_acks(now),
             Timer::Send => self.schedule_send(now),
             Timer::Frontier => self.announce_frontier(),

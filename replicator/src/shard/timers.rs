@@ -46,6 +46,8 @@ timers! {
     ResyncRetry,
     /// Drop peers' tasks of unknown namespaces.
     UnknownNamespaces,
+    /// Repeat the watermarks on streams with Temporal clusters.
+    KeepAlive,
     /// Send acknowledgements.
     Ack,
     /// Send the replication tasks that were written since the last send, or could not be read.

@@ -61,7 +61,9 @@ impl Work {
                     IncomingKind::History(history) => {
                         (history.new_run.as_ref().map(|new| new.run), history.base.as_ref().map(|base| base.run))
                     }
-                    IncomingKind::Reference { new_run, .. } => (new_run.as_ref().map(|new| new.run), None),
+                    IncomingKind::Reference { new_run, state, .. } => {
+                        (new_run.as_ref().map(|new| new.run), state.as_ref().and_then(|state| state.successor))
+                    }
                     IncomingKind::Deletion { removal, .. } => {
                         (removal.as_ref().and_then(|removal| removal.successor), None)
                     }
@@ -106,6 +108,8 @@ pub(super) enum InboundOrigin {
     Piggybacked,
     /// Fetched because a later task, which belongs to this run, depends on it.
     Fetched(RunId),
+    /// From a caller, who waits until it is durable or rejected.
+    Requested(RequestId),
 }
 
 /// A peer's task that cannot be applied.

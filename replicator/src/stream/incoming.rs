@@ -34,8 +34,20 @@ pub struct Incoming {
     pub run: RunKey,
     /// The task's contents.
     pub kind: IncomingKind,
-    /// The deletion of another run of the workflow, which the source removed earlier.
-    pub earlier_removal: Option<Box<Incoming>>,
+    /// What came with the task and is applied before it: the deletion of another run of the workflow, which the source
+    /// removed earlier, or the events that a state refers to.
+    pub preceding: Option<Box<Incoming>>,
+}
+
+/// The parts of Temporal's state that its events do not tell.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PeerState {
+    /// The pending activities that have been attempted.
+    pub attempts: Vec<wire::SyncActivityTaskAttributes>,
+    /// The id of the request that started the run, if a caller may retry it.
+    pub start_request_id: String,
+    /// The run that follows it. Temporal sends no task of its own for the start of that run.
+    pub successor: Option<RunId>,
 }
 
 /// The contents of a replication task.
@@ -57,7 +69,8 @@ pub enum IncomingKind {
         /// Whether the peer only knows that the run's events no longer exist.
         events_missing: bool,
     },
-    /// Events were written that are too large for a message and must be fetched.
+    /// Events were written that must be fetched unless they are here: they are too large for a message, or Temporal
+    /// has sent the run's state instead.
     Reference {
         /// Version history of their branch, up to the end of the transaction that wrote them.
         versions: VersionHistory,
@@ -65,6 +78,8 @@ pub enum IncomingKind {
         last: VersionHistoryItem,
         /// The run that was started in the same transaction.
         new_run: Option<Box<IncomingRun>>,
+        /// What Temporal's state has besides the events.
+        state: Option<Box<PeerState>>,
     },
 }
 
@@ -122,17 +137,17 @@ impl Incoming {
             None => return Err(Malformed("attributes are missing")),
             Some(Attributes::HistoryTaskAttributes(attributes)) => parse_history_task(task, attributes)?,
             Some(Attributes::SyncActivityTaskAttributes(attributes)) => parse_activity_task(attributes)?,
-            _ => return Err(Malformed("this kind of task is not applied here")),
+            Some(attributes) => return Self::parse_state(task, attributes),
         };
         let extension = task.meridian.as_ref();
         let written_at = extension.and_then(|ours| ours.written_time).or(task.visibility_time);
         let written_at = written_at.map_or(Timestamp::ZERO, Timestamp::from);
-        let mut incoming = Self { task: TaskId(task.source_task_id), written_at, run, kind, earlier_removal: None };
+        let mut incoming = Self { task: TaskId(task.source_task_id), written_at, run, kind, preceding: None };
         if let Some(removed) = extension.and_then(|ours| ours.removed.as_ref()).filter(|_| !incoming.is_deletion()) {
             let (run, removal) = Removal::from_wire(removed).ok_or(Malformed("removed run"))?;
             let kind = IncomingKind::Deletion { removal: Some(Box::new(removal)), events_missing: removed.is_gone };
             let run = RunKey { run, ..incoming.run.clone() };
-            incoming.earlier_removal = Some(Box::new(Self { run, kind, ..incoming.clone() }));
+            incoming.preceding = Some(Box::new(Self { run, kind, ..incoming.clone() }));
         }
         Ok(incoming)
     }
@@ -148,6 +163,13 @@ impl Incoming {
                 removal.as_ref().map_or(FailoverVersion::EMPTY, |removal| removal.last().version)
             }
         }
+    }
+
+    /// What the task has of Temporal's state, if it carries one.
+    #[must_use]
+    pub fn peer_state(&self) -> Option<&PeerState> {
+        let IncomingKind::Reference { state, .. } = &self.kind else { return None };
+        state.as_deref()
     }
 
     /// Whether the task reports that the run was deleted.
@@ -225,20 +247,31 @@ impl From<IncomingRun> for IncomingHistory {
     /// The history that a peer would send if it replicated the new run on its own.
     fn from(new: IncomingRun) -> Self {
         Self {
-            versions: VersionHistory::new(last_item(&new.batch)),
-            batches: vec![new.batch],
             start_request_id: new.start_request_id,
-            reset_request_id: String::new(),
             chain: new.chain,
             digest: new.digest,
-            new_run: None,
-            base: None,
-            has_removed_successor: false,
+            ..Self::new(VersionHistory::new(last_item(&new.batch)), vec![new.batch])
         }
     }
 }
 
 impl IncomingHistory {
+    /// Events of a branch, without anything that may come with them.
+    #[must_use]
+    pub fn new(versions: VersionHistory, batches: Vec<HistoryBatch>) -> Self {
+        Self {
+            versions,
+            batches,
+            start_request_id: String::new(),
+            reset_request_id: String::new(),
+            chain: ChainRecord::default(),
+            digest: None,
+            new_run: None,
+            base: None,
+            has_removed_successor: false,
+        }
+    }
+
     /// First event.
     #[must_use]
     pub fn first(&self) -> EventId {
@@ -288,7 +321,7 @@ fn parse_history_task(
         let event_id = EventId(omitted.next_event_id.saturating_sub(1));
         let version = versions.version_of(event_id).ok_or(Malformed("events do not lie on their branch"))?;
         let last = VersionHistoryItem { event_id, version };
-        return Ok((run, IncomingKind::Reference { versions, last, new_run: new_run.map(Box::new) }));
+        return Ok((run, IncomingKind::Reference { versions, last, new_run: new_run.map(Box::new), state: None }));
     }
     let batches = parse_batches(attributes.events.iter().chain(&attributes.events_batches), &versions)?;
     let base = match &attributes.base_execution_info {
@@ -360,6 +393,11 @@ pub fn run_key_of(task: &wire::ReplicationTask) -> Option<RunKey> {
         Some(A::BackfillHistoryTaskAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
         Some(A::VerifyVersionedTransitionTaskAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
         Some(A::SyncVersionedTransitionTaskAttributes(a)) => of(&a.namespace_id, &a.workflow_id, &a.run_id),
+        Some(A::SyncWorkflowStateTaskAttributes(a)) => {
+            let state = a.workflow_state.as_ref();
+            let parts = state.and_then(|it| it.execution_info.as_ref().zip(it.execution_state.as_ref()));
+            parts.and_then(|(info, execution)| of(&info.namespace_id, &info.workflow_id, &execution.run_id))
+        }
         _ => None,
     };
     reported
@@ -368,7 +406,7 @@ pub fn run_key_of(task: &wire::ReplicationTask) -> Option<RunKey> {
 
 /// Copy bytes out of the frame that carried them. Values built from them may be long-lived, and a slice would keep the
 /// whole frame in memory.
-fn copy_out(bytes: &[u8]) -> Bytes {
+pub(super) fn copy_out(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 

@@ -5,6 +5,7 @@
 //! so a broken stream causes redelivery, never a gap.
 
 pub mod backlog;
+pub mod import;
 pub mod incoming;
 pub mod lanes;
 pub mod outgoing;
@@ -15,6 +16,8 @@ pub mod source;
 pub mod survivor;
 pub mod tail;
 pub mod target;
+pub mod temporal;
+pub mod translation;
 pub mod whole_run;
 
 pub use backlog::{Backlog, BacklogLimit};

@@ -17,6 +17,7 @@ use proto::{
     },
 };
 
+use super::temporal::WORKFLOW_ARCHETYPE_ID;
 use crate::{
     defects::{Defect, planted},
     ids::RunKey,
@@ -209,6 +210,3 @@ pub fn versions_to_wire(versions: &VersionHistory) -> Vec<history::VersionHistor
     };
     versions.items().iter().map(item).collect()
 }
-
-/// Temporal's archetype id for workflows.
-const WORKFLOW_ARCHETYPE_ID: u32 = 2_918_170_192;

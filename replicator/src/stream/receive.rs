@@ -2,8 +2,10 @@
 
 use alloc::{format, string::String, vec::Vec};
 
+use proto::temporal::server::api::replication::v1::SyncActivityTaskAttributes;
+
 use super::{
-    incoming::{Incoming, IncomingHistory, IncomingKind, IncomingRun},
+    incoming::{Incoming, IncomingHistory, IncomingKind, IncomingRun, PeerState},
     survivor,
 };
 use crate::{
@@ -115,8 +117,19 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
             Some(removal) if !draft.runs.contains_key(&id) => remove_run(draft, id, removal),
             removal => receive_deletion(draft, id, removal, *events_missing),
         },
-        IncomingKind::Reference { versions, last, new_run } => {
+        IncomingKind::Reference { versions, last, new_run, state: None } => {
             receive_reference(draft, id, versions, *last, new_run.as_deref())
+        }
+        IncomingKind::Reference { versions, last, new_run, state: Some(state) } => {
+            match receive_reference(draft, id, versions, *last, new_run.as_deref()) {
+                // The bound selects the branch, which may have lost at the peer since.
+                ReceiveOutcome::MissingEvents { after, .. } => {
+                    let before = Some(VersionHistoryItem { event_id: last.event_id.next(), ..*last });
+                    ReceiveOutcome::MissingEvents { after, before }
+                }
+                ReceiveOutcome::Duplicate => receive_peer_state(draft, id, versions, state),
+                outcome => outcome,
+            }
         }
         IncomingKind::Activity { versions, attributes } if !attributes.meridian_callbacks.is_empty() => {
             // Missing this update only causes a callback to be delivered again, so no events are fetched for it.
@@ -131,31 +144,63 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
             (run.changes.changed, run.changes.passive) = (true, true);
             ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
         }
-        IncomingKind::Activity { versions, attributes } => {
-            let is_active = draft.require_active_for(id).is_ok();
-            let Some(run) = draft.runs.get_mut(&id) else {
-                return ReceiveOutcome::MissingEvents { after: None, before: None };
-            };
-            if let Some(received) = check_activity_branch(run, versions) {
-                return received;
-            }
-            if run.changes.is_touched() && run.changes.passive == is_active {
-                return ReceiveOutcome::AfterWrite;
-            }
-            if !sync_activity::apply(&mut run.state, attributes, versions.last()) {
-                return ReceiveOutcome::Duplicate;
-            }
-            run.changes.changed = true;
-            if is_active && run.state.is_open() {
-                // Peers may have recorded the attempt on a branch that has since lost, and discarded it. The active
-                // cluster therefore replicates it again.
-                run.changes.resent_activities.insert(EventId(attributes.scheduled_event_id));
-            } else {
-                run.changes.passive = true;
-            }
-            ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
+        IncomingKind::Activity { versions, attributes } => receive_attempt(draft, id, versions, attributes),
+    }
+}
+
+/// Apply a peer's attempt of an activity, made on the branch `versions`.
+fn receive_attempt(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    versions: &VersionHistory,
+    attributes: &SyncActivityTaskAttributes,
+) -> ReceiveOutcome {
+    let is_active = draft.require_active_for(id).is_ok();
+    let Some(run) = draft.runs.get_mut(&id) else {
+        return ReceiveOutcome::MissingEvents { after: None, before: None };
+    };
+    if let Some(received) = check_activity_branch(run, versions) {
+        return received;
+    }
+    if run.changes.is_touched() && run.changes.passive == is_active {
+        return ReceiveOutcome::AfterWrite;
+    }
+    if !sync_activity::apply(&mut run.state, attributes, versions.last()) {
+        return ReceiveOutcome::Duplicate;
+    }
+    run.changes.changed = true;
+    if is_active && run.state.is_open() {
+        // Peers may have recorded the attempt on a branch that has since lost, and discarded it. The active
+        // cluster therefore replicates it again.
+        run.changes.resent_activities.insert(EventId(attributes.scheduled_event_id));
+    } else {
+        run.changes.passive = true;
+    }
+    ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
+}
+
+/// Apply what Temporal's state has besides its events, which are all here.
+fn receive_peer_state(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    versions: &VersionHistory,
+    state: &PeerState,
+) -> ReceiveOutcome {
+    let unknown_successor = state.successor.filter(|successor| !draft.runs.contains_key(successor));
+    if let Some(fetch) = unknown_successor.and_then(|successor| fetch_once(draft, successor, None)) {
+        return fetch;
+    }
+    // The attempts of a branch that has lost do not count.
+    let is_current = draft.runs[&id].state.histories.current().versions.contains(versions.last());
+    let mut outcome = ReceiveOutcome::Duplicate;
+    for attempt in state.attempts.iter().filter(|_| is_current) {
+        match receive_attempt(draft, id, versions, attempt) {
+            ReceiveOutcome::Duplicate => {}
+            applied @ ReceiveOutcome::Applied { .. } => outcome = applied,
+            first => return first,
         }
     }
+    outcome
 }
 
 /// A run that an applied task has shown to be a stale copy whose close is lost. The task's own run counts only once the

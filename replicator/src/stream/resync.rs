@@ -164,6 +164,12 @@ impl Resyncs {
         self.pending.insert((namespace, stream), PendingResync::default());
     }
 
+    /// Count the namespace as resynced, because no peer could resync it.
+    pub fn complete_without_sources(&mut self, namespace: NamespaceId) {
+        self.awaiting_streams.remove(&namespace);
+        self.completed.insert(namespace, ());
+    }
+
     /// Schedule a resync on the stream of a peer that reports that this shard is missing tasks. If the shard never had
     /// the namespace, it must still select the streams of all other clusters.
     pub fn start_for_gap(&mut self, stream: StreamKey, namespace: NamespaceId) {

@@ -5,6 +5,8 @@ use alloc::{
     vec::Vec,
 };
 
+use proto::temporal::server::api::enums::v1::TaskPriority;
+
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
@@ -30,6 +32,8 @@ pub struct Target {
     reported_done_tasks: u64,
     /// Every task below this id has been received.
     high_watermark: TaskId,
+    /// The watermarks of the two lanes, if Temporal sends by priority. Each lane skips the tasks of the other.
+    lanes: Option<[TaskId; 2]>,
     /// The watermark that was last acknowledged.
     acknowledged: TaskId,
     /// The first quarantined task and the namespaces of all quarantined tasks, as last reported on the current stream.
@@ -93,6 +97,7 @@ impl Target {
             done_tasks: 0,
             reported_done_tasks: 0,
             high_watermark: TaskId(0),
+            lanes: None,
             acknowledged: TaskId(0),
             reported_quarantine: None,
             pending_quiesced: BTreeMap::new(),
@@ -120,7 +125,7 @@ impl Target {
     pub fn open(&mut self) {
         self.is_open = true;
         self.has_shown_features = false;
-        self.high_watermark = TaskId(0);
+        (self.high_watermark, self.lanes) = (TaskId(0), None);
         self.acknowledged = TaskId(0);
         self.reported_quarantine = None;
         self.pending_quiesced.clear();
@@ -145,6 +150,26 @@ impl Target {
     /// Record that every task below `high_watermark` has been received.
     pub fn on_watermark(&mut self, high_watermark: TaskId) {
         self.high_watermark = self.high_watermark.max(high_watermark);
+    }
+
+    /// Record that every task of one lane below `high_watermark` has been received.
+    pub fn on_lane_watermark(&mut self, lane: TaskPriority, high_watermark: TaskId) {
+        let lanes = self.lanes.get_or_insert_default();
+        let own = &mut lanes[usize::from(lane == TaskPriority::Low)];
+        *own = high_watermark.max(*own);
+        self.high_watermark = lanes[0].min(lanes[1]);
+    }
+
+    /// Whether the source sends in two lanes.
+    #[must_use]
+    pub fn has_lanes(&self) -> bool {
+        self.lanes.is_some()
+    }
+
+    /// Whether the current stream has had a watermark, in each lane.
+    #[must_use]
+    pub fn has_watermark(&self) -> bool {
+        self.high_watermark != TaskId(0)
     }
 
     /// Record that the namespace is quiesced at the peer. Everything that the peer wrote for it is below the watermark

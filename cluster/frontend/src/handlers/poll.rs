@@ -22,6 +22,14 @@ use crate::{caller::FORWARDED_BY_HOST, errors::Error, frontend::Frontend};
 
 type HostClient = HostServiceClient<Channel>;
 
+/// Encodes a task token in the form that every cluster of its namespace accepts.
+pub(super) fn task_token(frontend: &Frontend, token: &crate::tokens::TaskToken) -> bytes::Bytes {
+    match frontend.namespaces.is_shared_with_temporal(token.workflow.namespace) {
+        true => token.encode_for_temporal(),
+        false => token.encode(),
+    }
+}
+
 /// The result of waiting for a task.
 pub(super) enum PollOutcome {
     /// A match in a queue of this cluster.

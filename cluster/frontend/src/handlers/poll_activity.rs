@@ -126,14 +126,18 @@ async fn start_on_shard(
     let call = io::Call::StartActivity { scheduled, attempt, request_id, poll: Box::new(poll) };
     let request = io::Request { workflow: run.workflow.clone(), run: Some(run.run), call };
     match frontend.shards.call(request).await {
-        Ok(Response::ActivityTask(started)) => Ok(Ok(activity_task(run, *started))),
+        Ok(Response::ActivityTask(started)) => Ok(Ok(activity_task(frontend, run, *started))),
         Ok(other) => Err(unexpected(&other)),
         Err(failure) => Ok(Err(failure)),
     }
 }
 
 /// Builds the worker's response: the shard's response plus the task token.
-pub(super) fn activity_task(run: &RunKey, started: StartedActivity) -> PollActivityTaskQueueResponse {
+pub(super) fn activity_task(
+    frontend: &Frontend,
+    run: &RunKey,
+    started: StartedActivity,
+) -> PollActivityTaskQueueResponse {
     let mut activity = started.poll;
     let token = TaskToken {
         workflow: run.workflow.clone(),
@@ -146,6 +150,6 @@ pub(super) fn activity_task(run: &RunKey, started: StartedActivity) -> PollActiv
             activity_id: activity.activity_id.clone(),
         },
     };
-    activity.task_token = token.encode();
+    activity.task_token = poll::task_token(frontend, &token);
     activity
 }

@@ -186,7 +186,7 @@ pub(super) async fn workflow_task(
     let token =
         TaskToken { workflow: run.workflow.clone(), run: run.run, task: TaskRef::Workflow(started.claim.clone()) };
     let response = PollWorkflowTaskQueueResponse {
-        task_token: token.encode(),
+        task_token: poll::task_token(frontend, &token),
         previous_started_event_id: started.previous_started.0,
         started_event_id: started.claim.started.0,
         attempt: started.claim.attempt,

@@ -34,7 +34,7 @@ pub(crate) async fn completed(
     let key = RunKey { workflow: workflow.clone(), run };
     match frontend.call_shard(workflow, Some(run), call).await? {
         Response::WorkflowTaskCompleted { reset_to, next, activities } => {
-            let activities = activities.into_iter().map(|started| activity_task(&key, started)).collect();
+            let activities = activities.into_iter().map(|started| activity_task(frontend, &key, started)).collect();
             let next = match next {
                 Some(next) => {
                     let is_partial = next.sticky;

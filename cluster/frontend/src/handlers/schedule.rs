@@ -29,6 +29,7 @@ use replicator::{
     schedule::{self, decide, spec::Times},
     search::{self, value::visible_attributes},
     time::Timestamp,
+    workflow::kinds::schedules::temporal_history,
     workflow::kinds::{KindState, SchedulerState, schedules},
 };
 use store::visibility::{Page, filter};
@@ -199,6 +200,7 @@ pub(crate) async fn describe(
 /// The memo that callers set, without the scheduler's state.
 fn user_memo(mut memo: Memo) -> Memo {
     SchedulerState::remove_from(&mut memo.fields);
+    memo.fields.remove(temporal_history::LIST_INFO);
     memo
 }
 
@@ -248,33 +250,37 @@ pub(crate) async fn count(
 /// Converts a visibility record to a schedule list entry.
 fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleListEntry {
     let memo = Memo::decode(record.memo).unwrap_or_default();
-    let SchedulerState { schedule, state } = SchedulerState::decode(&memo.fields).unwrap_or_default();
+    let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
+    ScheduleListEntry {
+        schedule_id: public_id(record.run.workflow.workflow.as_str(), schedule::PREFIX),
+        // A schedule that Temporal runs has only its own entry for lists.
+        info: list_info(&memo, now)
+            .or_else(|| temporal_history::list_info(memo.fields.get(temporal_history::LIST_INFO)?)),
+        memo: Some(user_memo(memo)),
+        search_attributes: Some(user_attributes(visible_attributes(attributes, names(call))))
+            .filter(|found| !found.indexed_fields.is_empty()),
+    }
+}
+
+fn list_info(memo: &Memo, now: Timestamp) -> Option<ScheduleListInfo> {
+    let SchedulerState { schedule, state } = SchedulerState::decode(&memo.fields)?;
     // A visibility record lacks the first run id, which seeds the jitter. So the nominal times are reported.
     let spec = ScheduleSpec { jitter: None, ..schedule.spec.clone().unwrap_or_default() };
     let plain = Schedule { spec: Some(spec), ..schedule.clone() };
     let future = decide::future_times(&plain, &state, 0, now, LISTED_ACTIONS);
     let info = state.info.unwrap_or_default();
     let limits = state.state.unwrap_or_default();
-    let Some(Action::StartWorkflow(workflow)) = schedule.action.and_then(|action| action.action) else {
-        return ScheduleListEntry::default();
-    };
+    let Action::StartWorkflow(workflow) = schedule.action?.action?;
     let recent = info.recent_actions.len().saturating_sub(LISTED_ACTIONS);
-    let attributes = SearchAttributes::decode(record.search_attributes).unwrap_or_default();
-    ScheduleListEntry {
-        schedule_id: public_id(record.run.workflow.workflow.as_str(), schedule::PREFIX),
-        memo: Some(user_memo(memo)),
-        search_attributes: Some(user_attributes(visible_attributes(attributes, names(call))))
-            .filter(|found| !found.indexed_fields.is_empty()),
-        info: Some(ScheduleListInfo {
-            spec: schedule.spec.map(|spec| ScheduleSpec { timezone_data: bytes::Bytes::new(), ..spec }),
-            workflow_type: workflow.workflow_type,
-            notes: limits.notes,
-            paused: limits.paused,
-            recent_actions: info.recent_actions[recent..].to_vec(),
-            future_action_times: future.into_iter().map(Into::into).collect(),
-            ..ScheduleListInfo::default()
-        }),
-    }
+    Some(ScheduleListInfo {
+        spec: schedule.spec.map(|spec| ScheduleSpec { timezone_data: bytes::Bytes::new(), ..spec }),
+        workflow_type: workflow.workflow_type,
+        notes: limits.notes,
+        paused: limits.paused,
+        recent_actions: info.recent_actions[recent..].to_vec(),
+        future_action_times: future.into_iter().map(Into::into).collect(),
+        ..ScheduleListInfo::default()
+    })
 }
 
 /// Maximum number of matching times in one response.

@@ -13,10 +13,12 @@ use std::{
 };
 
 use metadata::peer::Peer;
-use proto::temporal::server::api::adminservice::v1::StreamWorkflowReplicationMessagesResponse as Response;
+use proto::temporal::server::api::adminservice::v1::{
+    StreamWorkflowReplicationMessagesResponse as Response, stream_workflow_replication_messages_response::Attributes,
+};
 use replicator::{
     ids::{ClusterId, ShardId},
-    io::{StreamKey, StreamRole},
+    io::{Frame, StreamKey, StreamRole},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -25,10 +27,14 @@ use tokio::{
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Status, Streaming};
 
-use super::ends::{Events, OpenStream};
+use super::{
+    ends::{Events, OpenStream},
+    from_temporal::Reader,
+};
 use crate::{
     ports::Ports,
     stream_wire::{self as wire, FIRST, FrameSink, Message, Outbox, ShardSet, StreamId},
+    temporal::Edge,
 };
 
 /// The calls of a host. A peer's shards are divided into groups that share calls: about as many as each has shards, so
@@ -76,7 +82,9 @@ impl Group {
         if let Some(joined) = self.join(pair) {
             return Ok(joined);
         }
-        let _turn = timeout(DIAL_WAIT, self.dialling.lock()).await;
+        // Temporal needs a call for each stream.
+        let wait = if pair.peer.temporal.is_some() { Duration::ZERO } else { DIAL_WAIT };
+        let _turn = timeout(wait, self.dialling.lock()).await;
         if let Some(joined) = self.join(pair) {
             return Ok(joined);
         }
@@ -140,20 +148,32 @@ impl Call {
         let (outbox, outgoing) = mpsc::unbounded_channel();
         let is_multiplexed = Arc::new(AtomicBool::new(false));
         let may_close = Arc::clone(&is_multiplexed);
-        let requests = UnboundedReceiverStream::new(outgoing).map_while(move |(stream, message)| {
+        let (done_tasks, done) = watch::channel(0);
+        let edge = Edge::to(&pair.ports.metadata, pair.peer.id);
+        let is_temporal = edge.is_some();
+        let requests = UnboundedReceiverStream::new(outgoing).map_while(move |(stream, mut message)| {
+            if let (Message::Frame(frame), true) = (&mut message, is_temporal)
+                && let Frame::Ack(ack) = &mut **frame
+            {
+                ack.meridian.take().into_iter().for_each(|ours| done_tasks.send_modify(|done| *done = ours.done_tasks));
+            }
             (message != Message::Close || may_close.load(Relaxed)).then(|| wire::to_request(stream, message))
         });
         let mut request = Request::new(requests);
         let me = pair.ports.clusters.borrow().federation.topology.current_id();
         let ends = [me.0.into(), pair.ours.0.into(), pair.peer.id.0.into(), pair.theirs.0.into()];
         wire::write_ends(request.metadata_mut(), ends);
-        let response = pair.peer.admin().stream_workflow_replication_messages(request).await?;
+        let response = match &edge {
+            Some(edge) => edge.peer.streams.admin().stream_workflow_replication_messages(request).await?,
+            None => pair.peer.admin().stream_workflow_replication_messages(request).await?,
+        };
         let shards = ShardSet::read(response.metadata());
         is_multiplexed.store(shards.is_some(), Relaxed);
         let (_alive, dropped) = oneshot::channel();
         let state = Mutex::new(State { shards: shards.unwrap_or_default(), ..State::default() });
         let call = Arc::new(Self { outbox, state, _alive });
-        let responses = Self::read(Arc::downgrade(&call), response.into_inner(), dropped);
+        let responses =
+            Self::read(Arc::downgrade(&call), response.into_inner(), edge.map(|edge| Reader::new(edge, done)), dropped);
         Ok((call, responses))
     }
 
@@ -172,12 +192,26 @@ impl Call {
         Attachment { call: Arc::clone(self), id, ended }
     }
 
-    async fn read(call: Weak<Self>, mut responses: Streaming<Response>, mut dropped: oneshot::Receiver<()>) {
+    async fn read(
+        call: Weak<Self>,
+        mut responses: Streaming<Response>,
+        mut temporal: Option<Reader>,
+        mut dropped: oneshot::Receiver<()>,
+    ) {
         loop {
+            let next = async {
+                let mut response = responses.message().await?;
+                if let (Some(reader), Some(Response { attributes: Some(Attributes::Messages(messages)), .. })) =
+                    (&mut temporal, &mut response)
+                {
+                    Box::pin(reader.prepare(&mut messages.replication_tasks)).await?;
+                }
+                Ok::<_, Status>(response)
+            };
             let response = tokio::select! {
                 biased;
                 _ = &mut dropped => return,
-                response = responses.message() => response,
+                response = next => response,
             };
             let Some(call) = call.upgrade() else { return };
             let mut state = lock(&call.state);

@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use replicator::ids::{ClusterId, ShardId};
+use metadata::Peer;
+use replicator::ids::ShardId;
 use tokio::time::Instant;
 
 use super::{
@@ -22,12 +23,14 @@ pub(crate) async fn follow_clusters(
     mut ended: watch::Receiver<()>,
 ) {
     let mut clusters = ports.clusters.clone();
-    let mut followed: Vec<(ClusterId, String, watch::Sender<bool>)> = Vec::new();
+    let mut followed: Vec<(Arc<Peer>, watch::Sender<bool>)> = Vec::new();
     loop {
         let view = clusters.borrow_and_update().clone();
-        followed.retain(|(id, address, _)| view.peer(*id).is_some_and(|peer| peer.address == *address));
+        let is_same =
+            |old: &Peer, new: &Peer| old.address == new.address && old.temporal.is_some() == new.temporal.is_some();
+        followed.retain(|(old, _)| view.peer(old.id).is_some_and(|new| is_same(old, new)));
         for peer in view.peers.values() {
-            if followed.iter().any(|(id, ..)| *id == peer.id) {
+            if followed.iter().any(|(known, _)| known.id == peer.id) {
                 continue;
             }
             let ((alive, gone), peer) = (watch::channel(true), Arc::new(peer.clone()));
@@ -36,7 +39,7 @@ pub(crate) async fn follow_clusters(
                 let (group, spawn) = (calls.group(&peer, theirs), Arc::clone(&ports.spawn));
                 spawn(Box::pin(follow(Pair { ports, peer, ours: shard, theirs, events }, group, gone.clone())));
             }
-            followed.push((peer.id, peer.address.clone(), alive));
+            followed.push((peer, alive));
         }
         tokio::select! {
             biased;

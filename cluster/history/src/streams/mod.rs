@@ -4,6 +4,7 @@
 //! every call costs tasks, and buffers as large as its largest message.
 
 mod ends;
+mod from_temporal;
 
 mod calls;
 mod serving;

@@ -9,7 +9,7 @@ use proto::temporal::server::api::adminservice::v1::{
 };
 use replicator::{
     ids::{ClusterId, ShardId},
-    io::{StreamKey, StreamRole},
+    io::{Frame, StreamKey, StreamRole},
 };
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
@@ -19,6 +19,7 @@ use super::ends::{Events, OpenStream};
 use crate::{
     ports::Ports,
     stream_wire::{self as wire, FIRST, FrameSink, Message, Outbox, ShardSet, StreamId},
+    temporal::Edge,
 };
 
 /// The shards of the host that serves a call.
@@ -61,7 +62,13 @@ pub(crate) fn serve(
     call.open(FIRST, reader_shard, source_shard)?;
 
     let is_multiplexed = wire::offers_multiplexing(request.metadata());
-    let responses = UnboundedReceiverStream::new(outgoing).map_while(move |(stream, message)| {
+    let edge = Edge::to(&call.sources.ports().metadata, call.peer.id);
+    let responses = UnboundedReceiverStream::new(outgoing).map_while(move |(stream, mut message)| {
+        if let (Some(edge), Message::Frame(frame)) = (&edge, &mut message)
+            && let Frame::Tasks(messages) = &mut **frame
+        {
+            messages.replication_tasks.iter_mut().for_each(|task| edge.export_task(task));
+        }
         (is_multiplexed || message != Message::Close).then(|| Ok(wire::to_response(stream, message)))
     });
     let mut response = Response::new(Box::pin(responses) as _);

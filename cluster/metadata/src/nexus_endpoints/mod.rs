@@ -117,6 +117,37 @@ impl NexusEndpoints {
         Ok(written.get(&id))
     }
 
+    /// Stores endpoints of Temporal under their ids, because events name them. Those that exist keep their changes, unless
+    /// Temporal has changed them later.
+    ///
+    /// # Errors
+    ///
+    /// When another endpoint has one of the names, or the store is unavailable.
+    pub async fn import(&self, endpoints: Vec<Endpoint>) -> Result<(), Status> {
+        let written = self.change(move |table, next| {
+            for Endpoint { id, spec, version, created_time, last_modified_time, .. } in endpoints.clone() {
+                let name = &spec.as_ref().ok_or_else(|| Status::invalid_argument("endpoints.spec is missing"))?.name;
+                if let Some(other) = table.names().get(name).filter(|other| **other != id) {
+                    if table.spec(other) == spec.as_ref() {
+                        continue;
+                    }
+                    return Err(Status::already_exists(format!("another Nexus endpoint has the name {name}")));
+                }
+                let endpoint = wire::Endpoint { version, spec, created: created_time, changed: last_modified_time };
+                table::merge(next, &wire::Endpoints { all: [(id, endpoint)].into() });
+            }
+            match MAX_SIZE < next.encoded_len() {
+                true => Err(Status::failed_precondition(format!(
+                    "all endpoints together may have at most {MAX_SIZE} bytes"
+                ))),
+                false => Ok(()),
+            }
+        });
+        written.await?;
+        self.sync_with_peers(PROPAGATION_TIMEOUT).await;
+        Ok(())
+    }
+
     /// Applies `decide` to the table, writes it and notifies the other hosts.
     async fn change(
         &self,

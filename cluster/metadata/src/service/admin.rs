@@ -8,10 +8,12 @@ use proto::temporal::server::api::{
         AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, DescribeClusterRequest,
         DescribeClusterResponse, DescribeMutableStateRequest, DescribeMutableStateResponse,
         GetNamespaceReplicationMessagesRequest, GetNamespaceReplicationMessagesResponse, GetNamespaceRequest,
-        GetNamespaceResponse, GetWorkflowExecutionRawHistoryV2Request, GetWorkflowExecutionRawHistoryV2Response,
-        ListClustersRequest, ListClustersResponse, RemoveRemoteClusterRequest, RemoveRemoteClusterResponse,
-        StreamWorkflowReplicationMessagesRequest, StreamWorkflowReplicationMessagesResponse,
-        admin_service_server::AdminService, get_namespace_request::Attributes,
+        GetNamespaceResponse, GetWorkflowExecutionRawHistoryRequest, GetWorkflowExecutionRawHistoryResponse,
+        GetWorkflowExecutionRawHistoryV2Request, GetWorkflowExecutionRawHistoryV2Response, ListClustersRequest,
+        ListClustersResponse, ReapplyEventsRequest, ReapplyEventsResponse, RemoveRemoteClusterRequest,
+        RemoveRemoteClusterResponse, StreamWorkflowReplicationMessagesRequest,
+        StreamWorkflowReplicationMessagesResponse, admin_service_server::AdminService,
+        get_namespace_request::Attributes,
     },
     cluster::v1::{HostInfo, MembershipInfo, RingInfo},
     persistence::v1::ClusterMetadata,
@@ -201,6 +203,43 @@ impl AdminService for Admin {
         request: Request<GetWorkflowExecutionRawHistoryV2Request>,
     ) -> Result<Response<GetWorkflowExecutionRawHistoryV2Response>, Status> {
         self.runs.get_workflow_execution_raw_history_v2(request).await
+    }
+
+    async fn get_workflow_execution_raw_history(
+        &self,
+        request: Request<GetWorkflowExecutionRawHistoryRequest>,
+    ) -> Result<Response<GetWorkflowExecutionRawHistoryResponse>, Status> {
+        let first = request.get_ref().start_event_id;
+        // The bounds are inclusive here. The start needs no version, because the end selects the branch.
+        let request = request.map(|request| GetWorkflowExecutionRawHistoryV2Request {
+            namespace_id: request.namespace_id,
+            execution: request.execution,
+            end_event_id: if 0 < request.end_event_id { request.end_event_id.saturating_add(1) } else { 0 },
+            end_event_version: request.end_event_version,
+            maximum_page_size: request.maximum_page_size,
+            next_page_token: request.next_page_token,
+            ..Default::default()
+        });
+        Ok(self.runs.get_workflow_execution_raw_history_v2(request).await?.map(|page| {
+            let batches = page.history_node_ids.into_iter().zip(page.history_batches);
+            let (history_node_ids, history_batches) = batches.filter(|(node, _)| first <= *node).unzip();
+            let (next_page_token, version_history) = (page.next_page_token, page.version_history);
+            GetWorkflowExecutionRawHistoryResponse {
+                next_page_token,
+                history_batches,
+                version_history,
+                history_node_ids,
+            }
+        }))
+    }
+
+    /// A Temporal standby offers the inputs of a losing branch. The branch itself is replicated, too, and the active cluster
+    /// reapplies them from there: once, and with their origin.
+    async fn reapply_events(
+        &self,
+        _: Request<ReapplyEventsRequest>,
+    ) -> Result<Response<ReapplyEventsResponse>, Status> {
+        Ok(Response::new(ReapplyEventsResponse {}))
     }
 
     async fn describe_mutable_state(

@@ -9,7 +9,7 @@ use config::{Config, Destinations};
 use frontend::{AllowedDestinations, Frontend, NexusCaller};
 use futures_util::future::BoxFuture;
 use metadata::Metadata;
-use nexus::{breaker::Breakers, calling, failures::handler_error, tasks};
+use nexus::{breaker::Breakers, callback_token::TokenForm, calling, failures::handler_error, tasks};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proto::{
     meridian::nexus::v1::{Completion, dispatch_response::Answer},
@@ -64,7 +64,10 @@ impl history::OutboundSender for NexusDispatcher {
                     ("StartOperation", Box::pin(started).await)
                 }
                 Outbound::Start { operation, reference, link, timeout } => {
-                    let start = |callback| tasks::start(operation, reference, link, *timeout, callback);
+                    let view = self.metadata.clusters().view();
+                    let temporal = view.federation.topology.find_temporal(from.members());
+                    let form = temporal.map_or(TokenForm::Meridian, |_| TokenForm::Temporal { namespace: &from.name });
+                    let start = |callback| tasks::start(operation, (reference, form), link, *timeout, callback);
                     ("StartOperation", attempt.call_handler(operation, true, &start).await)
                 }
                 Outbound::Cancel { operation, token } => (
@@ -169,7 +172,12 @@ impl Attempt<'_> {
     }
 
     async fn call_back(&self, to: &callback::Nexus, completion: &Completion) -> Delivery {
-        if to.url == SYSTEM_URL {
+        // Temporal names its own HTTP port before release 1.30. The caller has moved here with the handler.
+        let is_for_this_cluster = || {
+            let caller = tasks::temporal_reference(&to.header).and_then(|it| NamespaceId::parse(&it.namespace_id).ok());
+            caller.is_some_and(|id| self.dispatcher.metadata.namespaces().get_by_id(id).is_some())
+        };
+        if to.url == SYSTEM_URL || is_for_this_cluster() {
             let completed = async {
                 self.service
                     .complete(NexusCaller::Run(ATTEMPT_TIMEOUT), tasks::reference(&to.header)?, completion.clone())

@@ -96,7 +96,8 @@ impl Shard {
         for (id, recovery) in &mut self.failover.recoveries.running {
             let Some(namespace) = self.namespaces.get(id) else { continue };
             recovery.unrequested.retain(|cluster| {
-                if !self.topology.name_of(*cluster).is_some_and(|name| namespace.is_on(name)) {
+                let is_member = self.topology.name_of(*cluster).is_some_and(|name| namespace.is_on(name));
+                if !is_member || self.topology.is_temporal(*cluster) {
                     return false;
                 }
                 let streams: Vec<StreamKey> = (self.topology.overlapping_shards(self.id, *cluster))

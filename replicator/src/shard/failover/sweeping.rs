@@ -179,7 +179,7 @@ impl Shard {
     fn remove_as_peer_did(&mut self, now: Timestamp, stream: StreamKey, run: &RunKey, versions: VersionHistory) {
         let removal = Some(Box::new(Removal::from_versions(versions)));
         let kind = IncomingKind::Deletion { removal, events_missing: false };
-        let incoming = Incoming { task: TaskId(0), written_at: now, run: run.clone(), kind, earlier_removal: None };
+        let incoming = Incoming { task: TaskId(0), written_at: now, run: run.clone(), kind, preceding: None };
         let inbound = InboundTask { stream, incoming, origin: InboundOrigin::Piggybacked };
         self.park_and_advance(now, run.workflow.clone(), Work::Incoming(Box::new(inbound)));
     }

@@ -5,6 +5,7 @@ mod frontiers;
 mod losses;
 mod receiving;
 mod resyncing;
+mod temporal;
 mod unknown_namespaces;
 
 use alloc::{collections::BTreeMap, vec::Vec};

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use proto::{
     meridian::replication::v1::{AckExtension, Seeded, Wanted as WantedWire},
-    temporal::server::api::replication::v1 as wire,
+    temporal::server::api::{enums::v1::TaskPriority, replication::v1 as wire},
 };
 
 use super::unknown_namespaces::{DroppedTasks, UNKNOWN_NAMESPACE_TIMEOUT};
@@ -27,6 +27,7 @@ use crate::{
         Incoming, incoming,
         resync::{ResyncProgress, Resyncs},
         target::Target,
+        temporal,
     },
     time::Timestamp,
     version::FailoverVersion,
@@ -42,6 +43,7 @@ impl Shard {
                 self.timers.set_if_unset(Timer::Ack, now + ACK_DELAY);
                 self.receiver.resyncs.on_opened(key);
                 self.request_resyncs(now);
+                self.schedule_keep_alive(now, key);
             }
             StreamEvent::Closed => {
                 if let Some(target) = self.receiver.targets.get_mut(&key) {
@@ -71,7 +73,7 @@ impl Shard {
     }
 
     /// Handles a frame of tasks. All tasks of one workflow in a frame are decided together.
-    fn on_tasks(&mut self, now: Timestamp, key: StreamKey, messages: wire::WorkflowReplicationMessages) {
+    fn on_tasks(&mut self, now: Timestamp, key: StreamKey, mut messages: wire::WorkflowReplicationMessages) {
         let mut to_advance = Vec::new();
         if let Some(target) = self.receiver.targets.get_mut(&key).filter(|_| !messages.replication_tasks.is_empty()) {
             let (ours, parse) = (messages.meridian.as_ref(), |life: &[u8]| life.try_into().ok());
@@ -80,10 +82,14 @@ impl Shard {
                 Some((StoreIncarnation::from_bytes(parse(&ours.backup_life)?), TaskId(ours.backup_below_task_id)))
             });
         }
-        for task in messages.replication_tasks {
+        for task in core::mem::take(&mut messages.replication_tasks) {
             let Some(target) = self.receiver.targets.get_mut(&key) else { return };
             let id = TaskId(task.source_task_id);
             if !target.on_task(id) {
+                continue;
+            }
+            if temporal::is_without_events(&task) {
+                target.on_applied(id);
                 continue;
             }
             match Incoming::parse(&task) {
@@ -95,14 +101,13 @@ impl Shard {
                     if self.receiver.resyncs.is_resyncing(namespace) || !self.namespaces.contains_key(&namespace) {
                         incoming.clear_digests();
                     }
-                    // The removal of an earlier run goes first. The task itself is parked behind it at the same
-                    // workflow.
-                    if let Some(removed) =
-                        incoming.earlier_removal.take().filter(|_| self.namespaces.contains_key(&namespace))
+                    // The task itself is parked behind what precedes it, at the same workflow.
+                    if let Some(preceding) =
+                        incoming.preceding.take().filter(|_| self.namespaces.contains_key(&namespace))
                     {
                         self.park_inbound(
                             now,
-                            InboundTask { stream: key, incoming: *removed, origin: InboundOrigin::Piggybacked },
+                            InboundTask { stream: key, incoming: *preceding, origin: InboundOrigin::Piggybacked },
                         );
                     }
                     to_advance.extend(self.park_inbound(
@@ -123,7 +128,12 @@ impl Shard {
             }
         }
         to_advance.drain(..).for_each(|workflow| self.advance(now, &workflow));
-        let high = TaskId(messages.exclusive_high_watermark);
+        self.on_frame_end(now, key, messages);
+    }
+
+    /// Handles what a frame says besides its tasks.
+    fn on_frame_end(&mut self, now: Timestamp, key: StreamKey, messages: wire::WorkflowReplicationMessages) {
+        let (high, priority) = (TaskId(messages.exclusive_high_watermark), messages.priority);
         self.detect_restore(now, key.cluster, high);
         let Some(target) = self.receiver.targets.get_mut(&key) else { return };
         let extension = messages.meridian.unwrap_or_default();
@@ -134,7 +144,10 @@ impl Shard {
         if extension.gap {
             return self.on_gap(now, key, high);
         }
-        target.on_watermark(high);
+        match TaskPriority::try_from(priority).unwrap_or_default() {
+            TaskPriority::Unspecified => target.on_watermark(high),
+            lane => target.on_lane_watermark(lane, high),
+        }
         let rejoined = extension.rejoined_namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok());
         let rejoined: Vec<NamespaceId> = rejoined.collect();
         for page in extension.seeded.into_iter().filter_map(parse_resync_progress) {
@@ -208,7 +221,9 @@ impl Shard {
 
     /// Sends each peer the watermark below which all of its tasks are durable.
     pub(in crate::shard) fn send_acks(&mut self, now: Timestamp) {
-        for target in self.receiver.targets.values_mut().filter(|target| target.is_open) {
+        self.send_acks_to_temporal();
+        let is_meridian = |target: &&mut Target| target.is_open && !self.topology.is_temporal(target.key.cluster);
+        for target in self.receiver.targets.values_mut().filter(is_meridian) {
             let (new_watermark, resync_requests) =
                 (target.take_ack(), take_resync_requests(&mut self.receiver.resyncs, &self.failover, target.key));
             let (first_quarantined, quarantined_namespaces) =
@@ -283,6 +298,12 @@ impl Shard {
         };
         if let Some(last) = tasks.last().filter(|_| is_first_drop) {
             self.report(Report::UnknownNamespace { namespace, from: last.stream.cluster });
+        }
+        // Temporal cannot resync them later.
+        let (held, tasks): (Vec<_>, Vec<_>) =
+            tasks.into_iter().partition(|inbound| self.topology.is_temporal(inbound.stream.cluster));
+        for inbound in held {
+            self.quarantine_inbound(now, inbound, "its namespace is not known here".into());
         }
         let done: Vec<_> = tasks.iter().filter_map(InboundTask::task_to_ack).collect();
         // The namespace's quarantined tasks stay in quarantine, and are retried once the namespace is known.

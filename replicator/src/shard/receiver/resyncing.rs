@@ -33,6 +33,11 @@ impl Shard {
                 if self.receiver.resyncs.is_started(namespace.id) || self.failover.is_recovering(namespace.id) {
                     continue;
                 }
+                let mut peers = namespace.members().filter(|name| *name != self.topology.current());
+                if peers.all(|name| self.topology.find_temporal([name]).is_some()) {
+                    self.receiver.resyncs.complete_without_sources(namespace.id);
+                    self.timers.set(Timer::Record, now);
+                }
                 for stream in self.resync_sources(namespace) {
                     self.receiver.resyncs.start(stream, namespace.id);
                 }
@@ -50,9 +55,10 @@ impl Shard {
 
     /// Returns the streams that must resync a namespace: those from every other cluster that has it. The active cluster
     /// alone is not enough: it may lack earlier writes of another cluster, which are never sent again. Empty while no
-    /// such stream is open.
+    /// such stream is open. Temporal cannot resync; its runs are copied on request.
     fn resync_sources(&self, namespace: &Namespace) -> BTreeSet<StreamKey> {
-        let senders: BTreeSet<_> = namespace.peers(&self.topology).collect();
+        let senders: BTreeSet<_> =
+            namespace.peers(&self.topology).filter(|peer| !self.topology.is_temporal(*peer)).collect();
         let open =
             self.receiver.targets.values().filter(|target| target.is_open && senders.contains(&target.key.cluster));
         let mut streams: BTreeSet<StreamKey> = open.map(|target| target.key).collect();
@@ -143,7 +149,8 @@ impl Shard {
     }
 
     fn request_resync_from(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
-        for shard in self.topology.overlapping_shards(self.id, cluster) {
+        for shard in self.topology.overlapping_shards(self.id, cluster).filter(|_| !self.topology.is_temporal(cluster))
+        {
             self.receiver.resyncs.start_for_gap(StreamKey { cluster, shard, role: StreamRole::Target }, id);
             self.timers.set_if_unset(Timer::Ack, now);
         }
@@ -209,12 +216,12 @@ impl Shard {
         self.receiver.resyncs.pending()
     }
 
-    /// Stops waiting for clusters that have left a namespace or were removed.
+    /// Stops waiting for clusters that have left a namespace, were removed, or have turned out to be Temporal.
     fn cancel_resyncs_from_departed(&mut self, now: Timestamp, id: NamespaceId) {
         let known = self.namespaces.get(&id);
         let is_member =
             |cluster| self.topology.name_of(cluster).is_some_and(|name| known.is_none_or(|known| known.is_on(name)));
-        if self.receiver.resyncs.retain_in(id, is_member) {
+        if self.receiver.resyncs.retain_in(id, |cluster| is_member(cluster) && !self.topology.is_temporal(cluster)) {
             self.timers.set(Timer::Record, now);
         }
     }

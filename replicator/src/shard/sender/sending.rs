@@ -64,6 +64,7 @@ impl Shard {
         // The peer repeats its resync requests.
         self.sender.resyncs.remove(key);
         self.announce_features(key);
+        self.schedule_keep_alive(now, key);
         self.sender.frontier.on_stream_opened();
         self.remind_rejoined_peers();
         self.send_to_peer(now, key);
@@ -225,6 +226,18 @@ impl Shard {
         self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
         self.report(Report::GapAnnounced { to: key.cluster, is_new });
         self.record_gap_while_absent(now, key.cluster);
+    }
+
+    /// Sends the watermark again on every open stream to a Temporal cluster. Returns those streams.
+    pub(in crate::shard) fn repeat_watermarks(&mut self) -> Vec<StreamKey> {
+        let is_due = |source: &&Source| source.is_open && self.topology.is_temporal(source.key.cluster);
+        let due: Vec<_> = self.sender.sources.values().filter(is_due).map(|source| (source.key, source.sent)).collect();
+        for (key, sent) in &due {
+            let messages =
+                wire::WorkflowReplicationMessages { exclusive_high_watermark: sent.0 + 1, ..Default::default() };
+            self.storage.emit(Output::Frame(*key, Box::new(Frame::Tasks(messages))));
+        }
+        due.into_iter().map(|(key, _)| key).collect()
     }
 
     /// Announces to a peer which namespaces it has rejoined.

@@ -31,6 +31,7 @@ mod shard_counts;
 mod store;
 mod tables;
 mod tasks;
+mod temporal;
 mod unknown_namespaces;
 mod updates;
 mod windows;

@@ -25,7 +25,7 @@ fn key(run: RunId) -> RunKey {
 }
 
 /// Changes a task so that it forms a second branch under one version, which no cluster can have written.
-fn impossible(wire: &Wire) -> Wire {
+pub(super) fn impossible(wire: &Wire) -> Wire {
     let mut wire = wire.clone();
     if let Some(Attributes::HistoryTaskAttributes(history)) = &mut wire.task.attributes {
         history.version_history_items[0].event_id -= 1;
@@ -34,7 +34,7 @@ fn impossible(wire: &Wire) -> Wire {
 }
 
 /// Four tasks: the start, and three signals.
-fn four_tasks() -> (World, RunId, Vec<Wire>) {
+pub(super) fn four_tasks() -> (World, RunId, Vec<Wire>) {
     let mut world = World::new(2);
     let run = world.start(A, 0);
     for name in ["one", "two", "three"] {

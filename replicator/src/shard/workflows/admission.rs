@@ -146,7 +146,7 @@ mod tests {
         let (versions, removal) = (VersionHistory::new(item(last)), Some(Box::new(removal(last, false))));
         let kind = match task {
             "deletion" => IncomingKind::Deletion { removal, events_missing: false },
-            _ => IncomingKind::Reference { versions, last: item(last), new_run: None },
+            _ => IncomingKind::Reference { versions, last: item(last), new_run: None, state: None },
         };
         let origin = match task {
             "retried" => InboundOrigin::Quarantined(KEY),
@@ -154,8 +154,7 @@ mod tests {
             _ => InboundOrigin::Streamed(Box::default()),
         };
         let stream = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Target };
-        let incoming =
-            Incoming { task: TaskId(9), written_at: Timestamp::ZERO, run: run(), kind, earlier_removal: None };
+        let incoming = Incoming { task: TaskId(9), written_at: Timestamp::ZERO, run: run(), kind, preceding: None };
         InboundTask { stream, incoming, origin }
     }
 

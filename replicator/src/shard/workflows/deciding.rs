@@ -43,6 +43,7 @@ use crate::{
             external_request,
             lost_children::{self, Postponed},
         },
+        kinds::schedules,
         nexus::{self, lost_handlers},
         request::{self, Handled},
         tasks::{
@@ -123,6 +124,8 @@ pub(super) struct Turn {
     pub(super) dispatches: Vec<Dispatch>,
     /// Peers' tasks that were applied or needed no change. They are acknowledged afterwards.
     pub(super) applied: Vec<(StreamKey, TaskId)>,
+    /// Callers' tasks that were applied or needed no change.
+    pub(super) requested: Vec<(RequestId, Box<InboundTask>)>,
     /// Reports for operators.
     pub(super) reports: Vec<Report>,
     /// The work to decide again if the write fails. Requests are not included.
@@ -206,7 +209,8 @@ impl Turn {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound),
             is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
-            own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since),
+            own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since)
+                .filter(|_| !matches!(inbound.origin, InboundOrigin::Requested(_))),
             tombstones: context.tombstones,
             blocker: &|run| match blocking_fetch(fetching, run) {
                 Some(fetched) => Some(Blocker::Fetch(fetched)),
@@ -312,6 +316,14 @@ impl Turn {
             self.stop = Some(StopReason::NeedsWrite(work));
             return;
         }
+        // A schedule that Temporal has run is taken over before anything is decided about it.
+        if mode == Mode::Active && !matches!(work, Work::FlushBuffer(_)) {
+            match schedules::temporal::adopt(draft) {
+                Ok(false) => {}
+                Ok(true) => return self.stop = Some(StopReason::NeedsWrite(work)),
+                Err(need) => return self.stop = Some(StopReason::NeedsRead(work, need)),
+            }
+        }
         match work {
             Work::Request(id, request) => {
                 self.mode = mode;
@@ -343,6 +355,7 @@ impl Turn {
             Work::FlushBuffer(run) => {
                 self.mode = mode;
                 flush_buffered_events(draft, run.run);
+                schedules::temporal::suspend(draft, run.run);
                 self.work_to_retry.push(Work::FlushBuffer(run));
             }
             Work::CallCompleted(id, outcome) => {
@@ -571,8 +584,11 @@ impl Turn {
 
     fn finish_incoming(&mut self, inbound: Box<InboundTask>) {
         self.applied.extend(inbound.task_to_ack());
-        if let InboundOrigin::Quarantined(key) = inbound.origin {
-            self.released.push(key);
+        match inbound.origin {
+            InboundOrigin::Quarantined(key) => self.released.push(key),
+            // If the write fails, the caller is told so and retries.
+            InboundOrigin::Requested(id) => return self.requested.push((id, inbound)),
+            InboundOrigin::Streamed(_) | InboundOrigin::Piggybacked | InboundOrigin::Fetched(_) => {}
         }
         // A duplicate may repeat what this same turn applied. If the write fails, it must be decided again.
         self.work_to_retry.push(Work::Incoming(inbound));

@@ -16,7 +16,7 @@ use super::slot::Fetch;
 use crate::{
     defects::{Defect, planted},
     ids::{RunId, RunKey, TaskId, WorkflowKey},
-    io::{Load, Loaded},
+    io::{Failure, Load, Loaded, Output, Response},
     shard::{
         Shard,
         storage::ReadPurpose,
@@ -121,7 +121,10 @@ impl Shard {
         let mut rejected = None;
         match missing {
             Ok(None) => {}
-            Ok(Some(history)) => {
+            Ok(Some(mut history)) => {
+                if let Some(state) = first.incoming.peer_state().filter(|_| !is_other_run) {
+                    history.start_request_id.clone_from(&state.start_request_id);
+                }
                 let incoming = Incoming {
                     task: TaskId(0),
                     run: RunKey { workflow: workflow.clone(), run },
@@ -193,7 +196,7 @@ impl Shard {
         };
         let removal = Some(Box::new(Removal::from_versions(versions.clone())));
         let kind = IncomingKind::Deletion { removal, events_missing: false };
-        let incoming = Incoming { kind, earlier_removal: None, ..incoming.clone() };
+        let incoming = Incoming { kind, preceding: None, ..incoming.clone() };
         Some(InboundTask { stream: task.stream, incoming, origin: InboundOrigin::Piggybacked })
     }
 
@@ -202,6 +205,7 @@ impl Shard {
         match &inbound.origin {
             InboundOrigin::Streamed(_) => self.on_applied(now, &[(inbound.stream, inbound.incoming.task)]),
             InboundOrigin::Quarantined(key) => self.drop_quarantined(*key),
+            InboundOrigin::Requested(id) => self.storage.emit(Output::Reply(*id, Box::new(Ok(Response::Done)))),
             InboundOrigin::Piggybacked | InboundOrigin::Fetched(_) => {}
         }
     }
@@ -209,7 +213,16 @@ impl Shard {
     /// Rejects a task that cannot currently be applied, and quarantines it. An activity's state is not worth
     /// quarantining: events record how the activity ends, and the active cluster sends its state again.
     pub(super) fn reject_inbound(&mut self, now: Timestamp, inbound: InboundTask, reason: String) {
+        // Temporal takes an acknowledgement for proof that a task is applied, and sends nothing again.
+        let is_from_temporal = self.topology.is_temporal(inbound.stream.cluster);
         match (&inbound.incoming.kind, &inbound.origin) {
+            (_, InboundOrigin::Requested(id)) => self.storage.fail_request(*id, Failure::FailedPrecondition(reason)),
+            (IncomingKind::Activity { .. }, InboundOrigin::Streamed(_)) if is_from_temporal => {
+                self.quarantine_inbound(now, inbound, reason);
+            }
+            (IncomingKind::Activity { .. }, InboundOrigin::Quarantined(key)) if is_from_temporal => {
+                self.quarantine.set_reason(*key, reason);
+            }
             (
                 IncomingKind::Activity { .. } | IncomingKind::Deletion { .. },
                 InboundOrigin::Streamed(_) | InboundOrigin::Quarantined(_),
@@ -242,7 +255,7 @@ impl Shard {
     }
 
     /// Quarantines a task from a stream that cannot be applied, or is blocked behind one that cannot.
-    pub(super) fn quarantine_inbound(&mut self, now: Timestamp, inbound: InboundTask, reason: String) {
+    pub(in crate::shard) fn quarantine_inbound(&mut self, now: Timestamp, inbound: InboundTask, reason: String) {
         if let InboundOrigin::Streamed(task) = inbound.origin {
             let (stream, source_task_id, run) = (inbound.stream, inbound.incoming.task, inbound.incoming.run);
             self.quarantine_task(now, RejectedTask { stream, source_task_id, run, task, reason });
@@ -273,17 +286,8 @@ fn parse_fetched_history(
     let batches = incoming::parse_batches(history.history_batches.iter(), &versions)?;
     let HistoryExtension { start_request_id, reset_request_id, chain_record } =
         history.meridian.clone().unwrap_or_default();
-    Ok(IncomingHistory {
-        versions,
-        batches,
-        start_request_id,
-        reset_request_id,
-        chain: incoming::parse_chain(&chain_record)?,
-        digest: None,
-        new_run: None,
-        base: None,
-        has_removed_successor: false,
-    })
+    let chain = incoming::parse_chain(&chain_record)?;
+    Ok(IncomingHistory { start_request_id, reset_request_id, chain, ..IncomingHistory::new(versions, batches) })
 }
 
 /// The quarantine reason of a task that needs events of a run which the peer has removed.

@@ -8,6 +8,7 @@ use crate::{
     ids::{NamespaceId, RunKey, WorkflowKey},
     shard::{Shard, timers::RETRY_DELAY, work::Work},
     time::Timestamp,
+    workflow::kinds::schedules::temporal,
 };
 
 impl Shard {
@@ -30,14 +31,18 @@ impl Shard {
     }
 
     /// Flushes the events that are buffered behind started workflow tasks, which are not replicated until then. A run
-    /// that is not in memory is found by the timeout timer of its workflow task.
+    /// that is not in memory is found by the timeout timer of its workflow task. Also returns schedules to the form in
+    /// which Temporal can take them over.
     pub(in crate::shard) fn flush_buffers(&mut self, now: Timestamp, id: NamespaceId) {
         if planted(Defect::KeptBackIsForgotten) {
             return;
         }
         let mut to_flush: BTreeSet<RunKey> = BTreeSet::new();
         for (_, slot) in self.workflows.of_namespace(id) {
-            let runs = slot.runs.values().filter(|run| !run.state.local.buffered.is_empty());
+            let runs = slot
+                .runs
+                .values()
+                .filter(|run| !run.state.local.buffered.is_empty() || temporal::must_be_suspended(&run.state));
             to_flush.extend(runs.map(|run| run.state.run.clone()));
         }
         // While a write is in flight, the cached run shows the state after that write, which may still fail.

@@ -128,9 +128,11 @@ impl Shard {
         let stop = turn.stop.take();
         if let Some(StopReason::Rejected(inbound, reason)) = stop {
             // The draft is partially modified: discard it, and decide the remaining work again from the stored state.
+            turn.work_to_retry.extend(turn.requested.into_iter().map(|(_, inbound)| Work::Incoming(inbound)));
             slot.roll_back(turn.work_to_retry, turn.to_quarantine);
             return self.reject_inbound(now, *inbound, reason);
         }
+        turn.replies.extend(turn.requested.drain(..).map(|(id, _)| (id, Ok(Response::Done))));
         turn.resync_tasks.extend(survivor::forward_backfills(&mut draft));
         turn.dispatches.extend(misdirected_offers(draft.runs));
         let closed = draft.close();

@@ -19,6 +19,7 @@ pub use schedules::state::SchedulerState;
 
 use self::{standalone_activities::state::ActivityState, standalone_operations::state::OperationState};
 use super::MutableState;
+use crate::version::temporal::SYSTEM_TASK_QUEUE;
 
 /// The kind of execution that a run is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -79,6 +80,12 @@ impl MutableState {
         } else {
             ExecutionKind::Workflow
         }
+    }
+
+    /// Whether the run is on the task queue of Temporal's own worker.
+    #[must_use]
+    pub fn is_on_system_queue(&self) -> bool {
+        self.execution.start.task_queue() == SYSTEM_TASK_QUEUE
     }
 
     /// The id under which callers know the run's execution.

@@ -55,7 +55,8 @@ pub(super) fn activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Re
     match claim {
         ActivityClaim::Task { scheduled, attempt, version, started_time } => {
             let claimed = |activity: &&Activity| {
-                let start = activity.started.as_ref().filter(|start| start.version == *version);
+                // Earlier releases of Temporal put no version into the token.
+                let start = activity.started.as_ref().filter(|start| [start.version.0, 0].contains(&version.0));
                 activity.attempt == *attempt
                     && start.is_some_and(|start| started_time.is_none_or(|time| time == start.time))
             };

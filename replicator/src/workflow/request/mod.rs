@@ -119,6 +119,10 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
     }
     for run in [draft.resolve(request.run), *draft.current].into_iter().flatten() {
         draft.require_active_for(run)?;
+        let state = &draft.runs[&run].state;
+        if state.is_on_system_queue() && !state.is_schedule() {
+            draft.require_no_temporal("changes to its own system workflows")?;
+        }
     }
     if let Some(mut transition) = draft.resolve(request.run).and_then(|run| draft.transition(run)) {
         failover::on_version_change(&mut transition);

@@ -89,6 +89,10 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
             transition.activity(scheduled).is_some_and(|activity| activity.attempt == attempt)
         }
         TimerTask::UserTimer => fire_timers(&mut transition) | transition.time_out_operations(),
+        TimerTask::WorkflowBackoff if transition.run.state.is_schedule() => {
+            transition.run.changes.needs_workflow_task = true;
+            true
+        }
         TimerTask::WorkflowBackoff => {
             let is_pending = transition.run.state.execution.backoff_pending;
             if is_pending {

@@ -18,6 +18,7 @@ use crate::{
         MutableState,
         activities::activity::{Activity, ActivityTaskRef},
         conflicts::input_outcomes,
+        kinds::schedules::temporal,
         nexus,
         transaction::draft::TaskIds,
     },
@@ -88,9 +89,11 @@ impl MutableState {
         generator.diff
     }
 
-    /// Whether the run generates tasks for its own progress. A zombie does not: only replication changes it.
+    /// Whether the run generates tasks for its own progress. A zombie does not: only replication changes it. Neither
+    /// does a run that only Temporal's own worker can continue.
     fn has_own_tasks(&self) -> bool {
-        self.execution.is_running() || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
+        self.execution.is_running() && !self.is_on_system_queue()
+            || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
     }
 
     /// Whether a deadline is no later than the run's expiration.
@@ -238,6 +241,8 @@ impl TaskGenerator<'_> {
         // A paused run gets no workflow task, and neither does a standalone activity. Their timers would fire again and again.
         let is_delayed = state.execution.backoff_pending && !state.is_paused() && !state.is_activity();
         let backoff = at(is_delayed.then(|| state.execution_time()), TimerTask::WorkflowBackoff);
+        let wake = temporal::wake_time(state);
+        let backoff = backoff.or_else(|| DesiredTask::timer(wake?, start.version, TimerTask::WorkflowBackoff));
         let run_timeout = at(state.run_expiration(), TimerTask::RunTimeout);
         let execution_timeout = at(state.execution_expiration(), TimerTask::ExecutionTimeout);
         let activity =
@@ -318,7 +323,8 @@ impl TaskGenerator<'_> {
         };
         let needs_call =
             state.pending_externals.needing_call().next().is_some() || nexus::pending_outbound(state).next().is_some();
-        let needs_call = (needs_call || waits_for_others()) && !state.execution.is_zombie();
+        let is_dormant = state.is_on_system_queue() && !state.is_schedule();
+        let needs_call = (needs_call || waits_for_others()) && !state.execution.is_zombie() && !is_dormant;
         let slot = &mut state.local.outstanding.call;
         if needs_call && slot.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Call);

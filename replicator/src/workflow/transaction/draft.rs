@@ -28,7 +28,7 @@ use crate::{
     routing::Routing,
     task::HistoryTask,
     time::Timestamp,
-    version::{AnnouncedFeatures, Base, FailoverVersion, Feature, Gap, Topology},
+    version::{AnnouncedFeatures, Base, ClusterName, FailoverVersion, Feature, Gap, TemporalServer, Topology},
     workflow::{
         MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::size::RowSizes,
     },
@@ -299,6 +299,12 @@ pub struct Transition<'d> {
 }
 
 impl Transition<'_> {
+    /// Whether a Temporal cluster has the namespace, and so may take the run over at any time.
+    #[must_use]
+    pub fn is_shared_with_temporal(&self) -> bool {
+        self.topology.find_temporal(self.namespace.members()).is_some()
+    }
+
     /// Names a cluster of the namespace that does not support a feature, or has not announced its features yet, in a
     /// sentence for callers. While there is one, the feature's events must not be written.
     #[must_use]
@@ -324,9 +330,12 @@ fn cluster_lacking(
         let here = topology.current();
         return Some(format!("cluster {here} does not support {feature} until its upgrade is finalized"));
     }
+    let supports = |id| topology.temporal(id).map_or(peer_features.supports(id, feature), |it| it.supports(feature));
     let mut others = namespace.members().filter(|name| *name != topology.current());
-    let cluster = others.find(|name| topology.id_of(name).is_none_or(|id| !peer_features.supports(id, feature)))?;
-    Some(if topology.id_of(cluster).is_some_and(|id| peer_features.contains(id)) {
+    let cluster = others.find(|name| !topology.id_of(name).is_some_and(supports))?;
+    Some(if let Some((_, server)) = topology.find_temporal([cluster]) {
+        cannot_run(cluster, server, &feature)
+    } else if topology.id_of(cluster).is_some_and(|id| peer_features.contains(id)) {
         format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it")
     } else {
         format!(
@@ -336,7 +345,24 @@ fn cluster_lacking(
     })
 }
 
+fn cannot_run(cluster: &ClusterName, server: &TemporalServer, what: &dyn core::fmt::Display) -> String {
+    let version = &server.version;
+    format!(
+        "cluster {cluster} of the namespace is Temporal {version}, which cannot take over {what}: finish the migration"
+    )
+}
+
 impl Draft<'_> {
+    /// Require that no Temporal cluster has the namespace, because it could not run `what`.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure::FailedPrecondition`], naming that cluster.
+    pub fn require_no_temporal(&self, what: &str) -> Result<(), Failure> {
+        let temporal = self.topology.find_temporal(self.namespace.members());
+        temporal.map_or(Ok(()), |(name, server)| Err(Failure::FailedPrecondition(cannot_run(name, server, &what))))
+    }
+
     /// Require that every cluster of the namespace supports a feature ([`Transition::cluster_lacking`]).
     ///
     /// # Errors
@@ -355,6 +381,12 @@ impl Draft<'_> {
     pub fn require_active(&self) -> Result<(), Failure> {
         if self.namespace.is_active_in(self.topology.current()) || planted(Defect::StandbyDecides) {
             return Ok(());
+        }
+        if self.namespace.is_importing() {
+            let name = &self.namespace.name;
+            return Err(Failure::FailedPrecondition(format!(
+                "namespace {name} runs nothing until `meridian import --activate`"
+            )));
         }
         Err(self.not_active(self.namespace.active.as_str().into()))
     }

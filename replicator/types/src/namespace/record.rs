@@ -209,11 +209,22 @@ impl Namespace {
         self.is_global && self.members().any(|member| member != cluster)
     }
 
-    /// Whether `cluster` may write to the namespace. A local namespace is always active in its cluster.
+    /// Whether `cluster` may write to the namespace. A local namespace is active in its cluster, except while it is imported.
     #[must_use]
     pub fn is_active_in(&self, cluster: &ClusterName) -> bool {
-        !self.is_global || self.active == *cluster
+        if self.is_global { self.active == *cluster } else { !self.is_importing() }
     }
+
+    /// Whether runs are being imported from a server that still runs them. The namespace is like a standby meanwhile.
+    #[must_use]
+    pub fn is_importing(&self) -> bool {
+        !self.is_global && self.data.get(Self::IMPORT_KEY).is_some_and(|state| state == Self::IMPORT_RUNNING)
+    }
+
+    /// The entry of `data` that tells the state of an import.
+    pub const IMPORT_KEY: &str = "meridian.import";
+    /// Its value during the import.
+    pub const IMPORT_RUNNING: &str = "running";
 }
 
 impl NamespaceState {

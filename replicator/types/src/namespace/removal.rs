@@ -32,7 +32,7 @@ pub fn remove(
     if old.is_removed() {
         return Ok(None);
     }
-    if !old.is_active_in(federation.topology.current()) {
+    if old.is_global && !old.is_active_in(federation.topology.current()) {
         return Err(Refusal::FailedPrecondition(format!(
             "namespace {} is active in cluster {}: delete it there, or fail it over to this cluster first",
             old.name, old.active

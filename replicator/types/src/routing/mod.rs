@@ -11,6 +11,7 @@ mod fields;
 mod rank;
 mod record;
 mod table;
+pub mod temporal;
 
 pub use self::{
     directive::{Affinity, DispatchDirective, Version, inherit_priority},

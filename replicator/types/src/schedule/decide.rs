@@ -514,6 +514,13 @@ pub fn format_time(time: Timestamp) -> String {
     jiff::Timestamp::from_second(time.seconds()).map_or_else(|_| String::new(), |time| time.to_string())
 }
 
+/// Reads a time in that format.
+#[must_use]
+pub fn parse_time(text: &str) -> Option<Timestamp> {
+    let seconds = text.parse::<jiff::Timestamp>().ok()?.as_second();
+    Some(prost_types::Timestamp { seconds, nanos: 0 }.into())
+}
+
 /// The default for how late an action may start.
 pub const DEFAULT_CATCHUP_WINDOW: Duration = Duration::from_secs(365 * 86_400);
 

@@ -1,9 +1,6 @@
 //! Validates the search attributes that are set on a run.
 
-use alloc::{
-    format,
-    string::{String, ToString},
-};
+use alloc::{format, string::String};
 
 use prost::Message;
 use proto::temporal::api::common::v1::{Payload, SearchAttributes};
@@ -11,7 +8,7 @@ use proto::temporal::api::common::v1::{Payload, SearchAttributes};
 use super::{
     Names, Type,
     builtin::{self, Setter},
-    value::{self, TYPE},
+    value,
 };
 
 /// Why search attributes are invalid. The texts are the API's error messages.
@@ -58,7 +55,7 @@ pub fn check(namespace: &str, names: Names<'_>, given: &SearchAttributes) -> Res
         // JSON `null` would not be treated as a removal when the event is applied.
         let is_null = values.is_empty() && payload.data != "[]";
         let mut payload = if is_null { value::null_payload() } else { payload.clone() };
-        payload.metadata.insert(TYPE.to_string(), kind.name().into());
+        value::set_type(&mut payload, kind);
         checked.indexed_fields.insert(name.clone(), payload);
     }
     check_sizes(given)?;
@@ -129,6 +126,8 @@ const MAX_PREVIEW_LENGTH: usize = 100;
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+
     use super::*;
     use alloc::collections::BTreeMap;
 
@@ -167,7 +166,7 @@ mod tests {
         let registered = [("Keyword01".to_string(), "Colour".to_string())].into();
         let given = SearchAttributes { indexed_fields: [(name.to_string(), json(value))].into() };
         let checked = check("shop", Names::new(&registered), &given).map_err(Problem::text);
-        let noted = checked.map(|checked| checked.indexed_fields[name].metadata[TYPE].to_vec());
+        let noted = checked.map(|checked| checked.indexed_fields[name].metadata[value::TYPE].to_vec());
         assert_eq!(noted, expected.map(Into::into).map_err(ToString::to_string), "{name}");
     }
 

@@ -43,6 +43,18 @@ impl<'a> Names<'a> {
         fields(kind).find(|field| !self.registered.contains_key(field) && !taken.contains_key(field))
     }
 
+    /// The name of a field.
+    #[must_use]
+    pub fn alias(&self, field: &str) -> Option<&'a str> {
+        self.registered.get(field).map(String::as_str)
+    }
+
+    /// Whether a key has the form of a field, and neither has a name nor is one.
+    #[must_use]
+    pub fn is_unknown_field(&self, key: &str) -> bool {
+        type_of(key).is_some() && self.alias(key).is_none() && self.find(key).is_none()
+    }
+
     /// The field that has this name.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&'a str> {

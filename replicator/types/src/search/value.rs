@@ -79,6 +79,11 @@ pub fn type_of(name: &str, payload: &Payload) -> Option<Type> {
     builtin::find(name).map(|(kind, _)| kind).or_else(noted)
 }
 
+/// Notes the type of a value in its payload.
+pub fn set_type(payload: &mut Payload, kind: Type) {
+    payload.metadata.insert(TYPE.to_string(), kind.name().into());
+}
+
 /// Every attribute that a run has, with its type and values.
 pub fn each(attributes: &SearchAttributes) -> impl Iterator<Item = (&str, Type, Vec<Value>)> {
     attributes.indexed_fields.iter().filter_map(|(name, payload)| {

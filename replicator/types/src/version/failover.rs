@@ -11,7 +11,7 @@ use alloc::{
 };
 use core::fmt;
 
-use super::feature::Feature;
+use super::{feature::Feature, temporal::TemporalServer};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, FailoverVersion, ShardId, WorkflowKey, shard_of},
@@ -65,6 +65,8 @@ pub struct Topology {
     retired: BTreeSet<ClusterId>,
     /// Features of this release that this cluster neither uses nor announces, because its upgrade is not finalized.
     withheld: BTreeSet<Feature>,
+    /// The peers that are Temporal clusters.
+    temporal: BTreeMap<ClusterId, TemporalServer>,
 }
 
 impl Topology {
@@ -85,6 +87,7 @@ impl Topology {
             disconnected: BTreeSet::new(),
             retired: BTreeSet::new(),
             withheld: BTreeSet::new(),
+            temporal: BTreeMap::new(),
         };
         topology.add(current, id)?;
         Ok(topology)
@@ -114,8 +117,43 @@ impl Topology {
             && let Some(id) = self.clusters.remove(name)
         {
             self.shards.remove(&id);
+            self.temporal.remove(&id);
             self.disconnected.remove(name);
         }
+    }
+
+    /// Records that a peer is a Temporal cluster.
+    pub fn set_temporal(&mut self, cluster: ClusterId, server: TemporalServer) {
+        self.temporal.insert(cluster, server);
+    }
+
+    /// What is known of a peer, if it is a Temporal cluster.
+    #[must_use]
+    pub fn temporal(&self, cluster: ClusterId) -> Option<&TemporalServer> {
+        self.temporal.get(&cluster)
+    }
+
+    /// Whether a peer is a Temporal cluster.
+    #[must_use]
+    pub fn is_temporal(&self, cluster: ClusterId) -> bool {
+        self.temporal.contains_key(&cluster)
+    }
+
+    /// Whether any peer is a Temporal cluster.
+    #[must_use]
+    pub fn has_temporal(&self) -> bool {
+        !self.temporal.is_empty()
+    }
+
+    /// The first Temporal cluster among some clusters.
+    pub fn find_temporal<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a ClusterName>,
+    ) -> Option<(&'a ClusterName, &TemporalServer)> {
+        if self.temporal.is_empty() {
+            return None;
+        }
+        names.into_iter().find_map(|name| Some((name, self.temporal(self.id_of(name)?)?)))
     }
 
     /// Records that an operator has disconnected a cluster from this one.

@@ -6,6 +6,7 @@ pub mod feature;
 pub mod histories;
 pub mod history;
 mod stored;
+pub mod temporal;
 
 pub use crate::ids::FailoverVersion;
 pub use base::Base;
@@ -13,6 +14,7 @@ pub use failover::{ClusterName, Topology};
 pub use feature::{AnnouncedFeatures, Feature};
 pub use histories::VersionHistories;
 pub use history::{MalformedVersionHistory, VersionHistory, VersionHistoryItem};
+pub use temporal::TemporalServer;
 
 /// A range of missing events of a run, with exclusive bounds. A bound is `None` if it is unknown.
 pub type Gap = (Option<VersionHistoryItem>, Option<VersionHistoryItem>);

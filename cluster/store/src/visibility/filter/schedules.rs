@@ -152,7 +152,12 @@ fn rewrite_divisions(condition: &mut Condition) -> bool {
 }
 
 /// The workflow id prefix and the name of each division.
-const DIVISIONS: [(&str, &str); 2] = [(schedule::PREFIX, "TemporalScheduler"), (batch::PREFIX, "TemporalBatcher")];
+const DIVISIONS: [(&str, &str); 3] = [
+    (schedule::PREFIX, "TemporalScheduler"),
+    (batch::PREFIX, "TemporalBatcher"),
+    // Only a migration brings these.
+    ("temporal-sys-worker-deployment", "TemporalWorkerDeployment"),
+];
 
 /// Rewrite schedule or activity ids in a condition as the workflow ids of their runs.
 fn rewrite_ids(condition: &mut Condition, run: fn(&str) -> String) {

@@ -41,6 +41,7 @@ pub(in crate::workflow) fn begin(
             first_run: start.first_run,
         });
     }
+    draft.require_no_temporal("batch jobs")?;
     let job = BatchJobState { request: params.clone(), progress: progress.clone() };
     let request = StartWorkflowExecutionRequest {
         workflow_id: batch::workflow_id(&params.job_id),

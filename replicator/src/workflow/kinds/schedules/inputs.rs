@@ -7,6 +7,7 @@ use proto::{
     meridian::schedule::v1::{Change, Closed, Progress, Setting, Stamp, State},
     temporal::api::{
         common::v1::{Memo, SearchAttributes, WorkflowExecution},
+        enums::v1::StartChildWorkflowExecutionFailedCause as StartFailure,
         schedule::v1::{Schedule, ScheduleActionResult, SchedulePatch},
     },
 };
@@ -28,6 +29,8 @@ use crate::{
 pub(super) struct Effects {
     /// The ids of the workflows that must be asked whether they are still running.
     pub(super) to_recheck: BTreeSet<String>,
+    /// Whether Temporal may have started an action that the schedule does not know of.
+    pub(super) may_be_started_elsewhere: bool,
     /// The memo that a reapplied update sets.
     pub(super) memo: Option<Memo>,
     /// The search attributes that a reapplied update sets.
@@ -48,7 +51,13 @@ pub(super) fn apply(decision: &mut Decision<'_>, event: &HistoryEvent, effects: 
             started.workflow_execution.iter().for_each(|workflow| input.started(workflow));
         }
         Some(Attributes::StartChildWorkflowExecutionFailedEventAttributes(failed)) => {
-            input.decision.apply(ScheduleInput::Refused(failed.workflow_id.clone()));
+            let workflow_id = failed.workflow_id.clone();
+            if input.effects.may_be_started_elsewhere && failed.cause() == StartFailure::WorkflowAlreadyExists {
+                input.effects.to_recheck.insert(workflow_id.clone());
+                input.started(&WorkflowExecution { workflow_id, run_id: String::new() });
+            } else {
+                input.decision.apply(ScheduleInput::Refused(workflow_id));
+            }
         }
         Some(Attributes::SignalExternalWorkflowExecutionFailedEventAttributes(failed)) => {
             if let Some(workflow) = failed.workflow_execution.clone() {

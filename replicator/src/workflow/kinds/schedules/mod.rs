@@ -10,6 +10,9 @@ pub(crate) mod requests;
 mod settings;
 mod signals;
 pub(super) mod state;
+pub mod temporal;
+pub mod temporal_history;
+mod temporal_payload;
 
 use alloc::{
     borrow::Cow,
@@ -100,7 +103,7 @@ impl Draft<'_> {
             let mut transition = self.transition(run).expect("the run is loaded");
             transition.run.changes.needs_workflow_task = false;
             if let Some(successor) = decide(&mut transition) {
-                succession::start_successor(self, run, successor);
+                temporal::start_successor(self, run, successor);
             }
         }
     }
@@ -116,7 +119,7 @@ impl Draft<'_> {
     }
 }
 
-/// Run one decision step. Returns the successor run if the history has grown long.
+/// Run one decision step. Returns the successor run if the history has grown long, or if Temporal could not run it.
 fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     let before: SchedulerState = transition.run.state.kind_state()?;
     let mut after = before.clone();
@@ -130,14 +133,20 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
         seed: seed(transition.run.state.execution.start.first_run),
         max_starting: if is_long { 0 } else { capacity },
     };
-    let mut effects = Effects::default();
+    let mut effects =
+        Effects { may_be_started_elsewhere: transition.run.state.is_on_system_queue(), ..Effects::default() };
     let events = &transition.run.changes.events;
     let plan = decision.decide_with(|decision| {
         events.iter().for_each(|event| inputs::apply(decision, event, &mut effects));
     });
     after.state.unclaimed.get_or_insert_default();
-    let has_failed_over = after.state.version != transition.version.0;
+    // The first decision of an adopted schedule cannot tell that by the version.
+    let is_unchecked = transition.run.state.is_on_system_queue() && before.state.unclaimed.is_none();
+    let has_failed_over = after.state.version != transition.version.0 || is_unchecked;
     after.state.version = transition.version.0;
+    let is_shared = transition.is_shared_with_temporal();
+    let has_no_timer = is_shared || transition.run.state.is_on_system_queue();
+    after.state.wake = plan.wake.filter(|_| has_no_timer).map(Into::into);
 
     let fields = after.encode_changes(&before);
     if !fields.is_empty() {
@@ -162,13 +171,14 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
         }
     }
     execute_plan(transition, &schedule, &plan, state.info.as_ref().map_or(0, |info| info.action_count));
+    set_timer(transition, plan.wake.filter(|_| !has_no_timer));
     if plan.is_expired {
         let completed = WorkflowExecutionCompletedEventAttributes::default();
         transition.record(Attributes::WorkflowExecutionCompletedEventAttributes(completed));
         return None;
     }
-    let may_end = is_long && transition.run.state.pending_externals.table.is_empty();
-    may_end.then(|| continue_as_new(transition))
+    let may_end = (is_long || has_no_timer) && transition.run.state.pending_externals.table.is_empty();
+    may_end.then(|| continue_as_new(transition, &SchedulerState { schedule, state }))
 }
 
 /// Whether it is time to continue as new. A run starts with a copy of its memo, and writes it again when it decides.
@@ -205,7 +215,6 @@ fn execute_plan(transition: &mut Transition<'_>, schedule: &Schedule, plan: &Pla
         };
         transition.record(Attributes::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(attributes));
     }
-    set_timer(transition, plan.wake);
 }
 
 /// Set the schedule's single timer to `time`, or cancel it for `None`.
@@ -254,6 +263,11 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
         "" => schedule::request_id(&digest::uuid(half("action"), half("action again")), id),
         given => given.into(),
     };
+    // Temporal may have started the action, under another request id.
+    let reuse_policy = match state.is_on_system_queue() && !action.is_manual {
+        true => WorkflowIdReusePolicy::RejectDuplicate,
+        false => WorkflowIdReusePolicy::AllowDuplicate,
+    };
     let mut search_attributes = workflow.search_attributes.clone().unwrap_or_default();
     search_attributes.indexed_fields.extend([
         (
@@ -275,7 +289,7 @@ fn start(transition: &mut Transition<'_>, workflow: &NewWorkflowExecutionInfo, a
         workflow_task_timeout: workflow.workflow_task_timeout,
         parent_close_policy: ParentClosePolicy::Abandon.into(),
         control: request_id,
-        workflow_id_reuse_policy: WorkflowIdReusePolicy::AllowDuplicate.into(),
+        workflow_id_reuse_policy: reuse_policy.into(),
         retry_policy: workflow.retry_policy.clone(),
         header: workflow.header.clone(),
         memo: workflow.memo.clone(),
@@ -300,20 +314,23 @@ fn request_close_report(transition: &mut Transition<'_>, workflow: &WorkflowExec
 }
 
 /// Continue the schedule in a new run, carrying over its state.
-fn continue_as_new(transition: &mut Transition<'_>) -> Successor {
+fn continue_as_new(transition: &mut Transition<'_>, scheduler: &SchedulerState) -> Successor {
     let run = transition.entropy.run_id_at(transition.now);
     let state = &transition.run.state;
     let before = &state.execution.start.attributes;
-    let started = WorkflowExecutionStartedEventAttributes {
+    let mut fields = state.execution.memo.clone();
+    fields.extend(scheduler.encode());
+    let mut started = WorkflowExecutionStartedEventAttributes {
         workflow_type: before.workflow_type.clone(),
         task_queue: before.task_queue.clone(),
         workflow_task_timeout: before.workflow_task_timeout,
         initiator: ContinueAsNewInitiator::Workflow.into(),
         attempt: 1,
-        memo: Some(Memo { fields: state.execution.memo.clone() }),
+        memo: Some(Memo { fields }),
         search_attributes: Some(SearchAttributes { indexed_fields: state.execution.search_attributes.clone() }),
         ..succession::inherited_attributes(state, run, transition.now)
     };
+    temporal::set_form(&mut started, transition, scheduler);
     let attributes = WorkflowExecutionContinuedAsNewEventAttributes {
         new_execution_run_id: run.to_string(),
         workflow_type: started.workflow_type.clone(),
@@ -373,7 +390,10 @@ const MAX_HISTORY_SIZE: usize = 4 << 20;
 const MAX_STARTING_BYTES: usize = 2 << 20;
 
 /// The search attribute that names the schedule which started a workflow.
-const SCHEDULED_BY: &str = "TemporalScheduledById";
+pub(crate) const SCHEDULED_BY: &str = "TemporalScheduledById";
+
+/// The keys of the memo entries that hold a schedule begin with this.
+pub(crate) const MEMO_PREFIX: &str = "meridian-schedule";
 
 /// The id of a schedule's timer.
 const TIMER: &str = "next";

@@ -104,7 +104,11 @@ pub(in crate::workflow) fn update(
         settings: changed.into_iter().map(Into::into).collect(),
         ..Change::default()
     };
-    let input = signals::encode(&change.schedule.clone().unwrap_or_default(), &accepted);
+    let schedule = change.schedule.clone().unwrap_or_default();
+    let input = match transition.is_shared_with_temporal() {
+        true => signals::encode_for_temporal(schedule, &accepted),
+        false => signals::encode(&schedule, &accepted),
+    };
     signal_schedule(&mut transition, schedule::UPDATED, &input, (&change.identity, &change.request_id))?;
     settings::record_upserts(&mut transition, search_attributes, memo);
     Ok(Response::Done)

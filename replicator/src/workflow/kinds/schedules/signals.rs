@@ -1,7 +1,7 @@
 //! The signals of a schedule, and their encoding.
 //!
 //! An update or a patch has two payloads: what the caller asked for, and a [`Change`]. Release 0.2 writes and reads
-//! only the first.
+//! only the first, and so does Temporal.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -13,8 +13,10 @@ use proto::{
         history::v1::WorkflowExecutionSignaledEventAttributes,
         schedule::v1::{Schedule, SchedulePatch},
     },
+    temporal::server::api::schedule::v1::FullUpdateRequest,
 };
 
+use super::temporal_payload;
 use crate::{
     divergence::Origin,
     history::event::{Attributes, HistoryEvent},
@@ -39,7 +41,8 @@ impl Signal {
 
     /// `written`: the stamp of the signal's event, for a signal that has none or claims a later version.
     pub(super) fn decode(signal: &WorkflowExecutionSignaledEventAttributes, written: Stamp) -> Option<Self> {
-        let mut payloads = signal.input.as_ref()?.payloads.iter().map(|payload| payload.data.clone());
+        let given = &signal.input.as_ref()?.payloads;
+        let mut payloads = given.iter().map(|payload| payload.data.clone());
         let (input, change) = (payloads.next()?, payloads.next().and_then(|data| Change::decode(data).ok()));
         let checked = |stamp: Option<Stamp>| stamp.filter(|stamp| stamp.version <= written.version).or(Some(written));
         let change = |settings: &[Setting]| {
@@ -50,7 +53,11 @@ impl Signal {
         match signal.signal_name.as_str() {
             schedule::UPDATED => {
                 let whole = [Setting::Definition, Setting::Pause, Setting::RemainingActions];
-                Some(Self::Updated(Schedule::decode(input).ok()?.into(), change(&whole)))
+                let schedule = match temporal_payload::read::<FullUpdateRequest>(&given[0]) {
+                    Some(request) => request.schedule?,
+                    None => Schedule::decode(input).ok()?,
+                };
+                Some(Self::Updated(schedule.into(), change(&whole)))
             }
             schedule::PATCHED => Some(Self::Patched(SchedulePatch::decode(input).ok()?, change(&[]))),
             schedule::CLOSED => {
@@ -74,6 +81,12 @@ impl Signal {
 /// The input of the signal of an update or a patch.
 pub(super) fn encode(asked: &impl Message, change: &Change) -> Payloads {
     Payloads { payloads: [payload(asked), payload(change)].into() }
+}
+
+/// The input of the signal of an update, in the form that Temporal reads, too.
+pub(super) fn encode_for_temporal(schedule: Schedule, change: &Change) -> Payloads {
+    let request = FullUpdateRequest { schedule: Some(schedule), conflict_token: 0 };
+    Payloads { payloads: [temporal_payload::write(&request), payload(change)].into() }
 }
 
 /// Whether a patch pauses or unpauses the schedule.

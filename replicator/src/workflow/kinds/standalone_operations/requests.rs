@@ -37,6 +37,7 @@ pub(in crate::workflow) fn start(
     params: &StartNexusOperationExecutionRequest,
 ) -> Result<Response, Failure> {
     draft.require_feature(Feature::Nexus)?;
+    draft.require_no_temporal("standalone Nexus operations")?;
     // The operation's input is the run's input.
     let command = ScheduleNexusOperationCommandAttributes {
         endpoint: params.endpoint.clone(),

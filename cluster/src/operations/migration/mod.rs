@@ -1,0 +1,200 @@
+//! `meridian.migration.v1.MigrationService`: brings runs and settings from Temporal into this cluster.
+
+mod copying;
+mod importing;
+pub(super) mod verifying;
+
+use std::sync::Arc;
+
+use hosts::is_moved;
+use metadata::TemporalPeer;
+use proto::{
+    meridian::{
+        migration::v1::{
+            self as wire, migration_service_client::MigrationServiceClient, migration_service_server::MigrationService,
+        },
+        routing::v1::Record,
+    },
+    temporal::api::common::v1::WorkflowExecution,
+};
+use replicator::{
+    ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowKey},
+    io::Failure,
+    namespace::Namespace,
+    routing::{self, Entry},
+};
+use tonic::{Request, Response, Status, async_trait, transport::Channel};
+
+use super::{Operations, failure_status, routing::host_response};
+
+/// A namespace, and the Temporal cluster that has it.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) namespace: Arc<Namespace>,
+    pub(crate) id: ClusterId,
+    pub(crate) peer: TemporalPeer,
+}
+
+impl Operations {
+    /// The Temporal cluster that has a namespace.
+    pub(crate) fn source(&self, namespace: &str) -> Result<Source, Status> {
+        let (namespace, view) = (self.namespace(namespace)?, self.metadata.clusters().view());
+        let Some((peer, temporal)) = view.temporal_member(&namespace) else {
+            let text = format!("no connected Temporal cluster has namespace {}", namespace.name);
+            return Err(Status::failed_precondition(text));
+        };
+        Ok(Source { id: peer.id, peer: temporal.clone(), namespace })
+    }
+
+    /// Serves a call about a workflow here, or on the host that owns it.
+    async fn on_owner<T, Here, There>(
+        &self,
+        workflow: &WorkflowKey,
+        here: impl Fn() -> Here,
+        there: impl Fn(MigrationServiceClient<Channel>) -> There,
+    ) -> Result<T, Status>
+    where
+        Here: Future<Output = Result<T, Status>>,
+        There: Future<Output = Result<Response<T>, Status>>,
+    {
+        let mut route = self.route_to(workflow);
+        loop {
+            let response = match route.next().await? {
+                None => here().await,
+                Some(host) => {
+                    host_response(host.await_response(there(MigrationServiceClient::new(host.channel()))).await)
+                }
+            };
+            match response {
+                Err(status) if is_moved(&status) && self.shards.hosts.is_some() => {}
+                response => return response,
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl MigrationService for Operations {
+    async fn copy_next_runs(
+        &self,
+        request: Request<wire::CopyNextRunsRequest>,
+    ) -> Result<Response<wire::Migration>, Status> {
+        copying::copy_next_page(self, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn copy_runs(
+        &self,
+        request: Request<wire::CopyRunsRequest>,
+    ) -> Result<Response<wire::CopyRunsResponse>, Status> {
+        let request = request.into_inner();
+        check_count(&request.runs)?;
+        let failed = self.copy_all(&self.source(&request.namespace)?, request.runs).await?;
+        Ok(Response::new(wire::CopyRunsResponse { failed }))
+    }
+
+    async fn import_namespace(
+        &self,
+        request: Request<wire::ImportNamespaceRequest>,
+    ) -> Result<Response<wire::ImportNamespaceResponse>, Status> {
+        let request = request.into_inner();
+        let id = NamespaceId::parse(&request.id).map_err(|_| Status::invalid_argument("id is not a UUID"))?;
+        let namespace = request.namespace.ok_or_else(|| Status::invalid_argument("namespace is missing"))?;
+        self.metadata.import_namespace(id, namespace).await?;
+        Ok(Response::new(wire::ImportNamespaceResponse {}))
+    }
+
+    async fn import_run(
+        &self,
+        request: Request<wire::ImportRunRequest>,
+    ) -> Result<Response<wire::ImportRunResponse>, Status> {
+        importing::import(self, request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_imported_runs(
+        &self,
+        request: Request<wire::ListImportedRunsRequest>,
+    ) -> Result<Response<wire::ListImportedRunsResponse>, Status> {
+        let request = request.into_inner();
+        check_count(&request.runs)?;
+        let (namespace, mut events) = (self.namespace(&request.namespace)?.id, Vec::new());
+        for run in &request.runs {
+            let state = self.stored_state(&run_key(namespace, run)?).await?;
+            events.push(state.map_or(0, |state| state.next_event_id().0 - 1));
+        }
+        Ok(Response::new(wire::ListImportedRunsResponse { events }))
+    }
+
+    async fn import_settings(
+        &self,
+        request: Request<wire::ImportSettingsRequest>,
+    ) -> Result<Response<wire::ImportSettingsResponse>, Status> {
+        let mut request = request.into_inner();
+        let (namespace, now) = (self.namespace(&request.namespace)?.id, (self.now)());
+        self.metadata.nexus_endpoints().import(std::mem::take(&mut request.endpoints)).await?;
+        if !request.deployments.is_empty() || !request.queues.is_empty() {
+            let import = move |record: &mut Record| {
+                for (name, theirs) in request.deployments.clone() {
+                    routing::temporal::apply_deployment(
+                        record.deployments.entry(name).or_default().create(now),
+                        theirs,
+                        now,
+                    );
+                }
+                for (name, theirs) in request.queues.clone() {
+                    routing::temporal::apply_queues(record.queues.entry(name).or_default(), theirs, now);
+                }
+                Ok(())
+            };
+            self.metadata.routings().import(namespace, Box::new(import)).await?;
+        }
+        Ok(Response::new(wire::ImportSettingsResponse {}))
+    }
+
+    async fn get_migration(
+        &self,
+        request: Request<wire::GetMigrationRequest>,
+    ) -> Result<Response<wire::Migration>, Status> {
+        self.metadata.migration(self.namespace(&request.get_ref().namespace)?.id).await.map(Response::new)
+    }
+
+    async fn record_step(
+        &self,
+        request: Request<wire::RecordStepRequest>,
+    ) -> Result<Response<wire::Migration>, Status> {
+        let request = request.into_inner();
+        let mut step = request.step.ok_or_else(|| Status::invalid_argument("step is missing"))?;
+        for text in [&mut step.name, &mut step.outcome] {
+            text.truncate(text.floor_char_boundary(MAX_STEP_BYTES));
+        }
+        let record = |migration: &mut wire::Migration| {
+            migration.steps.drain(..migration.steps.len().saturating_sub(MAX_STEPS - 1));
+            migration.steps.push(step.clone());
+            Ok(())
+        };
+        self.metadata.change_migration(self.namespace(&request.namespace)?.id, record).await.map(Response::new)
+    }
+}
+
+fn check_count(runs: &[WorkflowExecution]) -> Result<(), Status> {
+    match runs.len() {
+        ..=MAX_RUNS => Ok(()),
+        count => Err(Status::invalid_argument(format!("runs has {count} entries, and may have {MAX_RUNS}"))),
+    }
+}
+
+fn run_key(namespace: NamespaceId, run: &WorkflowExecution) -> Result<RunKey, Status> {
+    let id = RunId::parse(&run.run_id).map_err(|_| Status::invalid_argument("runs.run_id is not a UUID"))?;
+    Ok(RunKey { workflow: WorkflowKey { namespace, workflow: run.workflow_id.as_str().into() }, run: id })
+}
+
+/// The status for a task that a shard has not applied.
+fn not_applied(failure: Failure) -> Status {
+    match failure {
+        Failure::FailedPrecondition(reason) => Status::failed_precondition(reason),
+        failure => failure_status(failure),
+    }
+}
+
+const MAX_RUNS: usize = 1000;
+const MAX_STEPS: usize = 100;
+const MAX_STEP_BYTES: usize = 2000;

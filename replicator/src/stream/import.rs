@@ -1,0 +1,242 @@
+//! Turns a history from the public API into the replication tasks that store its run.
+//!
+//! Such a history lacks the bounds of its batches, which are inferred. Its versions name clusters that are unknown here, so
+//! all become 0. Its task ids are replaced by negative ones in the order of the events' times: imported runs are then
+//! ordered among each other, and before everything that this cluster writes.
+
+use alloc::{
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+
+use proto::temporal::{
+    api::{
+        common::v1::{DataBlob, WorkflowExecution},
+        enums::v1::{EncodingType, EventType, PendingActivityState},
+        history::v1::HistoryEvent,
+        workflow::v1::PendingActivityInfo,
+    },
+    server::api::{
+        history::v1::{VersionHistory, VersionHistoryItem},
+        replication::v1::{
+            HistoryTaskAttributes, ReplicationTask, SyncActivityTaskAttributes, replication_task::Attributes as Task,
+        },
+    },
+};
+
+use super::translation::search_attributes;
+use crate::{
+    history::{HistoryBatch, event::Attributes},
+    ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
+    namespace::Namespace,
+    search::{Names, value},
+    time::Timestamp,
+};
+
+/// A history that is fit to be stored.
+#[derive(Debug)]
+pub struct ImportedRun {
+    /// The run.
+    pub run: RunKey,
+    /// The first run of its chain.
+    pub first_run: Option<RunId>,
+    events: Vec<HistoryEvent>,
+}
+
+impl ImportedRun {
+    /// Checks a history, and adapts it to its namespace here. An id that `execution` lacks is taken from the events. `find`
+    /// looks up the other namespaces that they name.
+    ///
+    /// # Errors
+    ///
+    /// A sentence that names the event or field that is wrong.
+    pub fn new(
+        namespace: &Namespace,
+        execution: &WorkflowExecution,
+        mut events: Vec<HistoryEvent>,
+        find: &dyn Fn(&str) -> Option<NamespaceId>,
+    ) -> Result<Self, String> {
+        let gap = events.iter().zip(1..).find(|(event, id)| event.event_id != *id);
+        if let Some((event, id)) = gap {
+            return Err(format!("event {id} is missing: the history has event {} in its place", event.event_id));
+        }
+        if let Some(event) = events.iter().find(|event| event.attributes.is_none()) {
+            return Err(format!("event {} has no attributes", event.event_id));
+        }
+        let run_id = run_id(execution, &events);
+        let Some(Attributes::WorkflowExecutionStartedEventAttributes(started)) =
+            events.first_mut().and_then(|event| event.attributes.as_mut())
+        else {
+            return Err("the history does not begin with WorkflowExecutionStarted".into());
+        };
+        if !execution.workflow_id.is_empty() {
+            started.workflow_id.clone_from(&execution.workflow_id);
+        } else if started.workflow_id.is_empty() {
+            return Err("the history does not name its workflow id: give one".into());
+        }
+        let workflow = WorkflowKey { namespace: namespace.id, workflow: started.workflow_id.as_str().into() };
+        let run = RunId::parse(&run_id).map_err(|_| format!("the run id {run_id:?} is not a UUID"))?;
+        let first_run = RunId::parse(&started.first_execution_run_id).ok();
+        let mut task_id = i64::MIN;
+        for event in &mut events {
+            let time = event.event_time.map_or(Timestamp::ZERO, Timestamp::from);
+            task_id = (time.0.clamp(0, MAX_TIME) - MAX_TIME + i64::from(i32::MIN)).max(task_id + 1);
+            (event.version, event.task_id) = (0, task_id);
+            adapt(event, namespace, find);
+        }
+        Ok(Self { run: RunKey { workflow, run }, first_run, events })
+    }
+
+    /// The id after its last event.
+    #[must_use]
+    pub fn next_event_id(&self) -> EventId {
+        EventId(self.events.last().map_or(0, |last| last.event_id) + 1)
+    }
+
+    /// The task that stores the events from `first` on; `None` if there are none.
+    #[must_use]
+    pub fn events_task(&self, first: EventId) -> Option<ReplicationTask> {
+        let new = &self.events[self.events.iter().position(|event| first.0 <= event.event_id)?..];
+        let blob = |events: &[HistoryEvent]| DataBlob {
+            encoding_type: EncodingType::Proto3.into(),
+            data: HistoryBatch::from_events(events.to_vec()).bytes().clone(),
+        };
+        Some(task(Task::HistoryTaskAttributes(HistoryTaskAttributes {
+            namespace_id: self.run.workflow.namespace.to_string(),
+            workflow_id: self.run.workflow.workflow.to_string(),
+            run_id: self.run.run.to_string(),
+            version_history_items: self.versions(),
+            events_batches: new.chunk_by(is_same_batch).map(blob).collect(),
+            ..Default::default()
+        })))
+    }
+
+    /// The task that stores the attempt of a pending activity; `None` if no event has scheduled it.
+    #[must_use]
+    pub fn activity_task(&self, activity: &PendingActivityInfo) -> Option<ReplicationTask> {
+        let scheduled = self.events.iter().rfind(|event| {
+            matches!(&event.attributes, Some(Attributes::ActivityTaskScheduledEventAttributes(it)) if it.activity_id == activity.activity_id)
+        })?;
+        let is_started = match activity.state() {
+            PendingActivityState::Started | PendingActivityState::PauseRequested => true,
+            PendingActivityState::CancelRequested => activity.last_started_time.is_some(),
+            _ => false,
+        };
+        Some(task(Task::SyncActivityTaskAttributes(SyncActivityTaskAttributes {
+            namespace_id: self.run.workflow.namespace.to_string(),
+            workflow_id: self.run.workflow.workflow.to_string(),
+            run_id: self.run.run.to_string(),
+            scheduled_event_id: scheduled.event_id,
+            scheduled_time: activity.next_attempt_schedule_time.or(activity.scheduled_time).or(scheduled.event_time),
+            first_scheduled_time: scheduled.event_time,
+            started_event_id: if is_started { TRANSIENT_EVENT_ID } else { 0 },
+            started_time: activity.last_started_time.filter(|_| is_started),
+            last_heartbeat_time: activity.last_heartbeat_time,
+            details: activity.heartbeat_details.clone(),
+            attempt: activity.attempt.max(1),
+            last_failure: activity.last_failure.clone(),
+            last_worker_identity: activity.last_worker_identity.clone(),
+            last_attempt_complete_time: activity.last_attempt_complete_time,
+            paused: activity.paused,
+            version_history: Some(VersionHistory { items: self.versions(), ..Default::default() }),
+            ..Default::default()
+        })))
+    }
+
+    fn versions(&self) -> Vec<VersionHistoryItem> {
+        [VersionHistoryItem { event_id: self.next_event_id().0 - 1, version: 0 }].into()
+    }
+}
+
+fn task(attributes: Task) -> ReplicationTask {
+    ReplicationTask { attributes: Some(attributes), ..Default::default() }
+}
+
+/// The given run id, or else that of the last reset, or else the one that the first event names.
+fn run_id(execution: &WorkflowExecution, events: &[HistoryEvent]) -> String {
+    let named = events.iter().rev().filter_map(|event| match event.attributes.as_ref()? {
+        Attributes::WorkflowTaskFailedEventAttributes(failed) => Some(&failed.new_run_id),
+        Attributes::WorkflowExecutionStartedEventAttributes(started) => Some(&started.original_execution_run_id),
+        _ => None,
+    });
+    [&execution.run_id].into_iter().chain(named).find(|id| !id.is_empty()).cloned().unwrap_or_default()
+}
+
+/// Replaces what an event says of versions and namespace ids, and notes the types of search attributes.
+fn adapt(event: &mut HistoryEvent, namespace: &Namespace, find: &dyn Fn(&str) -> Option<NamespaceId>) {
+    let names = Names::new(&namespace.extra_config.search_attribute_aliases);
+    for (name, payload) in search_attributes(event).into_iter().flat_map(|all| &mut all.indexed_fields) {
+        names.find(name).into_iter().for_each(|kind| value::set_type(payload, kind));
+    }
+    let (name, id) = match &mut event.attributes {
+        Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) if it.parent_workflow_execution.is_some() => {
+            it.parent_initiated_event_version = 0;
+            (&mut it.parent_workflow_namespace, &mut it.parent_workflow_namespace_id)
+        }
+        Some(Attributes::WorkflowTaskFailedEventAttributes(it)) => return it.fork_event_version = 0,
+        Some(Attributes::StartChildWorkflowExecutionInitiatedEventAttributes(it)) => {
+            (&mut it.namespace, &mut it.namespace_id)
+        }
+        Some(Attributes::ChildWorkflowExecutionStartedEventAttributes(it)) => (&mut it.namespace, &mut it.namespace_id),
+        Some(Attributes::SignalExternalWorkflowExecutionInitiatedEventAttributes(it)) => {
+            (&mut it.namespace, &mut it.namespace_id)
+        }
+        Some(Attributes::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(it)) => {
+            (&mut it.namespace, &mut it.namespace_id)
+        }
+        _ => return,
+    };
+    // A namespace that is imported keeps its id, and so do the others that are yet to come.
+    if !namespace.is_importing() {
+        let found = find(name).filter(|_| *name != namespace.name);
+        if found.is_none() {
+            name.clone_from(&namespace.name);
+        }
+        *id = found.unwrap_or(namespace.id).to_string();
+    }
+}
+
+/// Whether a server writes an event in the same transaction as the one before it.
+fn is_same_batch(before: &HistoryEvent, event: &HistoryEvent) -> bool {
+    use EventType as E;
+    let follows_commands = || before.event_type() == E::WorkflowTaskCompleted || is_command(before);
+    match event.event_type() {
+        E::WorkflowTaskScheduled => true,
+        E::ActivityTaskCompleted | E::ActivityTaskFailed | E::ActivityTaskTimedOut | E::ActivityTaskCanceled => {
+            before.event_type() == E::ActivityTaskStarted
+        }
+        _ => is_command(event) && follows_commands(),
+    }
+}
+
+/// Whether the completion of a workflow task can write an event.
+fn is_command(event: &HistoryEvent) -> bool {
+    use EventType as E;
+    matches!(
+        event.event_type(),
+        E::ActivityTaskScheduled
+            | E::ActivityTaskCancelRequested
+            | E::TimerStarted
+            | E::TimerCanceled
+            | E::MarkerRecorded
+            | E::StartChildWorkflowExecutionInitiated
+            | E::SignalExternalWorkflowExecutionInitiated
+            | E::RequestCancelExternalWorkflowExecutionInitiated
+            | E::UpsertWorkflowSearchAttributes
+            | E::WorkflowPropertiesModified
+            | E::WorkflowExecutionUpdateAccepted
+            | E::WorkflowExecutionUpdateCompleted
+            | E::NexusOperationScheduled
+            | E::NexusOperationCancelRequested
+            | E::WorkflowExecutionCompleted
+            | E::WorkflowExecutionFailed
+            | E::WorkflowExecutionCanceled
+            | E::WorkflowExecutionContinuedAsNew
+    )
+}
+
+/// A time in the 22nd century, in nanoseconds.
+const MAX_TIME: i64 = 1 << 62;
+/// The started event id of an attempt whose start has no event yet.
+const TRANSIENT_EVENT_ID: i64 = -124;
