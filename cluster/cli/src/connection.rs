@@ -5,7 +5,7 @@ use std::{env, time::Duration};
 use system::dial;
 use tonic::{
     Code, Request, Status,
-    metadata::{Ascii, MetadataValue},
+    metadata::{Ascii, MetadataMap, MetadataValue},
     service::{Interceptor, interceptor::InterceptedService},
     transport::Channel,
 };
@@ -35,6 +35,18 @@ impl From<&str> for Address {
 impl Address {
     /// Connect to the server. Times out after [`REQUEST_TIMEOUT`].
     pub(crate) async fn connect(&self) -> Result<Connection, Failed> {
+        let (channel, operator) = self.open().await?;
+        Ok(InterceptedService::new(channel, operator))
+    }
+
+    /// Like [`Self::connect`], and also returns a client for the calls of a migration.
+    pub(crate) async fn connect_with_client(&self) -> Result<(Connection, temporal_client::Client), Failed> {
+        let (channel, operator) = self.open().await?;
+        let connection = InterceptedService::new(channel.clone(), operator.clone());
+        Ok((connection, temporal_client::Client::new(channel, move |headers| operator.add_headers(headers))))
+    }
+
+    async fn open(&self) -> Result<(Channel, OperatorInterceptor), Failed> {
         let Self { address, api_key, encryption } = self;
         let operator = OperatorInterceptor::new(api_key.as_deref())?;
         let client = encryption.client()?;
@@ -58,7 +70,7 @@ impl Address {
                         "cannot connect to {address} ({cause}); start a server there or use another --address"
                     ))
                 })?;
-                Ok(InterceptedService::new(channel, operator))
+                Ok((channel, operator))
             }
         }
     }
@@ -104,14 +116,18 @@ impl OperatorInterceptor {
         let token = header.map_err(|_| Failed("--api-key contains characters that are invalid in a token".into()))?;
         Ok(Self { token })
     }
+
+    fn add_headers(&self, headers: &mut MetadataMap) {
+        headers.insert("caller-type", MetadataValue::from_static("operator"));
+        if let Some(token) = &self.token {
+            headers.insert("authorization", token.clone());
+        }
+    }
 }
 
 impl Interceptor for OperatorInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert("caller-type", MetadataValue::from_static("operator"));
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("authorization", token.clone());
-        }
+        self.add_headers(request.metadata_mut());
         Ok(request)
     }
 }

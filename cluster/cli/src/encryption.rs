@@ -31,6 +31,43 @@ pub(crate) struct Encryption {
     tls_disable_host_verification: bool,
 }
 
+/// The same options for the Temporal cluster that a migration or an import reads from.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Connection to Temporal")]
+pub(crate) struct SourceEncryption {
+    /// Connect to Temporal over TLS. Implied by any of the other TLS options for it.
+    #[arg(long)]
+    from_tls: bool,
+    /// Client certificate to present to Temporal, for mTLS.
+    #[arg(long, value_name = "FILE", requires = "from_tls_key_path")]
+    from_tls_cert_path: Option<PathBuf>,
+    /// Private key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "from_tls_cert_path")]
+    from_tls_key_path: Option<PathBuf>,
+    /// CA certificate to verify Temporal with. Defaults to the system's trust store.
+    #[arg(long, value_name = "FILE")]
+    from_tls_ca_path: Option<PathBuf>,
+    /// Name to expect in Temporal's certificate, if it differs from the host in the address.
+    #[arg(long, value_name = "NAME")]
+    from_tls_server_name: Option<String>,
+    /// Do not verify the name in Temporal's certificate. If no CA is given, accept any certificate.
+    #[arg(long)]
+    from_tls_disable_host_verification: bool,
+}
+
+impl From<SourceEncryption> for Encryption {
+    fn from(source: SourceEncryption) -> Self {
+        Self {
+            tls: source.from_tls,
+            tls_cert_path: source.from_tls_cert_path,
+            tls_key_path: source.from_tls_key_path,
+            tls_ca_path: source.from_tls_ca_path,
+            tls_server_name: source.from_tls_server_name,
+            tls_disable_host_verification: source.from_tls_disable_host_verification,
+        }
+    }
+}
+
 impl Encryption {
     /// Settings that accept any certificate, for probing whether a server uses TLS.
     pub(super) fn accept_any_certificate() -> Self {

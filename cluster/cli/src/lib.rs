@@ -7,6 +7,7 @@ pub mod divergence;
 pub mod drill;
 pub mod failover;
 pub mod members;
+pub mod migration;
 pub mod policy;
 pub mod quarantine;
 pub mod quorum;
@@ -23,6 +24,7 @@ mod connection;
 mod drain;
 mod encryption;
 mod output;
+mod progress;
 mod quarantine_output;
 mod shards;
 mod stall;
@@ -72,6 +74,10 @@ pub enum Remote {
     /// Inspect and repair replication.
     #[command(subcommand)]
     Replication(replication::Replication),
+    /// Move namespaces from a running Temporal cluster to this one, and back.
+    Migrate(Box<migration::Migrate>),
+    /// Copy a namespace from Temporal through its public API, or load histories from files.
+    Import(Box<migration::Import>),
     /// Inspect workflows.
     #[command(subcommand)]
     Workflow(Workflow),
@@ -102,6 +108,8 @@ impl Remote {
                 Self::Drill(command) => command.run(output).await?,
                 Self::Quorum(command) => command.run(output).await?,
                 Self::Replication(command) => command.run(output).await?,
+                Self::Migrate(command) => return command.run(output).await,
+                Self::Import(command) => command.run(output).await?,
                 Self::Workflow(Workflow::Tree(command)) => command.run(output).await?,
                 Self::Workflow(Workflow::Divergence(command)) => command.run(output).await?,
             }

@@ -101,6 +101,57 @@ struct Cluster {
     /// The runs that a resync in progress has sent to the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     resynced_runs: Option<i64>,
+    /// Set if it is a Temporal cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    temporal: Option<Temporal>,
+}
+
+#[derive(Debug, Serialize)]
+struct Temporal {
+    version: Text,
+    /// The runs whose tasks are not acknowledged to it. They hold up its handovers.
+    blocked_runs: i64,
+    /// The first few of them.
+    blocked: Vec<BlockedRun>,
+}
+
+#[derive(Debug, Serialize)]
+struct BlockedRun {
+    namespace: Text,
+    workflow_id: Text,
+    run_id: Text,
+    reason: Text,
+}
+
+impl Temporal {
+    fn of(peer: wire::TemporalPeer) -> Self {
+        let run = |run: wire::BlockedRun| BlockedRun {
+            namespace: run.namespace.into(),
+            workflow_id: run.workflow_id.into(),
+            run_id: run.run_id.into(),
+            reason: run.reason.into(),
+        };
+        Self {
+            version: peer.server_version.into(),
+            blocked_runs: peer.blocked_runs,
+            blocked: peer.blocked.into_iter().map(run).collect(),
+        }
+    }
+
+    fn describe(&self, cluster: &Text, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Cluster {cluster} is Temporal {}.", self.version)?;
+        if 0 < self.blocked_runs {
+            let runs = self.blocked_runs;
+            writeln!(
+                f,
+                "Runs with quarantined tasks hold up its handovers: {runs}. See `meridian replication quarantine`."
+            )?;
+        }
+        for BlockedRun { namespace, workflow_id, run_id, reason } in &self.blocked {
+            writeln!(f, "  Namespace {namespace}, workflow {workflow_id}, run {run_id}: {reason}")?;
+        }
+        writeln!(f)
+    }
 }
 
 /// The state of replication to a cluster.
@@ -289,6 +340,7 @@ impl ClusterStatus {
                 last_heard_seconds,
                 is_lag_unknown: false,
                 resynced_runs: peer.flatten().filter(|_| link == Link::Seeding).map(|peer| peer.resynced_runs),
+                temporal: peer.flatten().and_then(|peer| peer.temporal.clone()).map(Temporal::of),
             });
         }
         self.clusters.sort_by_key(|cluster| cluster.initial_failover_version);
@@ -334,6 +386,9 @@ impl fmt::Display for ClusterStatus {
             ]);
         }
         writeln!(f, "Status as seen by cluster {}:\n\n{table}", self.cluster)?;
+        for cluster in &self.clusters {
+            cluster.temporal.iter().try_for_each(|temporal| temporal.describe(&cluster.name, f))?;
+        }
         let resyncs = Vec::from_iter(self.clusters.iter().filter_map(|it| Some((&it.name, it.resynced_runs?))));
         for (cluster, runs) in &resyncs {
             writeln!(f, "Resyncing cluster {cluster}: {runs} runs sent.")?;

@@ -13,6 +13,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, String> {
         "" | "s" => 1_000,
         "m" => 60_000,
         "h" => 3_600_000,
+        "d" => 86_400_000,
         _ => return Err("expected a duration such as 250ms, 10s, 2m or 1h; a bare number means seconds".to_owned()),
     };
     let number: u64 = number.parse().map_err(|_| "a duration must start with a number".to_owned())?;

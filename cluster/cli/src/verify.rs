@@ -87,6 +87,20 @@ impl Verify {
     ///
     /// [`Failed`], including when there is a difference that replication in flight does not explain.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        let verified = self.compare_all().await?;
+        verified.write(output)?;
+        verified.check()
+    }
+
+    /// Compares a namespace with a peer, as a step of another command.
+    pub(crate) async fn with_peer(address: &Address, namespace: &str, peer: &str) -> Result<Verified, Failed> {
+        let patience = Duration::from_secs(10);
+        Self { namespace: namespace.into(), to: Some(peer.into()), patience, address: address.clone() }
+            .compare_all()
+            .await
+    }
+
+    async fn compare_all(&self) -> Result<Verified, Failed> {
         let mut client = VerificationServiceClient::new(self.address.connect().await?);
         let (mut verified, mut progress) = (Verified::default(), None);
         let mut attempts = 0;
@@ -104,15 +118,7 @@ impl Verify {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        verified.write(output)?;
-        match verified.different - verified.moving {
-            0 if verified.moving == 0 || verified.caught_up => Ok(()),
-            0 => {
-                Err(Failed("replication has not caught up, so it is unknown whether the clusters will converge".into()))
-            }
-            1 => Err(Failed("1 run differs".into())),
-            different => Err(Failed(format!("{different} runs differ"))),
-        }
+        Ok(verified)
     }
 
     /// Compares the runs that follow the last progress. Differences count once a progress or the summary covers them.
@@ -152,6 +158,28 @@ impl Verify {
 }
 
 impl Verified {
+    /// Fails if there is a difference that replication in flight does not explain.
+    pub(crate) fn check(&self) -> Result<(), Failed> {
+        match self.different - self.moving {
+            0 if self.moving == 0 || self.caught_up => Ok(()),
+            0 => {
+                Err(Failed("replication has not caught up, so it is unknown whether the clusters will converge".into()))
+            }
+            1 => Err(Failed("1 run differs".into())),
+            different => Err(Failed(format!("{different} runs differ"))),
+        }
+    }
+
+    /// How many runs this cluster has.
+    pub(crate) fn runs(&self) -> i64 {
+        self.runs_here
+    }
+
+    /// The workflow id and the run id of each run that differs.
+    pub(crate) fn different_runs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.differences.iter().map(|run| (run.workflow_id.as_str(), run.run_id.as_str()))
+    }
+
     fn sum_up(&mut self, summary: &wire::Summary) {
         *self = Self {
             same: summary.different == 0,
@@ -214,11 +242,12 @@ impl fmt::Display for Verified {
             writeln!(f, "Warning: {missing}.")?;
         }
         let Self { runs_here, runs_there, shards, different_shards, different, moving, seconds, .. } = self;
-        writeln!(
-            f,
-            "{runs_here} runs here and {runs_there} there, {shards} shards of which {different_shards} differed at first, \
-             in {seconds:.2} s."
-        )?;
+        // A comparison with Temporal is not by shards.
+        let shards = match shards {
+            0 => String::new(),
+            _ => format!(" {shards} shards of which {different_shards} differed at first,"),
+        };
+        writeln!(f, "{runs_here} runs here and {runs_there} there,{shards} in {seconds:.2} s.")?;
         if *different == 0 && self.missing.iter().any(|missing| missing.blocks_handover) {
             return writeln!(f, "The runs are consistent, but a standby is not ready to take the namespace over.");
         }

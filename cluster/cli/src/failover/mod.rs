@@ -250,6 +250,13 @@ impl Failover {
     }
 }
 
+impl FailoverResult {
+    /// How long writes were paused.
+    pub(crate) fn writes_paused(&self) -> Duration {
+        self.writes_paused_seconds.and_then(|paused| Duration::try_from_secs_f64(paused).ok()).unwrap_or_default()
+    }
+}
+
 impl fmt::Display for FailoverResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { namespace, from, to, old_version, new_version, forced, writes_paused_seconds, .. } = self;

@@ -13,8 +13,14 @@ use proto::{
 };
 use serde::Serialize;
 
-use super::survey::{GlobalNamespace, Survey, note, wait_for};
-use crate::{CommandResult, Failed, Output, connection::Address, text::Text, time};
+use super::survey::{GlobalNamespace, Survey};
+use crate::{
+    CommandResult, Failed, Output,
+    connection::Address,
+    progress::{note, wait_for},
+    text::Text,
+    time,
+};
 
 /// Options for adding a cluster.
 #[derive(Debug, clap::Args)]

@@ -4,11 +4,12 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::survey::{Survey, note};
+use super::survey::Survey;
 use crate::{
     CommandResult, Failed, Output,
     connection::Address,
     failover::{Failover, FailoverResult, HandoverLimits},
+    progress::note,
     text::Text,
 };
 

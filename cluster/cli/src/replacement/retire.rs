@@ -8,8 +8,15 @@ use proto::meridian::{
 };
 use serde::Serialize;
 
-use super::survey::{Survey, note, wait_for};
-use crate::{CommandResult, Failed, Output, connection::Address, output::confirm, text::Text, time};
+use super::survey::Survey;
+use crate::{
+    CommandResult, Failed, Output,
+    connection::Address,
+    output::confirm,
+    progress::{note, wait_for},
+    text::Text,
+    time,
+};
 
 /// Options for retiring a cluster.
 #[derive(Debug, clap::Args)]

@@ -1,6 +1,6 @@
 //! What one cluster knows of all clusters, namespaces and policies, and the changes that the steps make to them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use proto::{
     meridian::{
@@ -17,13 +17,11 @@ use proto::{
         },
     },
 };
-use tokio::time::{Instant, sleep};
 
 use crate::{
     Failed,
     connection::{Address, Connection},
-    output::write_note,
-    time::format_duration,
+    progress::note,
 };
 
 /// The state of a deployment according to the queried cluster.
@@ -156,37 +154,4 @@ impl Survey {
     }
 }
 
-/// Reports progress.
-pub(super) fn note(text: &str) {
-    write_note(&format!("meridian: {text}"));
-}
-
-/// Waits until `pending` returns nothing, and reports what it returns meanwhile. Fails if that stays the same for
-/// `patience`.
-pub(super) async fn wait_for(
-    patience: Duration,
-    mut pending: impl AsyncFnMut() -> Result<Option<String>, Failed>,
-) -> Result<(), Failed> {
-    let (mut last, mut changed, mut reported) = (String::new(), Instant::now(), Instant::now());
-    // An error is retried: a process may be restarting.
-    while let Some(state) = pending().await.unwrap_or_else(|failed| Some(failed.0)) {
-        if state != last {
-            (last, changed) = (state, Instant::now());
-        } else if patience < changed.elapsed() {
-            return Err(Failed(format!(
-                "no progress for {}: {last}; run the command again to go on",
-                format_duration(patience)
-            )));
-        }
-        if REPORT_INTERVAL <= reported.elapsed() {
-            note(&format!("waiting: {last}"));
-            reported = Instant::now();
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
-}
-
 const PAGE_SIZE: i32 = 100;
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const REPORT_INTERVAL: Duration = Duration::from_secs(3);

@@ -1,0 +1,17 @@
+//! `meridian migrate` and `meridian import`: the two ways from Temporal to Meridian.
+//!
+//! Each step derives what is left to do from the state of the two clusters, so it can be interrupted and run again.
+
+mod side;
+
+mod report;
+mod settings;
+
+mod check;
+mod steps;
+
+mod import;
+mod import_runs;
+mod migrate;
+
+pub use self::{import::Import, migrate::Migrate};

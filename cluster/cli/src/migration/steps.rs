@@ -1,0 +1,296 @@
+//! The steps of a migration that change something. Each returns a sentence for the report.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use proto::{
+    meridian::{
+        migration::v1::{Copy, CopyNextRunsRequest, CopyRunsRequest, FailedRun},
+        status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
+    },
+    temporal::api::{
+        common::v1::WorkflowExecution,
+        operatorservice::v1::{AddOrUpdateRemoteClusterRequest, ListClustersRequest, RemoveRemoteClusterRequest},
+        workflowservice::v1::{TerminateWorkflowExecutionRequest, UpdateNamespaceRequest},
+    },
+};
+use replicator_types::time::{duration, proto_duration};
+use temporal_client::with_retries;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    check::Clusters,
+    report,
+    settings::{self, call},
+    side::{Side, Source},
+};
+use crate::{
+    Failed,
+    failover::{Failover, HandoverLimits},
+    progress::{Bar, note, wait_for},
+    time::format_duration,
+    verify::Verify,
+};
+
+impl Clusters {
+    /// Connects the clusters in both directions, at the addresses by which they reach each other, and waits for the streams.
+    /// Temporal sends a new peer only what it writes after a stream has opened.
+    pub(super) async fn connect(&self, [temporal, meridian]: [&str; 2]) -> Result<(), Failed> {
+        for (side, peer, address) in
+            [(&self.meridian, self.temporal_name(), temporal), (&self.temporal, self.name(), meridian)]
+        {
+            if known_address(side, peer).await?.is_none_or(|(_, is_connected)| !is_connected) {
+                set_connection(side, address, true).await?;
+            }
+        }
+        let streams = async || {
+            let status = StatusServiceClient::new(self.meridian.channel.clone())
+                .get_replication_status(GetReplicationStatusRequest {})
+                .await;
+            let peers = status.map_err(self.meridian.failed("show the status"))?.into_inner().peers;
+            let is_open = peers.iter().any(|peer| {
+                peer.cluster_name == self.temporal_name()
+                    && peer.connected
+                    && peer.last_heard.as_ref().is_some_and(|ago| duration(Some(ago)).is_zero())
+            });
+            Ok((!is_open).then(|| "the streams are not open yet; Temporal notices a peer within a minute".to_owned()))
+        };
+        wait_for(PATIENCE, streams).await
+    }
+
+    pub(super) async fn copy(&self, name: &str, source: &Source) -> Result<String, Failed> {
+        let has_joined = self.join(name).await?;
+        let stored = report::stored(&self.meridian, name).await?.copy;
+        let closed_within = source.closed_within.map(proto_duration);
+        let is_usable = |copy: &Copy| {
+            !has_joined && copy.closed_within == closed_within && !(copy.is_complete && 0 < copy.failed_runs)
+        };
+        let resumed = stored.filter(is_usable);
+        if self.temporal.existing_namespace(name).await?.active() == self.temporal_name() {
+            let published = self.temporal.client.publish_task_queue_settings(name).await;
+            published.map_err(self.temporal.failed("publish the settings of the task queues"))?;
+            settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?;
+        }
+        let mut request = CopyNextRunsRequest {
+            namespace: name.into(),
+            page_size: source.page_size(),
+            restart: resumed.is_none(),
+            closed_within,
+        };
+        let (mut copy, mut bar, started) =
+            (resumed.unwrap_or_default(), Bar::new(format!("copying {name}")), Instant::now());
+        let before = copy.runs;
+        while !copy.is_complete {
+            let earliest = Instant::now() + source.time_for(request.page_size.cast_unsigned() as usize);
+            let page =
+                with_retries(|| async { self.meridian.migrations().copy_next_runs(request.clone()).await }).await;
+            copy = page.map_err(self.meridian.failed("copy the runs"))?.copy.unwrap_or_default();
+            request.restart = false;
+            bar.show(copy.runs, copy.total_runs);
+            if !copy.is_complete {
+                sleep_until(earliest).await;
+            }
+        }
+        check_copied(&copy.failed, copy.failed_runs)?;
+        let rate = (copy.runs - before) as f64 / started.elapsed().as_secs_f64();
+        Ok(match (copy.runs, before) {
+            (runs, 0) => format!("{runs} runs were copied, {rate:.0} a second"),
+            (runs, _) if runs == before => format!("{runs} runs had been copied before"),
+            (runs, _) => format!("{runs} runs were copied, {before} of them before; {rate:.0} a second"),
+        })
+    }
+
+    /// Makes a namespace global, and Meridian one of its clusters. Returns whether it was not one before.
+    async fn join(&self, name: &str) -> Result<bool, Failed> {
+        let namespace = self.temporal.existing_namespace(name).await?;
+        if !namespace.0.is_global_namespace {
+            note(&format!("namespace {name} becomes global"));
+            let request =
+                UpdateNamespaceRequest { namespace: name.into(), promote_namespace: true, ..Default::default() };
+            self.temporal.update_namespace(request).await?;
+        }
+        let is_new = !namespace.clusters().contains(&self.name());
+        if is_new {
+            note(&format!("namespace {name} gets the cluster {}", self.name()));
+            self.temporal.set_clusters(name, [namespace.clusters(), vec![self.name()]].concat()).await?;
+            // Until all of Temporal's hosts know that, they write without replicating.
+            sleep(NAMESPACE_CACHE_TIME).await;
+        }
+        let is_known = async || {
+            let is_member = self.meridian.namespace(name).await?.is_some_and(|it| it.clusters().contains(&self.name()));
+            Ok((!is_member).then(|| format!("Meridian has not received namespace {name}")))
+        };
+        wait_for(PATIENCE, is_known).await.map(|()| is_new)
+    }
+
+    /// Compares every run. With `repairs`, those that differ are first copied again.
+    pub(super) async fn verify(&self, name: &str, repairs: bool) -> Result<String, Failed> {
+        let compare = || Verify::with_peer(&self.meridian.address, name, self.temporal_name());
+        let mut verified = compare().await?;
+        if repairs && verified.check().is_err() {
+            let execution =
+                |(workflow, run): (&str, &str)| WorkflowExecution { workflow_id: workflow.into(), run_id: run.into() };
+            let different: Vec<_> = verified.different_runs().map(execution).collect();
+            note(&format!("{} runs differ, and are copied again", different.len()));
+            for runs in different.chunks(REPAIRS_PER_CALL) {
+                let request = CopyRunsRequest { namespace: name.into(), runs: runs.to_vec() };
+                let failed = self
+                    .meridian
+                    .migrations()
+                    .copy_runs(request)
+                    .await
+                    .map_err(self.meridian.failed("copy the runs"))?;
+                check_copied(&failed.get_ref().failed, failed.get_ref().failed.len() as i64)?;
+            }
+            verified = compare().await?;
+        }
+        let Err(failed) = verified.check() else {
+            return Ok(format!("{} runs are the same in both clusters", verified.runs()));
+        };
+        let named: Vec<_> = verified.different_runs().take(5).map(|(workflow, _)| workflow).collect();
+        Err(Failed(format!("{failed}, of the workflows {}; `meridian replication verify` shows how", named.join(", "))))
+    }
+
+    pub(super) async fn switch(&self, name: &str, limits: HandoverLimits) -> Result<String, Failed> {
+        let namespace = self.meridian.namespace(name).await?;
+        if let Some(active) = namespace.as_ref().map(|it| it.active()).filter(|active| *active != self.temporal_name())
+        {
+            return Ok(format!("it is already active in {active}"));
+        }
+        let copy = if namespace.is_some() { report::stored(&self.meridian, name).await?.copy } else { None };
+        let copy = copy.filter(|copy| copy.is_complete);
+        let copy = copy.ok_or_else(|| Failed("its runs have not been copied: run `meridian migrate copy`".into()))?;
+        check_copied(&copy.failed, copy.failed_runs)?;
+        settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?;
+        self.fail_over(name, [self.temporal_name(), self.name()], limits).await
+    }
+
+    pub(super) async fn back(&self, name: &str, limits: HandoverLimits) -> Result<String, Failed> {
+        let namespace = self.meridian.existing_namespace(name).await?;
+        if namespace.active() == self.temporal_name() {
+            return Ok(format!("it is already active in {}", namespace.active()));
+        }
+        if !namespace.clusters().contains(&self.temporal_name()) {
+            return Err(Failed("its migration is finished, so Temporal lacks what has happened since".into()));
+        }
+        settings::copy_search_attributes(&self.meridian, &self.temporal, name).await?;
+        settings::copy_rules(&self.meridian, &self.temporal, name).await?;
+        settings::return_endpoints(&self.meridian, &self.temporal).await?;
+        // Temporal also acknowledges tasks that it has not applied.
+        self.verify(name, false).await?;
+        self.fail_over(name, [namespace.active(), self.temporal_name()], limits).await
+    }
+
+    async fn fail_over(&self, name: &str, clusters: [&str; 2], limits: HandoverLimits) -> Result<String, Failed> {
+        let moved = Failover::graceful(&self.meridian.address, name, clusters, limits).await?;
+        Ok(format!("it is active in {}; writes paused for {}", clusters[1], format_duration(moved.writes_paused())))
+    }
+
+    pub(super) async fn finish(&self, name: &str) -> Result<String, Failed> {
+        let namespace = self.meridian.existing_namespace(name).await?;
+        if namespace.active() == self.temporal_name() {
+            return Err(Failed("it is active in Temporal: run `meridian migrate switch` first".into()));
+        }
+        if namespace.clusters().contains(&self.temporal_name()) {
+            let others = namespace.clusters().into_iter().filter(|cluster| *cluster != self.temporal_name());
+            self.meridian.set_clusters(name, others.collect()).await?;
+        }
+        let failed = self.meridian.failed("end Temporal's own workflows");
+        let mut token = Default::default();
+        loop {
+            let page = self.meridian.client.list_runs(name, DEPLOYMENT_WORKFLOWS, 100, token).await.map_err(&failed)?;
+            for run in page.executions() {
+                let (namespace, reason) = (name.to_owned(), "the migration from Temporal is finished".to_owned());
+                let request = TerminateWorkflowExecutionRequest {
+                    namespace,
+                    reason,
+                    workflow_execution: Some(run),
+                    ..Default::default()
+                };
+                call!(self.meridian, workflows.terminate_workflow_execution(request)).map_err(&failed)?;
+            }
+            token = page.next_page_token;
+            if token.is_empty() {
+                return Ok(format!("{} is no longer one of its clusters", self.temporal_name()));
+            }
+        }
+    }
+
+    /// Disconnects the clusters, unless they still share a namespace. Returns whether they share none.
+    pub(super) async fn disconnect(&self) -> Result<bool, Failed> {
+        let is_shared = async |side: &Side| {
+            let both =
+                |clusters: Vec<&str>| clusters.contains(&self.name()) && clusters.contains(&self.temporal_name());
+            Ok(side.namespaces().await?.iter().any(|namespace| both(namespace.clusters())))
+        };
+        if is_shared(&self.meridian).await? {
+            return Ok(false);
+        }
+        // Temporal keeps the record, because its copies of the namespaces name the cluster.
+        if let Some((address, true)) = known_address(&self.temporal, self.name()).await? {
+            wait_for(PATIENCE, async || {
+                Ok(is_shared(&self.temporal).await?.then(|| "Temporal has not heard that it has left".to_owned()))
+            })
+            .await?;
+            set_connection(&self.temporal, &address, false).await?;
+        }
+        if known_address(&self.meridian, self.temporal_name()).await?.is_some() {
+            let request = RemoveRemoteClusterRequest { cluster_name: self.temporal_name().into() };
+            call!(self.meridian, operator.remove_remote_cluster(request))
+                .map_err(self.meridian.failed("remove Temporal"))?;
+        }
+        Ok(true)
+    }
+
+    /// The name of the Meridian cluster.
+    pub(super) fn name(&self) -> &str {
+        &self.ours.cluster_name
+    }
+
+    fn temporal_name(&self) -> &str {
+        &self.theirs.cluster_name
+    }
+}
+
+/// The address at which a cluster knows another, or itself, and whether the two are connected.
+pub(super) async fn known_address(side: &Side, name: &str) -> Result<Option<(String, bool)>, Failed> {
+    let request = ListClustersRequest { page_size: 1000, ..Default::default() };
+    let clusters = call!(side, operator.list_clusters(request)).map_err(side.failed("list the clusters"))?.clusters;
+    Ok(clusters
+        .into_iter()
+        .find(|cluster| cluster.cluster_name == name)
+        .map(|it| (it.address, it.is_connection_enabled)))
+}
+
+async fn set_connection(side: &Side, address: &str, is_enabled: bool) -> Result<(), Failed> {
+    let request = AddOrUpdateRemoteClusterRequest {
+        frontend_address: address.into(),
+        enable_remote_cluster_connection: is_enabled,
+        enable_replication: is_enabled,
+        ..Default::default()
+    };
+    let doing = format!("{} the cluster at {address}", if is_enabled { "connect" } else { "disconnect" });
+    call!(side, operator.add_or_update_remote_cluster(request)).map(drop).map_err(side.failed(&doing))
+}
+
+fn check_copied(failed: &[FailedRun], count: i64) -> Result<(), Failed> {
+    let describe = |failed: &FailedRun| {
+        let run = failed.run.clone().unwrap_or_default();
+        format!("workflow {}, run {}: {}", run.workflow_id, run.run_id, failed.reason)
+    };
+    match count {
+        0 => Ok(()),
+        _ => Err(Failed(format!(
+            "{count} runs cannot be copied: {}",
+            Vec::from_iter(failed.iter().take(5).map(describe)).join("; ")
+        ))),
+    }
+}
+
+/// Longer than Temporal takes to notice a peer.
+const PATIENCE: Duration = Duration::from_secs(150);
+/// More than twice the default interval at which Temporal's hosts reload namespaces.
+const NAMESPACE_CACHE_TIME: Duration = Duration::from_secs(5);
+const REPAIRS_PER_CALL: usize = 100;
+/// The workflows with which Temporal manages worker deployments. Meridian never runs them.
+const DEPLOYMENT_WORKFLOWS: &str =
+    "TemporalNamespaceDivision = 'TemporalWorkerDeployment' AND ExecutionStatus = 'Running'";
