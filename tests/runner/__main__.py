@@ -17,7 +17,9 @@ def read_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/run", description="Provisions what the tests need, and runs them.")
     which = parser.add_mutually_exclusive_group()
     which.add_argument(
-        "--all", action="store_true", help="also packaging, upgrades, chaos, long simulations, mutants and fuzzing"
+        "--all",
+        action="store_true",
+        help="also packaging, upgrades, chaos, migrations, long simulations, mutants and fuzzing",
     )
     which.add_argument(
         "--changed",
@@ -50,6 +52,7 @@ def run_all(arguments: argparse.Namespace, report: Report) -> None:
         # Tests of servers mostly wait. The simulation takes the processor time that they leave.
         running = [background.submit(run, suites.simulation(build))]
         steps = [*suites.compatibility(build), *suites.rust(build), suites.short_chaos(build)]
+        steps += suites.short_migrations(build)
         steps += [suites.unit_tests("runner"), suites.unit_tests("chaos"), *lint.steps()]
         running += [pool.submit(run, step) for step in sorted(steps, key=suites.longest_first)]
         for one in running:

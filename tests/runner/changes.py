@@ -25,18 +25,19 @@ READERS = {
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate"],
-    "tests/chaos/": ["chaos"],
+    "tests/chaos/": ["chaos", "migration"],
     "tests/compatibility/": ["compatibility"],
     "tests/fuzz/corpus/": ["fuzz-targets"],
     "tests/golden/": ["proto", "replicator-types", "frontend", "metadata", "fuzz-targets"],
+    "tests/migration/": ["migration"],
     "tests/packaging/": ["compatibility"],
-    "tests/sdk/": ["tests", "compatibility", "chaos"],
+    "tests/sdk/": ["tests", "compatibility", "chaos", "migration"],
     "tests/tests/house/": [],
 }
 
 # What runs a package's binary or library without linking it.
 USERS = {
-    "cluster": ["tests", "compatibility", "chaos"],
+    "cluster": ["tests", "compatibility", "chaos", "migration"],
     "powercut": ["tests deployment crash"],
     "scratch-servers": ["compatibility"],
 }

@@ -13,6 +13,17 @@ from .steps import ROOT, Finished, Outcome, Step, by_exit_code, output_of
 # The commits of the earlier releases, which are upgraded under load.
 RELEASES = ("4c97147", "250960a6")
 
+MIGRATIONS = (
+    "move --release=1.29",
+    "back --release=1.29",
+    "back --shards=512",
+    "back --shards=2 --lanes=2",
+    "schedules",
+    "schedules --release=1.29",
+    "partition",
+    "partition --release=1.29",
+    "bulk --runs=10000",
+)
 CHAOS_MODES = ("graceful", "forced", "automatic", "remote")
 CHAOS_SEEDS = range(1, 6)
 CHAOS_OPERATIONS = ("region-loss", "process-loss", "partition", "upgrade", "reshard", "replace")
@@ -27,7 +38,7 @@ Wanted = Callable[[Step], bool]
 
 
 def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for part in (packaging, cassandra, upgrades, chaos, simulations, fuzzing):
+    for part in (packaging, cassandra, upgrades, chaos, migrations, simulations, fuzzing):
         part(build, report, is_wanted)
 
 
@@ -81,6 +92,11 @@ def chaos(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     ]
     steps += [suites.chaos(build, operation, operation) for operation in CHAOS_OPERATIONS]
     for step in filter(is_wanted, steps):
+        report.run(step)
+
+
+def migrations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    for step in filter(is_wanted, (suites.migration(build, *words.split()) for words in MIGRATIONS)):
         report.run(step)
 
 

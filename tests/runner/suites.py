@@ -18,6 +18,7 @@ LONGEST = (
     "tests api",
     "tests replication",
     "chaos",
+    "migration",
     "visibility",
     "store",
     "membership",
@@ -80,6 +81,16 @@ def chaos(build: Build, name: str, *options: str) -> Step:
 def short_chaos(build: Build) -> Step:
     """The seed has two forced failovers with writes on both sides, and a crash."""
     return chaos(build, "short", "forced", "--seed=1", "--faults=3")
+
+
+def migration(build: Build, *words: str) -> Step:
+    command: list[str | Path] = [PYTHON_TOOLS / "python", "-m", "migration", *words]
+    name = " ".join(["migration", *words])
+    return Step(name, command, subject="migration", folder=ROOT / "tests", variables=under_test(build))
+
+
+def short_migrations(build: Build) -> Iterator[Step]:
+    return (migration(build, scenario) for scenario in ("move", "back", "import", "file", "blocked", "holdups"))
 
 
 def unit_tests(package: str) -> Step:

@@ -37,8 +37,9 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("archive", &["config", "proto", "replicator", "store", "web"]),
     ("quorum", &["proto", "replicator-types"]),
     ("membership", &["config", "proto", "replicator-types", "store", "watch"]),
-    ("metadata", &["proto", "replicator-types", "store", "watch"]),
-    ("history", &["membership", "metadata", "proto", "replicator", "store", "watch"]),
+    ("temporal-client", &["proto", "replicator-types"]),
+    ("metadata", &["proto", "replicator-types", "store", "temporal-client", "watch"]),
+    ("history", &["membership", "metadata", "proto", "replicator", "store", "temporal-client", "watch"]),
     ("hosts", &["membership", "proto", "replicator-types", "watch"]),
     (
         "frontend",
@@ -60,7 +61,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("http_api", &["proto"]),
     ("nexus", &["proto", "replicator-types"]),
     ("system", &["replicator-types", "tls"]),
-    ("cli", &["config", "proto", "replicator-types", "system", "tls"]),
+    ("cli", &["config", "proto", "replicator-types", "system", "temporal-client", "tls"]),
     ("console", &["cli", "proto", "replicator-types"]),
     (
         "cluster",
@@ -84,6 +85,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "scratch-ports",
             "store",
             "system",
+            "temporal-client",
             "tls",
             "visibility",
         ],

@@ -1,0 +1,1 @@
+"""Migrations between a real Temporal server and Meridian."""

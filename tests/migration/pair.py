@@ -1,0 +1,125 @@
+"""Temporal and Meridian, with a network between them that can be cut. Clients and workers connect directly."""
+
+import asyncio
+import json
+from asyncio.subprocess import DEVNULL, PIPE
+
+from chaos import machine
+from chaos.deployment import CLUSTER_CONFIG
+from chaos.network import Network
+from chaos.waiting import Failed, until
+from temporalio.api.workflowservice.v1 import DescribeNamespaceRequest
+
+from . import temporal
+
+TEMPORAL, MERIDIAN = temporal.NAME, "meridian"
+SIDES = (TEMPORAL, MERIDIAN)
+NAMESPACE = "default"
+
+
+def other(side):
+    return MERIDIAN if side == TEMPORAL else TEMPORAL
+
+
+def expect(condition, what):
+    if not condition:
+        raise Failed(what)
+
+
+def expect_equal(actual, expected, what):
+    expect(actual == expected, f"{what}: {actual!r}, and should be {expected!r}")
+
+
+class Pair:
+    def __init__(self, folder, cleanup, options):
+        self.folder, self.cleanup, self.options = folder, cleanup, options
+        self.temporal = temporal.Temporal(folder, cleanup, options)
+        self.port, self.proxy_port = machine.reserve_ports(cleanup)
+        self.process = None
+        self.clients = {}
+        self.network = Network(lambda: {TEMPORAL: self.temporal.process.pid, MERIDIAN: self.process.pid})
+
+    def address(self, side):
+        return self.temporal.address if side == TEMPORAL else f"127.0.0.1:{self.port}"
+
+    async def start(self, is_global=True):
+        config = CLUSTER_CONFIG.format(
+            name=MERIDIAN,
+            port=self.port,
+            proxy=f"127.0.0.1:{self.proxy_port}",
+            version=2,
+            increment=10,
+            forwarding="noop",
+        )
+        (self.folder / "meridian.yaml").write_text(f"{config}dynamicConfigClient: {{filepath: dynamic.yaml}}\n")
+        (self.folder / "dynamic.yaml").write_text("frontend.workerVersioningRuleAPIs: [{value: true}]\n")
+        self.clients[TEMPORAL] = await self.temporal.create(is_global)
+        await self.start_meridian()
+        for port, side, target in (
+            (self.proxy_port, MERIDIAN, self.port),
+            (self.temporal.proxy_port, TEMPORAL, self.temporal.port),
+        ):
+            self.cleanup.callback((await self.network.listen(port, side, target)).close)
+
+    async def start_meridian(self):
+        with (self.folder / "meridian.log").open("ab") as log:
+            self.process = await asyncio.create_subprocess_exec(
+                *machine.END_WITH_PARENT,
+                machine.meridian(),
+                "server",
+                "--config=meridian.yaml",
+                cwd=self.folder,
+                env=machine.ENVIRONMENT,
+                stdin=DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+        self.cleanup.push_async_callback(machine.kill, self.process)
+        self.clients[MERIDIAN] = await until("Meridian", lambda: temporal.connect(self.address(MERIDIAN)))
+
+    async def spawn(self, *words):
+        """Starts a `meridian` command."""
+        command = [machine.meridian(), *words, f"--address={self.address(MERIDIAN)}"]
+        process = await asyncio.create_subprocess_exec(
+            *command, env=machine.ENVIRONMENT, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+        )
+        self.cleanup.push_async_callback(machine.kill, process)
+        return process
+
+    async def meridian(self, *words, code=0):
+        """Runs a `meridian` command that must exit with this code, and returns all that it prints."""
+        process = await self.spawn(*words)
+        out, err = (text.decode() for text in await process.communicate())
+        expect(process.returncode == code, f"meridian {' '.join(words)}: exit code {process.returncode}:\n{out}{err}")
+        return out if "-ojson" in words else out + err
+
+    async def json(self, *words, code=0):
+        return json.loads(await self.meridian(*words, "-ojson", code=code))
+
+    def migration(self, *words):
+        source = [f"--from={self.temporal.address}", f"--from-advertise=127.0.0.1:{self.temporal.proxy_port}"]
+        return ["migrate", *words, f"--namespace={NAMESPACE}", *source]
+
+    async def migrate(self, *words, code=0):
+        """Runs `meridian migrate`, prints its steps, and returns its report."""
+        report = await self.json(*self.migration(*words), code=code)
+        for step in (step for namespace in report["namespaces"] for step in namespace["steps"]):
+            print(f"{step['name']} ({step['seconds']:.1f} s): {step['outcome']}", flush=True)
+        return report
+
+    async def active(self, side):
+        """The active cluster, according to one side."""
+        described = await self.clients[side].workflow_service.describe_namespace(
+            DescribeNamespaceRequest(namespace=NAMESPACE)
+        )
+        return described.replication_config.active_cluster_name
+
+    async def wait_until_active(self, active, sides=SIDES):
+        async def agree():
+            for side in sides:
+                expect_equal(await self.active(side), active, f"the active cluster according to {side}")
+
+        await until("the failover", agree)
+
+    def cut(self):
+        self.network.cut([(TEMPORAL, MERIDIAN), (MERIDIAN, TEMPORAL)])
