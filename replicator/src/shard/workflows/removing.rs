@@ -149,7 +149,10 @@ impl Shard {
         // later.
         let is_resyncing = self.is_receiving_resync(run.workflow.namespace);
         // Before its first complete copy, this shard's lack of the run would prove nothing to its writer after a restore.
-        let is_incomplete = is_from_peer && !self.receiver.resyncs().has_completed(run.workflow.namespace);
+        // A cluster that has left the namespace expects no copy.
+        let expects_copy =
+            namespace.is_on(self.topology.current()) && !self.receiver.resyncs().has_completed(run.workflow.namespace);
+        let is_incomplete = is_from_peer && expects_copy;
         let may_get_late_tasks = has_several_writers
             || has_inbound_tasks
             || is_resyncing
