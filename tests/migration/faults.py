@@ -37,6 +37,7 @@ async def blocked(pair):
     async def is_named():
         printed = await pair.meridian("status")
         expect(f"workflow damaged, run {run.result_run_id}" in printed, printed)
+        expect("behind it." in printed, printed)
         return printed
 
     print(await until("the status", is_named), flush=True)

@@ -109,6 +109,8 @@ struct Cluster {
 #[derive(Debug, Serialize)]
 struct Temporal {
     version: Text,
+    /// How far the queried cluster is behind it; `None` while it is not receiving from it.
+    lag_seconds: Option<f64>,
     /// The runs whose tasks are not acknowledged to it. They hold up its handovers.
     blocked_runs: i64,
     /// The first few of them.
@@ -133,13 +135,18 @@ impl Temporal {
         };
         Self {
             version: peer.server_version.into(),
+            lag_seconds: peer.lag.map(|lag| replicator_types::time::duration(Some(&lag)).as_secs_f64()),
             blocked_runs: peer.blocked_runs,
             blocked: peer.blocked.into_iter().map(run).collect(),
         }
     }
 
     fn describe(&self, cluster: &Text, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Cluster {cluster} is Temporal {}.", self.version)?;
+        write!(f, "Cluster {cluster} is Temporal {}. ", self.version)?;
+        match self.lag_seconds.and_then(|lag| Duration::try_from_secs_f64(lag).ok()) {
+            Some(lag) => writeln!(f, "This cluster is {} behind it.", format_duration(lag))?,
+            None => writeln!(f, "This cluster is not receiving its tasks.")?,
+        }
         if 0 < self.blocked_runs {
             let runs = self.blocked_runs;
             writeln!(

@@ -35,6 +35,7 @@ pub(super) fn encode_lag(lag: &PeerReplicationStatus) -> wire::Standing {
             is_open: contact.is_open,
             at: Some(contact.last_contact.into()),
             newest: contact.newest_task_time.map(Into::into),
+            behind_since: contact.behind_since.map(Into::into),
         }),
         awaited_namespace_ids: lag.recovering.iter().map(ToString::to_string).collect(),
     }
@@ -56,7 +57,12 @@ pub(super) fn decode_lag(message: wire::Standing) -> Option<PeerReplicationStatu
     });
     let contact = message.heard.and_then(|contact| {
         let (last_contact, newest_task_time) = (contact.at?.into(), contact.newest.map(Timestamp::from));
-        Some(PeerContact { is_open: contact.is_open, last_contact, newest_task_time })
+        Some(PeerContact {
+            is_open: contact.is_open,
+            last_contact,
+            newest_task_time,
+            behind_since: contact.behind_since.map(Timestamp::from),
+        })
     });
     let limit = Limit::ALL.into_iter().find(|limit| limit.as_str() == message.held_back_by);
     Some(PeerReplicationStatus {
@@ -141,7 +147,12 @@ mod tests {
             resyncing: [namespace].into(),
             resynced_runs: 7,
             throttled: Some((Limit::Bytes, since)),
-            received: Some(PeerContact { is_open: false, last_contact: since, newest_task_time: Some(since) }),
+            received: Some(PeerContact {
+                is_open: false,
+                last_contact: since,
+                newest_task_time: Some(since),
+                behind_since: Some(since),
+            }),
             recovering: [namespace].into(),
         };
         let far = PeerReplicationStatus {

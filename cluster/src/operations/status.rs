@@ -128,8 +128,12 @@ impl Lags {
                     reason: (*reason).clone(),
                 }
             });
-            let status =
-                TemporalPeer { server_version, blocked: blocked.collect(), blocked_runs: count(reasons.len() as u64) };
+            let status = TemporalPeer {
+                server_version,
+                blocked: blocked.collect(),
+                blocked_runs: count(reasons.len() as u64),
+                lag: None,
+            };
             Some((peer.name.to_string(), status))
         };
         view.peers.values().filter_map(status).collect()
@@ -217,6 +221,8 @@ impl StatusService for Lags {
         let mut temporal = self.temporal_peers().await;
         let peers = self.peers(&by_shard).into_iter().map(|(name, lag)| {
             let total = lag.total();
+            let behind =
+                lag.contact.filter(|contact| contact.is_open).map(|it| proto_duration(self.age(it.behind_since)));
             PeerStatus {
                 cluster_name: name.to_string(),
                 connected: lag.is_connected,
@@ -230,7 +236,7 @@ impl StatusService for Lags {
                 held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
                 held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
                 last_heard: self.since_last_contact(lag.contact).map(proto_duration),
-                temporal: temporal.remove(&*name),
+                temporal: temporal.remove(&*name).map(|peer| TemporalPeer { lag: behind, ..peer }),
             }
         });
         let left = self.removals.left().into_iter().map(|(namespace, runs)| Removal { namespace, runs });
@@ -296,6 +302,7 @@ mod tests {
                 is_open,
                 last_contact: Timestamp::from_millis(since),
                 newest_task_time: None,
+                behind_since: None,
             }),
             recovering: BTreeSet::new(),
         }

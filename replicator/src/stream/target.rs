@@ -24,8 +24,8 @@ pub struct Target {
     pub key: StreamKey,
     /// Whether the stream is open.
     pub is_open: bool,
-    /// Tasks that were received but are not durable yet, and whether each arrived on the current stream.
-    pending: BTreeMap<TaskId, bool>,
+    /// Tasks that were received but are not durable yet.
+    pending: BTreeMap<TaskId, PendingTask>,
     /// Number of finished tasks of the current stream.
     done_tasks: u64,
     /// The number of finished tasks last reported to the source.
@@ -55,6 +55,14 @@ pub struct Target {
     pub last_contact: Timestamp,
     /// When the newest received task was written, by the peer's clock.
     pub newest_task_time: Option<Timestamp>,
+    /// Whether the last frame had a task that was written long before, so that more are likely to follow.
+    pub is_catching_up: bool,
+}
+
+#[derive(Debug)]
+struct PendingTask {
+    is_on_current_stream: bool,
+    written_at: Option<Timestamp>,
 }
 
 /// How current a shard's view of a peer is. Anything that the peer wrote later is unknown here.
@@ -66,6 +74,8 @@ pub struct PeerContact {
     pub last_contact: Timestamp,
     /// When the newest received task was written, by the peer's clock.
     pub newest_task_time: Option<Timestamp>,
+    /// When the oldest task was written that is not applied yet, as far as the stream shows.
+    pub behind_since: Option<Timestamp>,
 }
 
 impl PeerContact {
@@ -82,6 +92,7 @@ impl PeerContact {
             is_open: self.is_open && other.is_open,
             last_contact,
             newest_task_time: self.newest_task_time.max(other.newest_task_time),
+            behind_since: self.behind_since.into_iter().chain(other.behind_since).min(),
         }
     }
 }
@@ -108,6 +119,7 @@ impl Target {
             has_shown_features: false,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
+            is_catching_up: false,
         }
     }
 
@@ -118,7 +130,13 @@ impl Target {
     /// How current this shard's view of the peer is.
     #[must_use]
     pub fn contact(&self) -> PeerContact {
-        PeerContact { is_open: self.is_open, last_contact: self.last_contact, newest_task_time: self.newest_task_time }
+        let oldest_pending = self.pending.values().find_map(|task| task.written_at);
+        PeerContact {
+            is_open: self.is_open,
+            last_contact: self.last_contact,
+            newest_task_time: self.newest_task_time,
+            behind_since: oldest_pending.or(self.newest_task_time.filter(|_| self.is_catching_up)),
+        }
     }
 
     /// The stream opened: the source resumes after the last acknowledgement that it received.
@@ -133,7 +151,7 @@ impl Target {
         self.quiesced = Table::default();
         (self.done_tasks, self.reported_done_tasks) = (0, 0);
         // Tasks still being applied stay pending, so that a redelivery is recognised and not acknowledged early.
-        self.pending.values_mut().for_each(|is_on_current_stream| *is_on_current_stream = false);
+        self.pending.values_mut().for_each(|task| task.is_on_current_stream = false);
     }
 
     /// The stream closed.
@@ -143,8 +161,8 @@ impl Target {
 
     /// Record a received task. Returns whether to apply it; a redelivery of a task that is still pending is not
     /// applied.
-    pub fn on_task(&mut self, task: TaskId) -> bool {
-        self.pending.insert(task, true).is_none()
+    pub fn on_task(&mut self, task: TaskId, written_at: Option<Timestamp>) -> bool {
+        self.pending.insert(task, PendingTask { is_on_current_stream: true, written_at }).is_none()
     }
 
     /// Record that every task below `high_watermark` has been received.
@@ -202,7 +220,7 @@ impl Target {
 
     /// Record that a task is durable, or required no change.
     pub fn on_applied(&mut self, task: TaskId) {
-        if self.pending.remove(&task) == Some(true) {
+        if self.pending.remove(&task).is_some_and(|task| task.is_on_current_stream) {
             self.done_tasks += 1;
         }
     }
@@ -277,7 +295,7 @@ impl Target {
     /// Whether a task received on an earlier stream is not durable yet.
     #[must_use]
     pub fn has_pending_from_earlier_stream(&self) -> bool {
-        self.pending.values().any(|is_on_current_stream| !is_on_current_stream || !self.is_open)
+        self.pending.values().any(|task| !task.is_on_current_stream || !self.is_open)
     }
 
     /// Number of tasks that were received but are not durable yet.
@@ -299,7 +317,7 @@ mod tests {
     fn the_low_watermark_is_the_first_unfinished_task() {
         let mut target = target();
         for task in [3, 5, 8] {
-            assert!(target.on_task(TaskId(task)));
+            assert!(target.on_task(TaskId(task), None));
         }
         target.on_watermark(TaskId(10));
         check(&mut target, 5, Some(3));
@@ -310,18 +328,31 @@ mod tests {
     }
 
     #[test]
+    fn a_receiver_is_behind_while_tasks_are_pending_or_arrive_late() {
+        let (mut target, time) = (target(), |millis| Some(Timestamp::from_millis(millis)));
+        target.on_task(TaskId(3), time(30));
+        target.on_task(TaskId(5), time(50));
+        target.newest_task_time = time(50);
+        assert_eq!(target.contact().behind_since, time(30));
+        [3, 5].into_iter().for_each(|task| target.on_applied(TaskId(task)));
+        assert_eq!(target.contact().behind_since, None);
+        target.is_catching_up = true;
+        assert_eq!(target.contact().behind_since, time(50));
+    }
+
+    #[test]
     fn a_redelivery_after_a_reconnect_is_not_applied_twice_or_acknowledged_early() {
         let mut target = target();
-        assert!(target.on_task(TaskId(3)));
+        assert!(target.on_task(TaskId(3), None));
         target.on_watermark(TaskId(4));
-        assert!(target.on_task(TaskId(4)));
+        assert!(target.on_task(TaskId(4), None));
         assert!(!target.has_pending_from_earlier_stream());
         target.close();
         assert!(target.has_pending_from_earlier_stream());
         target.open();
         target.on_applied(TaskId(4));
         assert!(target.has_pending_from_earlier_stream());
-        assert!(!target.on_task(TaskId(3)));
+        assert!(!target.on_task(TaskId(3), None));
         target.on_watermark(TaskId(6));
         assert_eq!((target.take_ack(), target.done_tasks()), (Some(TaskId(3)), 0), "4 was not told on this stream");
         check(&mut target, 3, Some(6));
@@ -333,7 +364,7 @@ mod tests {
     fn a_namespace_is_quiesced_when_all_earlier_tasks_are_durable() {
         let mut target = target();
         let namespace = NamespaceId::from_bytes([9; 16]);
-        target.on_task(TaskId(3));
+        target.on_task(TaskId(3), None);
         target.on_watermark(TaskId(5));
         target.on_quiesced(TaskId(5), namespace, FailoverVersion(2));
         assert_eq!(target.take_quiesced(), []);
@@ -352,7 +383,7 @@ mod tests {
             is_complete: true,
             intact_since: None,
         };
-        target.on_task(TaskId(3));
+        target.on_task(TaskId(3), None);
         target.on_watermark(TaskId(5));
         target.on_resync_page(TaskId(5), progress.clone());
         assert_eq!(target.take_durable_resync_pages(), []);

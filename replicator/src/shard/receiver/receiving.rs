@@ -75,6 +75,7 @@ impl Shard {
     /// Handles a frame of tasks. All tasks of one workflow in a frame are decided together.
     fn on_tasks(&mut self, now: Timestamp, key: StreamKey, mut messages: wire::WorkflowReplicationMessages) {
         let mut to_advance = Vec::new();
+        self.note_delay_from_temporal(now, key, &messages);
         if let Some(target) = self.receiver.targets.get_mut(&key).filter(|_| !messages.replication_tasks.is_empty()) {
             let (ours, parse) = (messages.meridian.as_ref(), |life: &[u8]| life.try_into().ok());
             target.store_incarnation = ours.and_then(|ours| parse(&ours.life)).map(StoreIncarnation::from_bytes);
@@ -85,7 +86,7 @@ impl Shard {
         for task in core::mem::take(&mut messages.replication_tasks) {
             let Some(target) = self.receiver.targets.get_mut(&key) else { return };
             let id = TaskId(task.source_task_id);
-            if !target.on_task(id) {
+            if !target.on_task(id, task.visibility_time.map(Timestamp::from)) {
                 continue;
             }
             if temporal::is_without_events(&task) {

@@ -46,6 +46,21 @@ impl Shard {
         self.park_and_advance(now, workflow, Work::Incoming(Box::new(inbound)));
     }
 
+    /// Temporal does not tell how much it has left to send, but a backlog shows in the age of the tasks that arrive.
+    pub(super) fn note_delay_from_temporal(
+        &mut self,
+        now: Timestamp,
+        key: StreamKey,
+        frame: &wire::WorkflowReplicationMessages,
+    ) {
+        let Some(target) = self.receiver.targets.get_mut(&key).filter(|_| self.topology.is_temporal(key.cluster))
+        else {
+            return;
+        };
+        let written_at = frame.replication_tasks.last().and_then(|task| task.visibility_time);
+        target.is_catching_up = written_at.is_some_and(|time| KEEP_ALIVE_INTERVAL < now.since(time.into()));
+    }
+
     /// Acknowledges to Temporal peers what is applied.
     pub(super) fn send_acks_to_temporal(&mut self) {
         for target in self.receiver.targets.values_mut() {
@@ -92,6 +107,7 @@ impl Shard {
         for target in self.receiver.targets.values_mut() {
             if target.is_open && self.topology.is_temporal(target.key.cluster) {
                 target.force_ack();
+                target.is_catching_up &= now.since(target.last_contact) < KEEP_ALIVE_INTERVAL;
                 self.timers.set_if_unset(Timer::Ack, now);
                 open.push(target.key);
             }
