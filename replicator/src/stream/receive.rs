@@ -117,18 +117,10 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
             Some(removal) if !draft.runs.contains_key(&id) => remove_run(draft, id, removal),
             removal => receive_deletion(draft, id, removal, *events_missing),
         },
-        IncomingKind::Reference { versions, last, new_run, state: None } => {
-            receive_reference(draft, id, versions, *last, new_run.as_deref())
-        }
-        IncomingKind::Reference { versions, last, new_run, state: Some(state) } => {
-            match receive_reference(draft, id, versions, *last, new_run.as_deref()) {
-                // The bound selects the branch, which may have lost at the peer since.
-                ReceiveOutcome::MissingEvents { after, .. } => {
-                    let before = Some(VersionHistoryItem { event_id: last.event_id.next(), ..*last });
-                    ReceiveOutcome::MissingEvents { after, before }
-                }
-                ReceiveOutcome::Duplicate => receive_peer_state(draft, id, versions, state),
-                outcome => outcome,
+        IncomingKind::Reference { versions, last, new_run, state } => {
+            match (receive_reference(draft, id, versions, *last, new_run.as_deref()), state) {
+                (ReceiveOutcome::Duplicate, Some(state)) => receive_peer_state(draft, id, versions, state),
+                (outcome, _) => outcome,
             }
         }
         IncomingKind::Activity { versions, attributes } if !attributes.meridian_callbacks.is_empty() => {
@@ -357,8 +349,10 @@ fn receive_reference(
     let histories = run.map(|run| &run.state.histories);
     if histories.is_none_or(|histories| histories.containing(last).is_none()) {
         let after = histories.and_then(|histories| histories.lowest_common_ancestor(versions));
+        // The bound selects the branch, which may have lost at the peer since.
         let next = last.event_id.next();
-        let before = versions.version_of(next).map(|version| VersionHistoryItem { event_id: next, version });
+        let before =
+            Some(VersionHistoryItem { event_id: next, version: versions.version_of(next).unwrap_or(last.version) });
         return ReceiveOutcome::MissingEvents { after: after.map(|(_, item)| item), before };
     }
     let Some(new) = new_run.filter(|new| !draft.runs.contains_key(&new.run)) else { return ReceiveOutcome::Duplicate };

@@ -64,3 +64,20 @@ fn a_task_whose_events_cannot_be_fetched_is_quarantined() {
     world.tick(5_000);
     world.assert_converged();
 }
+
+#[test]
+fn events_sent_by_reference_are_fetched_from_a_branch_that_has_lost() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.deliver_all();
+    world.signal(A, "loses");
+    world.flush();
+    let losing = std::mem::take(&mut world.wires);
+    world.failover(B, &[A, B]);
+    world.signal(B, "wins");
+    world.deliver_all();
+    losing.iter().for_each(|wire| world.deliver(&by_reference(wire)));
+    assert_eq!(world.clusters[B].shard.quarantined().count(), 0);
+    world.deliver_all();
+    world.assert_converged();
+}

@@ -316,8 +316,7 @@ impl World {
         }
         let peer = &self.clusters[usize::try_from(from.0).unwrap() - 1].store;
         let Some(state) = peer.state(&run) else { return Loaded::PeerNotFound };
-        let leads = before.and_then(|before| state.histories.containing(before));
-        let branch = leads.unwrap_or_else(|| state.histories.current());
+        let (branch, _) = state.histories.events_for_gap((after, before));
         let first = after.map_or(EventId::FIRST, |after| after.event_id.next());
         let end = before.map_or(branch.versions.last().event_id.next(), |before| before.event_id);
         let blob = |data: Bytes| DataBlob { data, ..DataBlob::default() };

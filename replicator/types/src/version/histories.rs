@@ -115,7 +115,12 @@ impl VersionHistories {
     /// be shorter.
     #[must_use]
     pub fn events_for_gap(&self, (after, before): Gap) -> (&BranchHistory, Range<EventId>) {
-        let branch = before.and_then(|before| self.containing(before)).unwrap_or_else(|| self.current());
+        // The bound may be the place after the end of a branch.
+        let leading_to = |before: VersionHistoryItem| {
+            self.containing(before)
+                .or_else(|| self.containing(VersionHistoryItem { event_id: before.event_id.previous(), ..before }))
+        };
+        let branch = before.and_then(leading_to).unwrap_or_else(|| self.current());
         let last = branch.versions.last();
         let after = after.filter(|after| branch.versions.contains(*after) || last.version <= after.version);
         let first = after.map_or(EventId::FIRST, |after| after.event_id.next());
