@@ -28,9 +28,9 @@ use crate::{
 
 /// The message for a peer, or `None` if there is nothing to send. If the run's events no longer exist, the run was
 /// removed, and the peer gets the removal instead, together with the run that followed. `removal`: what this cluster
-/// remembers about the removed run.
+/// remembers about the removed run. Events of more than `max_inline` bytes are omitted.
 #[must_use]
-pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>) -> Option<wire::ReplicationTask> {
+pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>, max_inline: usize) -> Option<wire::ReplicationTask> {
     match &row.task.kind {
         TaskKind::Replication(ReplicationTask::History(_))
             if row.events.is_empty() && planted(Defect::GoneIsPassedOver) =>
@@ -42,20 +42,20 @@ pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>) -> Option<wire::Rep
             let known = Box::new(removal.cloned().unwrap_or_else(gone));
             let removed = Removed { is_gone: removal.is_none(), ..known.to_wire(row.task.run.run) };
             let mut message = match new_run_task(row, history_task) {
-                Some(next) => encode(&next.task, &next)?,
+                Some(next) => encode(&next.task, &next, max_inline)?,
                 None => {
                     let kind = ReplicationTask::Deletion {
                         written: history_task.written,
                         removal: known,
                         to: history_task.to,
                     };
-                    encode(&HistoryTask { kind: TaskKind::Replication(kind), ..row.task.clone() }, row)?
+                    encode(&HistoryTask { kind: TaskKind::Replication(kind), ..row.task.clone() }, row, max_inline)?
                 }
             };
             message.meridian.get_or_insert_default().removed = Some(removed);
             Some(message)
         }
-        _ => encode(&row.task, row),
+        _ => encode(&row.task, row, max_inline),
     }
 }
 
@@ -77,13 +77,18 @@ fn new_run_task(row: &BacklogTask, history_task: &HistoryReplicationTask) -> Opt
     Some(BacklogTask { task: HistoryTask { key: row.task.key, run, version, kind }, events, new_run_events: None })
 }
 
-fn encode(task: &HistoryTask, row: &BacklogTask) -> Option<wire::ReplicationTask> {
+fn encode(task: &HistoryTask, row: &BacklogTask, max_inline: usize) -> Option<wire::ReplicationTask> {
     let TaskKind::Replication(kind) = &task.kind else { return None };
     let mut extension = TaskExtension::default();
     let (written, task_type, attributes) = match kind {
         ReplicationTask::History(history_task) => {
-            let attributes =
-                Attributes::HistoryTaskAttributes(history_attributes(task, row, history_task, &mut extension)?);
+            let attributes = Attributes::HistoryTaskAttributes(history_attributes(
+                task,
+                row,
+                history_task,
+                max_inline,
+                &mut extension,
+            )?);
             (history_task.written, ReplicationTaskType::HistoryV2Task, Some(attributes))
         }
         ReplicationTask::SyncActivity { written, attributes, .. } => {
@@ -112,6 +117,7 @@ fn history_attributes(
     task: &HistoryTask,
     row: &BacklogTask,
     history_task: &HistoryReplicationTask,
+    max_inline: usize,
     extension: &mut TaskExtension,
 ) -> Option<wire::HistoryTaskAttributes> {
     let batch = &history_task.batch;
@@ -138,7 +144,7 @@ fn history_attributes(
         }
     });
     let bytes: usize = row.events.iter().map(bytes::Bytes::len).sum();
-    let is_large = bytes > MAX_INLINE_EVENT_BYTES;
+    let is_large = bytes > max_inline;
     if is_large {
         extension.omitted = Some(Omitted {
             first_event_id: batch.first.0,

@@ -265,7 +265,14 @@ impl Shard {
             let Some(row) = source.lanes.take_next() else { break };
             bytes += row.events.iter().map(bytes::Bytes::len).sum::<usize>();
             count += 1;
-            tasks.extend(outgoing::to_wire(&row, self.tombstones.removal_to_send(&row.task.run, key.cluster)));
+            // Temporal would not fetch omitted events. The limit on a history keeps them within one message.
+            let max_inline =
+                if self.topology.is_temporal(key.cluster) { usize::MAX } else { outgoing::MAX_INLINE_EVENT_BYTES };
+            tasks.extend(outgoing::to_wire(
+                &row,
+                self.tombstones.removal_to_send(&row.task.run, key.cluster),
+                max_inline,
+            ));
         }
         let sizes = tasks.iter().map(|task| (TaskId(task.source_task_id), prost::Message::encoded_len(task)));
         source.on_sent(sizes);

@@ -3,6 +3,11 @@
 use std::vec::Vec;
 
 use prost::Message;
+use proto::temporal::api::{
+    command::v1::{RecordMarkerCommandAttributes, command::Attributes::RecordMarkerCommandAttributes as Marker},
+    common::v1::{Payload, Payloads},
+    enums::v1::CommandType,
+};
 use proto::temporal::server::api::{
     adminservice::v1::{
         StreamWorkflowReplicationMessagesResponse as Response,
@@ -13,10 +18,10 @@ use proto::temporal::server::api::{
 
 use super::{
     quarantine::{four_tasks, impossible},
-    world::{A, B, World, name, topology},
+    world::{A, B, World, command, name, topology},
 };
 use crate::{
-    stream::{Incoming, incoming::IncomingKind, temporal::is_without_events},
+    stream::{Incoming, incoming::IncomingKind, outgoing::MAX_INLINE_EVENT_BYTES, temporal::is_without_events},
     version::TemporalServer,
 };
 
@@ -61,15 +66,15 @@ fn a_state_gives_the_heartbeat_that_no_event_has() {
     assert!(attempt.details.is_some() && attempt.last_heartbeat_time.is_some() && attempt.started_time.is_some());
 }
 
-/// Makes `b` take `a` for a Temporal cluster.
-fn declare_temporal(world: &mut World) {
-    let mut topology = topology(B, 2);
+/// Makes a cluster take its peer for a Temporal cluster.
+fn declare_temporal(world: &mut World, here: usize, peer: usize) {
+    let mut topology = topology(here, 2);
     let server =
         TemporalServer { version: "1.32.0".into(), visibility_store: "sqlite".into(), http_address: "a:7243".into() };
-    topology.set_temporal(topology.id_of(&name(A).into()).unwrap(), server);
+    topology.set_temporal(topology.id_of(&name(peer).into()).unwrap(), server);
     let now = world.now;
-    world.clusters[B].shard.handle_topology(now, topology);
-    world.run_outputs(B);
+    world.clusters[here].shard.handle_topology(now, topology);
+    world.run_outputs(here);
 }
 
 #[test]
@@ -77,7 +82,7 @@ fn a_quarantined_task_is_acknowledged_to_temporal_only_once_it_is_skipped() {
     for is_temporal in [false, true] {
         let (mut world, _, wires) = four_tasks();
         if is_temporal {
-            declare_temporal(&mut world);
+            declare_temporal(&mut world, B, A);
         }
         world.peers_respond = false;
         world.deliver(&wires[0]);
@@ -89,5 +94,24 @@ fn a_quarantined_task_is_acknowledged_to_temporal_only_once_it_is_skipped() {
         assert_eq!(world.skip(B, &quarantined).len(), 1);
         world.tick(100);
         assert!(refused < acked(&world));
+    }
+}
+
+#[test]
+fn large_events_are_omitted_only_for_a_peer_that_fetches_them() {
+    for is_temporal in [false, true] {
+        let mut world = World::new(2);
+        if is_temporal {
+            declare_temporal(&mut world, A, B);
+        }
+        world.start(A, 0);
+        let payload = Payload { data: std::vec![0; MAX_INLINE_EVENT_BYTES / 16].into(), ..Payload::default() };
+        let details = [("data".into(), Payloads { payloads: [payload].into() })].into();
+        let marker = RecordMarkerCommandAttributes { marker_name: "large".into(), details, ..Default::default() };
+        world.work(A, std::vec![command(CommandType::RecordMarker, Marker(marker)); 17]);
+        world.flush();
+        let task = &world.wires.last().unwrap().task;
+        assert_eq!(MAX_INLINE_EVENT_BYTES < task.encoded_len(), is_temporal);
+        assert_eq!(task.meridian.as_ref().unwrap().omitted.is_none(), is_temporal);
     }
 }
