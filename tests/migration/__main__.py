@@ -10,7 +10,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from . import faults, moves, schedules
+from . import activities, faults, moves, schedules
 from .pair import Pair
 from .temporal import PROGRAMS
 
@@ -21,6 +21,8 @@ SCENARIOS = {
     "file": moves.import_file,
     "blocked": faults.blocked,
     "holdups": faults.holdups,
+    "activities": activities.activities,
+    "imported-activities": activities.imported_activities,
     "schedules": schedules.schedules,
     "partition": faults.partition,
     "bulk": faults.bulk,
@@ -53,6 +55,7 @@ def main():
     parser.add_argument("--release", choices=PROGRAMS, default="1.32", help="of Temporal")
     parser.add_argument("--shards", type=int, default=8, help="of Temporal; Meridian has 4")
     parser.add_argument("--lanes", type=int, choices=(1, 2), default=1, help="of Temporal's streams")
+    parser.add_argument("--several-processes", action="store_true", help="run Meridian as four processes on PostgreSQL")
     parser.add_argument("--runs", type=int, default=300, help="for bulk")
     parser.add_argument(
         "--inputs-per-run", type=int, default=1000, help="for partition: when a ledger continues as new"

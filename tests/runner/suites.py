@@ -90,7 +90,8 @@ def migration(build: Build, *words: str) -> Step:
 
 
 def short_migrations(build: Build) -> Iterator[Step]:
-    return (migration(build, scenario) for scenario in ("move", "back", "import", "file", "blocked", "holdups"))
+    scenarios = ("move", "back", "import", "file", "blocked", "holdups", "activities", "imported-activities")
+    return (migration(build, scenario) for scenario in scenarios)
 
 
 def unit_tests(package: str) -> Step:

@@ -1,8 +1,9 @@
 //! Turns a history from the public API into the replication tasks that store its run.
 //!
 //! Such a history lacks the bounds of its batches, which are inferred. Its versions name clusters that are unknown here, so
-//! all become 0. Its task ids are replaced by negative ones in the order of the events' times: imported runs are then
-//! ordered among each other, and before everything that this cluster writes.
+//! all become 0. Its task ids are replaced by negative ones that count from the time at which the run was created: imported
+//! runs are then ordered among each other, and before everything that this cluster writes. The times of later events would not
+//! do, because a run can be closed after its successor was started, in the same transaction.
 
 use alloc::{
     format,
@@ -10,17 +11,21 @@ use alloc::{
     vec::Vec,
 };
 
-use proto::temporal::{
-    api::{
-        common::v1::{DataBlob, WorkflowExecution},
-        enums::v1::{EncodingType, EventType, PendingActivityState},
-        history::v1::HistoryEvent,
-        workflow::v1::PendingActivityInfo,
-    },
-    server::api::{
-        history::v1::{VersionHistory, VersionHistoryItem},
-        replication::v1::{
-            HistoryTaskAttributes, ReplicationTask, SyncActivityTaskAttributes, replication_task::Attributes as Task,
+use proto::{
+    meridian::replication::v1::{ActivityControl, ActivityPause},
+    temporal::{
+        api::{
+            common::v1::{DataBlob, WorkflowExecution},
+            enums::v1::{EncodingType, EventType, PendingActivityState},
+            history::v1::HistoryEvent,
+            workflow::v1::{PendingActivityInfo, pending_activity_info::pause_info::PausedBy},
+        },
+        server::api::{
+            history::v1::{VersionHistory, VersionHistoryItem},
+            replication::v1::{
+                HistoryTaskAttributes, ReplicationTask, SyncActivityTaskAttributes,
+                replication_task::Attributes as Task,
+            },
         },
     },
 };
@@ -32,6 +37,7 @@ use crate::{
     namespace::Namespace,
     search::{Names, value},
     time::Timestamp,
+    workflow::MutableState,
 };
 
 /// A history that is fit to be stored.
@@ -78,11 +84,9 @@ impl ImportedRun {
         let workflow = WorkflowKey { namespace: namespace.id, workflow: started.workflow_id.as_str().into() };
         let run = RunId::parse(&run_id).map_err(|_| format!("the run id {run_id:?} is not a UUID"))?;
         let first_run = RunId::parse(&started.first_execution_run_id).ok();
-        let mut task_id = i64::MIN;
+        let base = creation_time(&events).0.clamp(0, MAX_TIME) - MAX_TIME + i64::from(i32::MIN);
         for event in &mut events {
-            let time = event.event_time.map_or(Timestamp::ZERO, Timestamp::from);
-            task_id = (time.0.clamp(0, MAX_TIME) - MAX_TIME + i64::from(i32::MIN)).max(task_id + 1);
-            (event.version, event.task_id) = (0, task_id);
+            (event.version, event.task_id) = (0, base + event.event_id);
             adapt(event, namespace, find);
         }
         Ok(Self { run: RunKey { workflow, run }, first_run, events })
@@ -92,6 +96,18 @@ impl ImportedRun {
     #[must_use]
     pub fn next_event_id(&self) -> EventId {
         EventId(self.events.last().map_or(0, |last| last.event_id) + 1)
+    }
+
+    /// Whether this history has another event in the place of one that was imported earlier. The source has then resolved a
+    /// conflict since.
+    #[must_use]
+    pub fn diverges_from(&self, stored: &HistoryEvent) -> bool {
+        let is_imported = stored.task_id < 0;
+        is_imported
+            && self
+                .events
+                .iter()
+                .any(|event| event.event_id == stored.event_id && event.event_time != stored.event_time)
     }
 
     /// The task that stores the events from `first` on; `None` if there are none.
@@ -112,9 +128,14 @@ impl ImportedRun {
         })))
     }
 
-    /// The task that stores the attempt of a pending activity; `None` if no event has scheduled it.
+    /// The task that stores the attempt of a pending activity; `None` if no event has scheduled it. It supersedes what
+    /// an earlier pass has `stored`, because an operator may have reset the activity since.
     #[must_use]
-    pub fn activity_task(&self, activity: &PendingActivityInfo) -> Option<ReplicationTask> {
+    pub fn activity_task(
+        &self,
+        activity: &PendingActivityInfo,
+        stored: Option<&MutableState>,
+    ) -> Option<ReplicationTask> {
         let scheduled = self.events.iter().rfind(|event| {
             matches!(&event.attributes, Some(Attributes::ActivityTaskScheduledEventAttributes(it)) if it.activity_id == activity.activity_id)
         })?;
@@ -122,6 +143,13 @@ impl ImportedRun {
             PendingActivityState::Started | PendingActivityState::PauseRequested => true,
             PendingActivityState::CancelRequested => activity.last_started_time.is_some(),
             _ => false,
+        };
+        let known = stored.and_then(|state| state.activities.table.get(&EventId(scheduled.event_id)));
+        let control = ActivityControl {
+            changes: known.map_or(0, |known| known.control.changes).saturating_add(1),
+            pause: activity.paused.then(|| pause(activity)),
+            reported_options: activity.activity_options.clone(),
+            ..ActivityControl::default()
         };
         Some(task(Task::SyncActivityTaskAttributes(SyncActivityTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
@@ -138,7 +166,7 @@ impl ImportedRun {
             last_failure: activity.last_failure.clone(),
             last_worker_identity: activity.last_worker_identity.clone(),
             last_attempt_complete_time: activity.last_attempt_complete_time,
-            paused: activity.paused,
+            meridian: Some(control),
             version_history: Some(VersionHistory { items: self.versions(), ..Default::default() }),
             ..Default::default()
         })))
@@ -151,6 +179,27 @@ impl ImportedRun {
 
 fn task(attributes: Task) -> ReplicationTask {
     ReplicationTask { attributes: Some(attributes), ..Default::default() }
+}
+
+fn pause(activity: &PendingActivityInfo) -> ActivityPause {
+    let info = activity.pause_info.clone().unwrap_or_default();
+    let (identity, reason, rule_id) = match info.paused_by {
+        Some(PausedBy::Manual(by)) => (by.identity, by.reason, String::new()),
+        Some(PausedBy::Rule(by)) => (by.identity, by.reason, by.rule_id),
+        None => Default::default(),
+    };
+    ActivityPause { time: info.pause_time, identity, reason, rule_id, request_id: String::new() }
+}
+
+/// The time of a run's last reset, or else of its start.
+fn creation_time(events: &[HistoryEvent]) -> Timestamp {
+    let is_reset = |event: &&HistoryEvent| matches!(&event.attributes, Some(Attributes::WorkflowTaskFailedEventAttributes(it)) if !it.new_run_id.is_empty());
+    events
+        .iter()
+        .rfind(is_reset)
+        .or(events.first())
+        .and_then(|event| event.event_time)
+        .map_or(Timestamp::ZERO, Timestamp::from)
 }
 
 /// The given run id, or else that of the last reset, or else the one that the first event names.

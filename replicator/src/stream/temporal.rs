@@ -8,12 +8,24 @@ use alloc::{boxed::Box, string::String};
 
 use bytes::Bytes;
 use prost::Message;
-use proto::temporal::{
-    api::common::v1::DataBlob,
-    server::api::{
-        history::v1 as history,
-        persistence::v1::{ActivityInfo, WorkflowExecutionInfo, WorkflowExecutionState, WorkflowMutableState},
-        replication::v1::{self as wire, replication_task::Attributes, versioned_transition_artifact::StateAttributes},
+use proto::{
+    meridian::replication::v1::{ActivityControl, ActivityPause, ActivityReset},
+    temporal::{
+        api::{
+            activity::v1::ActivityOptions,
+            common::v1::{DataBlob, RetryPolicy},
+            taskqueue::v1::TaskQueue,
+        },
+        server::api::{
+            history::v1 as history,
+            persistence::v1::{
+                ActivityInfo, WorkflowExecutionInfo, WorkflowExecutionState, WorkflowMutableState,
+                activity_info::{PauseInfo, pause_info::PausedBy},
+            },
+            replication::v1::{
+                self as wire, replication_task::Attributes, versioned_transition_artifact::StateAttributes,
+            },
+        },
     },
 };
 
@@ -210,17 +222,47 @@ fn attempt(info: &ActivityInfo) -> Option<wire::SyncActivityTaskAttributes> {
             .clone(),
         first_scheduled_time: info.first_scheduled_time,
         last_attempt_complete_time: info.last_attempt_complete_time,
-        stamp: info.stamp,
-        paused: info.paused,
-        retry_initial_interval: info.retry_initial_interval,
-        retry_maximum_interval: info.retry_maximum_interval,
-        retry_maximum_attempts: info.retry_maximum_attempts,
-        retry_backoff_coefficient: info.retry_backoff_coefficient,
+        meridian: Some(control(info)),
         start_version: info.start_version,
         ..Default::default()
     };
     // Its payloads would keep the whole frame in memory.
     wire::SyncActivityTaskAttributes::decode(Bytes::from(attempt.encode_to_vec())).ok()
+}
+
+/// What operators have done to an activity.
+fn control(info: &ActivityInfo) -> ActivityControl {
+    let PauseInfo { pause_time, request_id, paused_by } = info.pause_info.clone().unwrap_or_default();
+    let pause = ActivityPause { time: pause_time, request_id, ..ActivityPause::default() };
+    let pause = match paused_by {
+        Some(PausedBy::Manual(by)) => ActivityPause { identity: by.identity, reason: by.reason, ..pause },
+        Some(PausedBy::RuleId(rule_id)) => ActivityPause { rule_id, ..pause },
+        None => pause,
+    };
+    let options = ActivityOptions {
+        task_queue: Some(TaskQueue { name: info.task_queue.clone(), ..TaskQueue::default() })
+            .filter(|it| !it.name.is_empty()),
+        schedule_to_close_timeout: info.schedule_to_close_timeout,
+        schedule_to_start_timeout: info.schedule_to_start_timeout,
+        start_to_close_timeout: info.start_to_close_timeout,
+        heartbeat_timeout: info.heartbeat_timeout,
+        retry_policy: Some(RetryPolicy {
+            initial_interval: info.retry_initial_interval,
+            maximum_interval: info.retry_maximum_interval,
+            maximum_attempts: info.retry_maximum_attempts,
+            backoff_coefficient: info.retry_backoff_coefficient,
+            ..RetryPolicy::default()
+        }),
+        ..ActivityOptions::default()
+    };
+    let reset = ActivityReset { is_told: true, forgets_progress: info.reset_heartbeats, is_deferred: false };
+    ActivityControl {
+        changes: info.stamp,
+        pause: info.paused.then_some(pause),
+        reset: (info.activity_reset && info.started_event_id != 0).then_some(reset),
+        reported_options: Some(options),
+        ..ActivityControl::default()
+    }
 }
 
 /// Temporal's archetype id for workflows.

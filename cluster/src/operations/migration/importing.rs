@@ -2,9 +2,16 @@
 
 use proto::{
     meridian::migration::v1::{ImportRunRequest, ImportRunResponse, import_run_request::Events},
-    temporal::api::common::v1::WorkflowExecution,
+    temporal::api::{common::v1::WorkflowExecution, history::v1::HistoryEvent},
 };
-use replicator::{ids::EventId, io::Load, namespace::Namespace, stream::import::ImportedRun};
+use replicator::{
+    history::HistoryBatch,
+    ids::EventId,
+    io::{Load, Loaded},
+    namespace::Namespace,
+    stream::import::ImportedRun,
+    workflow::MutableState,
+};
 use tonic::Status;
 
 use super::{Operations, not_applied};
@@ -38,13 +45,25 @@ async fn store(
     request: &ImportRunRequest,
 ) -> Result<ImportRunResponse, Status> {
     let (key, own) = (&run.run, here.metadata.clusters().view().federation.topology.current_id());
-    let first = here.stored_state(key).await?.map_or(EventId::FIRST, |state| state.next_event_id());
+    let before = here.stored_state(key).await?;
     if !namespace.is_importing() {
         check_is_unused(here, run).await?;
     }
+    if let Some(stored) = &before
+        && last_event(here, stored).await?.is_some_and(|last| run.diverges_from(&last))
+    {
+        return Err(Status::failed_precondition(
+            "a failover has replaced events that an earlier pass copied: import into a new database",
+        ));
+    }
+    let first = before.as_ref().map_or(EventId::FIRST, MutableState::next_event_id);
     // A run that has gone on here must not get the attempts of its past.
     let attempts = request.pending_activities.iter().filter(|_| first <= run.next_event_id());
-    for task in run.events_task(first).into_iter().chain(attempts.filter_map(|activity| run.activity_task(activity))) {
+    for task in run
+        .events_task(first)
+        .into_iter()
+        .chain(attempts.filter_map(|activity| run.activity_task(activity, before.as_ref())))
+    {
         here.history.apply(&key.workflow, own, task).await.map_err(not_applied)?;
     }
     let Some(stored) = here.stored_state(key).await? else {
@@ -76,5 +95,24 @@ async fn check_is_unused(here: &Operations, run: &ImportedRun) -> Result<(), Sta
             "workflow {} exists: delete it, or choose another workflow id",
             workflow.workflow
         ))),
+    }
+}
+
+/// The last event of a stored run.
+async fn last_event(here: &Operations, state: &MutableState) -> Result<Option<HistoryEvent>, Status> {
+    let (workflow, branch) = (state.run.workflow.clone(), state.histories.current().branch.clone());
+    let (shard, mut first) = (here.history.shard_of(&workflow), EventId::FIRST);
+    loop {
+        let load =
+            Load::Branch { workflow: workflow.clone(), branch: branch.clone(), first, end: state.next_event_id() };
+        match here.store.load(shard, load).await {
+            Loaded::Branch { next: Some(next), .. } => first = next,
+            Loaded::Branch { mut batches, next: None } => {
+                let last = batches.pop().and_then(|bytes| HistoryBatch::from_bytes(bytes).ok());
+                return Ok(last.and_then(|batch| batch.events().last().cloned()));
+            }
+            Loaded::Failed(reason) => return Err(Status::unavailable(reason)),
+            _ => return Ok(None),
+        }
     }
 }

@@ -78,7 +78,27 @@ impl Activity {
                 is_deferred,
             }),
             options: control.original_options.as_ref().map(|_| options_of(&self.attributes)),
+            reported_options: None,
         })
+    }
+
+    /// The options of the scheduled event, with those that Temporal reports in their place.
+    pub(super) fn options_with(&self, reported: &ActivityOptions) -> ActivityOptions {
+        let mut options = options_of(&self.as_scheduled());
+        if let Some((queue, reported)) = options.task_queue.as_mut().zip(reported.task_queue.as_ref()) {
+            queue.name.clone_from(&reported.name);
+        }
+        options.schedule_to_close_timeout = reported.schedule_to_close_timeout.or(options.schedule_to_close_timeout);
+        options.schedule_to_start_timeout = reported.schedule_to_start_timeout.or(options.schedule_to_start_timeout);
+        options.start_to_close_timeout = reported.start_to_close_timeout.or(options.start_to_close_timeout);
+        options.heartbeat_timeout = reported.heartbeat_timeout.or(options.heartbeat_timeout);
+        let reported = reported.retry_policy.as_ref().filter(|policy| policy.initial_interval.is_some());
+        if let Some((policy, reported)) = options.retry_policy.as_mut().zip(reported) {
+            (policy.initial_interval, policy.maximum_interval) = (reported.initial_interval, reported.maximum_interval);
+            (policy.backoff_coefficient, policy.maximum_attempts) =
+                (reported.backoff_coefficient, reported.maximum_attempts);
+        }
+        options
     }
 
     /// Adopt operator changes from the store or from another cluster.

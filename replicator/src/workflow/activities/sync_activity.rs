@@ -5,10 +5,17 @@ use core::cmp::Ordering;
 
 use proto::{
     meridian::replication::v1::ActivityControl,
-    temporal::{api::failure::v1::Failure, server::api::replication::v1::SyncActivityTaskAttributes},
+    temporal::{
+        api::{activity::v1::ActivityOptions, common::v1::RetryPolicy, failure::v1::Failure},
+        server::api::replication::v1::SyncActivityTaskAttributes,
+    },
 };
 
-use super::activity::{Activity, ActivityStart, Heartbeat};
+use super::{
+    activity::{Activity, ActivityStart, Heartbeat},
+    activity_control::options_of,
+    control_state::Pause,
+};
 use crate::{
     defects::{Defect, planted},
     ids::EventId,
@@ -88,7 +95,7 @@ pub fn message(state: &MutableState, scheduled: EventId) -> Option<SyncActivityT
         retry_backoff_coefficient: retry.map_or(0.0, |retry| retry.backoff_coefficient),
         start_version: started.map_or(0, |start| start.version.0),
         stamp: activity.control.changes,
-        paused: activity.control.pause.is_some(),
+        paused: activity.control.pause.is_some() && !planted(Defect::PauseIsNotTold),
         meridian: activity.control_to_wire().filter(|_| !planted(Defect::PauseIsNotTold)),
         ..SyncActivityTaskAttributes::default()
     })
@@ -130,7 +137,7 @@ impl Attempt {
             started,
             heartbeat,
             last_failure: sync.last_failure.clone().map(Arc::new),
-            control: sync.meridian.clone().unwrap_or_default(),
+            control: received_control(sync, known),
         }
     }
 
@@ -151,7 +158,34 @@ impl Attempt {
             && start(&self.started) == start(&known.started)
             && self.heartbeat == known.heartbeat
             && self.last_failure == known.last_failure
+            // Temporal does not count the pause of a running attempt as a change.
+            && self.control.pause.is_some() == known.control.pause.is_some()
     }
+}
+
+/// The operator changes in a message. Temporal's own messages only count them, and tell the pause and the retry policy.
+fn received_control(sync: &SyncActivityTaskAttributes, known: &Activity) -> ActivityControl {
+    let mut control = sync.meridian.clone().unwrap_or_else(|| {
+        let pause = || known.control.pause.as_deref().map(Pause::to_wire).unwrap_or_default();
+        let retry_policy = Some(RetryPolicy {
+            initial_interval: sync.retry_initial_interval,
+            maximum_interval: sync.retry_maximum_interval,
+            maximum_attempts: sync.retry_maximum_attempts,
+            backoff_coefficient: sync.retry_backoff_coefficient,
+            ..RetryPolicy::default()
+        });
+        ActivityControl {
+            changes: sync.stamp,
+            pause: sync.paused.then(pause),
+            reported_options: Some(ActivityOptions { retry_policy, ..options_of(&known.attributes) }),
+            ..ActivityControl::default()
+        }
+    });
+    control.changes = control.changes.max(control.pause.is_some().into());
+    if let Some(reported) = control.reported_options.take().filter(|_| 0 < control.changes) {
+        control.options = Some(known.options_with(&reported));
+    }
+    control
 }
 
 /// Temporal's id for an event that is not written yet.

@@ -112,6 +112,9 @@ pub(super) fn unpause(
         unpause_activity_request::Activity::Type(name) => Selector::Type(name),
         unpause_activity_request::Activity::UnpauseAll(_) => Selector::All,
     });
+    if params.reset_attempts {
+        draft.require_no_temporal(RESET)?;
+    }
     let (mut transition, selected) = find(draft, request, selector)?;
     for scheduled in selected {
         if transition.activity(scheduled).is_some_and(|activity| activity.control.pause.is_some()) {
@@ -132,6 +135,7 @@ pub(super) fn reset(
         reset_activity_request::Activity::Type(name) => Selector::Type(name),
         reset_activity_request::Activity::MatchAll(_) => Selector::All,
     });
+    draft.require_no_temporal(RESET)?;
     let (mut transition, selected) = find(draft, request, selector)?;
     for scheduled in selected {
         let restart = restart_options(&mut transition, params.jitter.as_ref(), params.reset_heartbeat);
@@ -139,6 +143,8 @@ pub(super) fn reset(
     }
     Ok(Response::Done)
 }
+
+const RESET: &str = "the reset of an activity";
 
 /// Restart options with a random delay of up to `jitter`, to spread out activities that restart together.
 fn restart_options(
@@ -174,6 +180,7 @@ pub(super) fn change_options(
             return refuse("UpdateMask is not provided".into());
         }
     }
+    draft.require_no_temporal("changed options of an activity")?;
     let (mut transition, selected) = find(draft, request, selector)?;
     let run_timeout = transition.run.state.execution.start.run_timeout();
     // Validate all activities before changing any.
