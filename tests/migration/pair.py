@@ -7,6 +7,7 @@ from asyncio.subprocess import DEVNULL, PIPE
 from chaos import machine
 from chaos.deployment import CLUSTER_CONFIG
 from chaos.network import Network
+from chaos.regions import Regions, processes_of
 from chaos.waiting import Failed, until
 from temporalio.api.workflowservice.v1 import DescribeNamespaceRequest
 
@@ -15,6 +16,7 @@ from . import temporal
 TEMPORAL, MERIDIAN = temporal.NAME, "meridian"
 SIDES = (TEMPORAL, MERIDIAN)
 NAMESPACE = "default"
+DYNAMIC_CONFIG = "dynamicConfigClient: {filepath: dynamic.yaml}\n"
 
 
 def other(side):
@@ -30,6 +32,16 @@ def expect_equal(actual, expected, what):
     expect(actual == expected, f"{what}: {actual!r}, and should be {expected!r}")
 
 
+class Processes(Regions):
+    """Meridian as four processes on PostgreSQL."""
+
+    def configure(self, name, version, shards, database):
+        super().configure(name, version, shards, database)
+        for process in processes_of(name):
+            with (self.folder / f"{process}.yaml").open("a") as config:
+                config.write(DYNAMIC_CONFIG)
+
+
 class Pair:
     def __init__(self, folder, cleanup, options):
         self.folder, self.cleanup, self.options = folder, cleanup, options
@@ -43,6 +55,24 @@ class Pair:
         return self.temporal.address if side == TEMPORAL else f"127.0.0.1:{self.port}"
 
     async def start(self, is_global=True):
+        (self.folder / "dynamic.yaml").write_text("frontend.workerVersioningRuleAPIs: [{value: true}]\n")
+        self.clients[TEMPORAL] = await self.temporal.create(is_global)
+        await (self.start_processes() if self.options.several_processes else self.start_meridian())
+        self.clients[MERIDIAN] = await until("Meridian", lambda: temporal.connect(self.address(MERIDIAN)))
+        proxy = await self.network.listen(self.temporal.proxy_port, TEMPORAL, self.temporal.port)
+        self.cleanup.callback(proxy.close)
+
+    async def start_processes(self):
+        regions = Processes("manual", self.folder, self.cleanup)
+        regions.forwarding, self.network = "noop", regions.network
+        self.network.process_ids = lambda: {
+            name: process.pid for name, process in {TEMPORAL: self.temporal.process, **regions.processes}.items()
+        }
+        await regions.start_postgres()
+        await regions.balance(self.port, lambda: MERIDIAN)
+        await regions.start_cluster(MERIDIAN, version=2, shards=4)
+
+    async def start_meridian(self):
         config = CLUSTER_CONFIG.format(
             name=MERIDIAN,
             port=self.port,
@@ -51,17 +81,7 @@ class Pair:
             increment=10,
             forwarding="noop",
         )
-        (self.folder / "meridian.yaml").write_text(f"{config}dynamicConfigClient: {{filepath: dynamic.yaml}}\n")
-        (self.folder / "dynamic.yaml").write_text("frontend.workerVersioningRuleAPIs: [{value: true}]\n")
-        self.clients[TEMPORAL] = await self.temporal.create(is_global)
-        await self.start_meridian()
-        for port, side, target in (
-            (self.proxy_port, MERIDIAN, self.port),
-            (self.temporal.proxy_port, TEMPORAL, self.temporal.port),
-        ):
-            self.cleanup.callback((await self.network.listen(port, side, target)).close)
-
-    async def start_meridian(self):
+        (self.folder / "meridian.yaml").write_text(config + DYNAMIC_CONFIG)
         with (self.folder / "meridian.log").open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(
                 *machine.END_WITH_PARENT,
@@ -75,7 +95,7 @@ class Pair:
                 stderr=log,
             )
         self.cleanup.push_async_callback(machine.kill, self.process)
-        self.clients[MERIDIAN] = await until("Meridian", lambda: temporal.connect(self.address(MERIDIAN)))
+        self.cleanup.callback((await self.network.listen(self.proxy_port, MERIDIAN, self.port)).close)
 
     async def spawn(self, *words):
         """Starts a `meridian` command."""

@@ -18,6 +18,7 @@ MIGRATIONS = (
     "back --release=1.29",
     "back --shards=512",
     "back --shards=2 --lanes=2",
+    "back --several-processes",
     "schedules",
     "schedules --release=1.29",
     "partition",
