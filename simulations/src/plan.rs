@@ -21,6 +21,12 @@ pub struct Plan {
     pub shards: Vec<u32>,
     /// Whether each cluster sends and receives the wire format without our newest fields.
     pub old_wire: Vec<bool>,
+    /// The cluster that stands for Temporal, if there is one. It also has `old_wire`.
+    #[serde(default)]
+    pub temporal: Option<TemporalShape>,
+    /// Whether the runs of the first cluster are imported, in several passes, into a cluster outside the world.
+    #[serde(default)]
+    pub is_imported: bool,
     /// The initial active cluster of each namespace.
     pub namespaces: Vec<usize>,
     /// Clusters that join late: they are in no namespace until an operator adds them.
@@ -82,6 +88,17 @@ pub enum FailoverKind {
     Heard,
     /// By force, whatever other faults occur: both sides may write to one run, and their writes must converge.
     Forced,
+}
+
+/// How a cluster that stands for Temporal replicates.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub struct TemporalShape {
+    /// The cluster.
+    pub cluster: usize,
+    /// Whether it sends states instead of events, as releases since 1.30 do.
+    pub sends_states: bool,
+    /// Whether it sends in two lanes.
+    pub has_lanes: bool,
 }
 
 /// The latency and loss rate of messages between clusters.

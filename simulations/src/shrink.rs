@@ -126,7 +126,9 @@ impl Search<'_> {
     }
 
     fn remove_noise(&mut self) {
-        const SIMPLIFICATIONS: [fn(&mut Plan); 19] = [
+        const SIMPLIFICATIONS: [fn(&mut Plan); 21] = [
+            |plan| plan.temporal.iter_mut().for_each(|temporal| temporal.has_lanes = false),
+            |plan| plan.temporal.iter_mut().for_each(|temporal| temporal.sends_states = false),
             |plan| plan.late.clear(),
             |plan| plan.backlog = None,
             |plan| plan.network.loss = 0,
@@ -187,6 +189,7 @@ impl Search<'_> {
 fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
     plan.old_wire.remove(gone);
+    plan.temporal = None;
     plan.is_paired &= 1 < plan.shards.len();
     let renumbered = |cluster: &mut usize| *cluster -= usize::from(*cluster > gone);
     plan.steps.retain(|step| !references(&step.what).0.contains(&gone));

@@ -23,6 +23,8 @@ pub(super) struct WatermarkIsDurable {
     shards: Vec<u32>,
     /// Whether tasks that a peer lacks may be deleted. The peer is then resynced, and eventually has everything.
     is_bounded: bool,
+    /// Whether a quarantined task may be acknowledged. Temporal takes an acknowledgement for proof that it is applied.
+    may_ack_quarantined: bool,
     /// The replication tasks that each shard wrote.
     outgoing: BTreeMap<(usize, ShardId), BTreeMap<TaskId, Outgoing>>,
     /// The transaction that wrote each task. It is retained after the task's deletion, which a restore may undo.
@@ -67,7 +69,12 @@ impl Outgoing {
 
 impl WatermarkIsDurable {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { shards: plan.shards.clone(), is_bounded: plan.backlog.is_some(), ..Self::default() }
+        Self {
+            shards: plan.shards.clone(),
+            is_bounded: plan.backlog.is_some(),
+            may_ack_quarantined: plan.temporal.is_none(),
+            ..Self::default()
+        }
     }
 
     /// Records that a resync covers everything that these sources have written for these peers so far.
@@ -115,7 +122,9 @@ impl WatermarkIsDurable {
         item: VersionHistoryItem,
         exemptions: &mut Exemptions,
     ) -> bool {
-        if self.has(cluster, run, item) || self.quarantined.contains(&(cluster, source.0, source.1, task)) {
+        if self.has(cluster, run, item)
+            || self.may_ack_quarantined && self.quarantined.contains(&(cluster, source.0, source.1, task))
+        {
             return false;
         }
         let is_resynced = !self.members.contains(&cluster)

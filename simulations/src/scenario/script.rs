@@ -55,6 +55,8 @@ impl Script {
             kind,
             shards: vec![1; clusters],
             old_wire: vec![false; clusters],
+            temporal: None,
+            is_imported: false,
             namespaces: vec![A],
             late: Vec::new(),
             network: NetworkShape { latency: Range::millis(5, 5), loss: 0 },

@@ -4,6 +4,7 @@
 mod conflicts;
 mod faults;
 mod large;
+mod migrations;
 mod operators;
 mod shapes;
 mod small;
@@ -56,6 +57,8 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         kind,
         old_wire: (0..clusters).map(|_| !is_calm && random.chance(80_000)).collect(),
         shards,
+        temporal: None,
+        is_imported: false,
         namespaces,
         late: Vec::new(),
         network: shapes::generate_network(random, is_calm),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{conflicts, empty, faults, operators, pick, staged, users};
+use super::{conflicts, empty, faults, migrations, operators, pick, staged, users};
 use crate::{
     plan::{ClientCall, ClientRequest, FailoverKind, Plan, Step, StepKind},
     program::{Extra, Instruction, Program},
@@ -25,6 +25,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     if is_calm || random.chance(600_000) {
         plan.old_wire.fill(false);
     }
+    migrations::add_temporal(&mut plan);
     plan.steps
         .extend((0..plan.namespaces.len()).map(|number| Step { at: Duration::ZERO, what: StepKind::Register(number) }));
     operators::add_failovers(&mut plan, random);
@@ -44,8 +45,10 @@ pub(super) fn plan(seed: u64) -> Plan {
     if !is_calm && !plan.old_wire.contains(&true) {
         staged::add_old_backup(&mut plan, random);
     }
+    migrations::drop_refused_calls(&mut plan);
     plan.steps.sort_by_key(|step| step.at);
     plan.is_paired = operators::may_have_sync_replica(&plan) && random.chance(200_000);
+    migrations::add_import(&mut plan);
     plan
 }
 
@@ -94,8 +97,8 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
         0 => users::add_ring,
         1 => users::add_cron,
         2 => users::add_schedules,
-        3 => users::add_batches,
-        4 => users::add_activities,
+        3 if plan.temporal.is_none() => users::add_batches,
+        4 if plan.temporal.is_none() => users::add_activities,
         5 => users::add_parents,
         6..9 => users::add_operations,
         9 if is_new && plan.late.is_empty() => users::add_cross_namespace_calls,

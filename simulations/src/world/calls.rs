@@ -148,6 +148,9 @@ impl World {
                 Err(Failure::NotFound(_)) => Loaded::PeerNotFound,
                 other => Loaded::Failed(format!("{other:?}")),
             });
+            if let Some(Loaded::PeerHistory(found)) = fetch.found.as_mut().filter(|_| self.plan.temporal.is_some()) {
+                found.meridian = None;
+            }
             reply = Box::new(Ok(Response::Done));
         }
         if let SendOutcome::Deliver(time) = self.network.send(self.now, cluster, from) {

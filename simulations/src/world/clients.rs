@@ -15,7 +15,7 @@ use replicator::{
 use super::{
     Event, World,
     calls::Purpose,
-    requests::{request, request_id},
+    requests::{request, request_id, restrict_for_temporal},
 };
 use crate::{
     checkers::{Fact, Observation},
@@ -81,7 +81,10 @@ impl World {
         }
         let client = &self.clients[number];
         let (from, to, key) = (client.planned.from, client.to, client.workflow.clone());
-        let call = request(&client.planned.call, &key, number, client.reset_point);
+        let mut call = request(&client.planned.call, &key, number, client.reset_point);
+        if self.plan.temporal.is_some() {
+            restrict_for_temporal(&mut call);
+        }
         let run = client.reset_point.map(|(run, _)| run);
         let (planned, tries) = (client.planned.clone(), client.tries);
         let request = Request { workflow: key.clone(), run, call };

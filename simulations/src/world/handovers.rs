@@ -55,7 +55,7 @@ impl World {
     /// An operator starts a handover in the active cluster.
     pub(super) fn hand_namespace_over(&mut self, number: usize, to: usize) {
         let tracked = &self.namespaces[number];
-        if tracked.is_removed {
+        if tracked.is_removed || self.awaits_copy(to) {
             return;
         }
         let (id, cluster) = (tracked.id, tracked.active);

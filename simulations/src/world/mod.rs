@@ -16,6 +16,7 @@ mod faults;
 mod final_runs;
 mod handlers;
 mod handovers;
+mod imports;
 mod namespaces;
 mod offers;
 mod paths;
@@ -30,6 +31,7 @@ mod shards;
 mod status;
 mod storage;
 mod streams;
+mod temporal;
 mod updates;
 mod workers;
 mod write_bans;
@@ -106,6 +108,10 @@ pub struct World {
     disconnected: BTreeMap<(usize, usize), Timestamp>,
     /// Clusters that are in no namespace yet.
     late: BTreeSet<usize>,
+    /// The cluster that has yet to copy the runs of Temporal, and whether it could at its last pass.
+    uncopied: Option<usize>,
+    could_copy: bool,
+    importer: Option<Box<imports::Importer>>,
     /// The external system in which activities have side effects.
     bank: Bank,
     caches: Caches,
@@ -302,6 +308,10 @@ enum Event {
     Retire(NodeId),
     /// A paused cluster resumes.
     Wake(usize),
+    /// An operator copies runs from Temporal.
+    Copy,
+    /// An operator imports the runs of the first cluster.
+    Import,
     /// Faults end.
     Heal,
     /// Checks promptness and the status that shards report. Changes nothing.
@@ -348,6 +358,9 @@ impl World {
             handovers: BTreeMap::new(),
             cut_at_switch: BTreeMap::new(),
             late: plan.late.iter().copied().collect(),
+            uncopied: plan.temporal.and_then(|it| plan.late.iter().copied().find(|late| *late != it.cluster)),
+            could_copy: false,
+            importer: None,
             bank: Bank::default(),
             caches: Caches::default(),
             random: RandomStreams {
@@ -377,6 +390,12 @@ impl World {
         }
         world.events.put(BEGIN + world.plan.duration, Event::Heal);
         world.events.put(BEGIN, Event::Inspect);
+        if world.uncopied.is_some() {
+            world.events.put(BEGIN, Event::Copy);
+        }
+        if world.plan.is_imported {
+            world.events.put(BEGIN, Event::Import);
+        }
         for step in steps {
             world.events.put(BEGIN + step.at, Event::Step);
             world.steps.push_back(step.what);
@@ -455,6 +474,8 @@ impl World {
             Event::Drift(cluster, ppm, ticks) => self.on_drift(cluster, ppm, ticks),
             Event::Retire(node) => self.end_node(node),
             Event::Wake(cluster) => self.wake(cluster),
+            Event::Copy => self.copy_from_temporal(),
+            Event::Import => self.import(),
             Event::Heal => self.heal(),
             Event::Inspect => self.inspect(),
             Event::CheckQuiescence => self.check_quiescence(),
@@ -570,6 +591,7 @@ impl Cluster {
             topology.add(name(other).into(), cluster_id(other)).expect("a valid cluster");
             topology.set_shards(cluster_id(other), plan.shards[other]);
         }
+        temporal::declare(plan, number, &mut topology);
         Self {
             topology,
             owners: vec![None; plan.shards[number] as usize],

@@ -217,7 +217,9 @@ impl World {
                     && left_with.get(&id).is_none_or(|version| *version <= records[&id].config_version)
                     && shards.all(|node| !node.core.is_ready() || node.core.is_synced(id))
             };
-            if !self.namespaces.iter().all(|tracked| tracked.is_removed || is_member(tracked.id)) {
+            if self.awaits_copy(cluster)
+                || !self.namespaces.iter().all(|tracked| tracked.is_removed || is_member(tracked.id))
+            {
                 self.clusters[cluster].incomplete_at = self.now;
             }
             let is_complete = Duration::from_secs(1) < self.now.since(self.clusters[cluster].incomplete_at);
@@ -261,7 +263,11 @@ impl World {
     pub(super) fn fail_over(&mut self, number: usize, to: usize, by: usize) {
         let tracked = &self.namespaces[number];
         let (from, kind) = (tracked.active, self.plan.kind);
-        if !tracked.is_registered || tracked.is_removed || from == to && kind != FailoverKind::Forced {
+        if !tracked.is_registered
+            || tracked.is_removed
+            || self.awaits_copy(to)
+            || from == to && kind != FailoverKind::Forced
+        {
             return;
         }
         // If the plan requires replication to catch up first, it gets the time for that.

@@ -94,6 +94,9 @@ impl World {
             let retried = node.core.quarantined().filter(|task| 0 < task.tries && !task.reason.is_empty());
             self.quarantine_reasons.extend(retried.map(|task| ((node.cluster, node.shard, task.task), task.reason)));
         }
+        if self.is_caught_up {
+            self.skip_tasks_of_removed_runs();
+        }
         let Some(reason) = self.pending_work() else {
             self.is_quiescent = true;
             self.note(Place::World, "rests", None, format_args!("everything"));
@@ -105,6 +108,7 @@ impl World {
             if let Err((invariant, finding)) = self.checkers.check_quiescent(&quiescent) {
                 self.report_violation(invariant, finding);
             }
+            self.import();
             return self.check_idle_shards();
         };
         let healed_for = self.now.since(super::BEGIN + self.plan.duration);

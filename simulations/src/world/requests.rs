@@ -37,6 +37,13 @@ pub(super) fn request_id(call: &ClientCall, number: usize) -> String {
     }
 }
 
+/// Leaves out of a call what is refused while Temporal has the namespace.
+pub(super) fn restrict_for_temporal(call: &mut Call) {
+    if let Call::UnpauseActivity(unpause) = call {
+        unpause.reset_attempts = false;
+    }
+}
+
 pub(super) fn request(
     planned_call: &ClientCall,
     key: &WorkflowKey,

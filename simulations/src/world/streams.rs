@@ -8,7 +8,7 @@ use replicator::{
     version::Feature,
 };
 
-use super::{Event, World, cluster_id, number_of, shards::NodeId};
+use super::{Event, World, cluster_id, number_of, shards::NodeId, temporal::SentStates};
 use crate::{checkers::Observation, network::SendOutcome, random::Range, trace::Place};
 
 /// The pair of shards that a stream connects.
@@ -51,6 +51,7 @@ pub(super) struct Connection {
     /// For each end, whether it has yet to notice that the stream is broken.
     unaware: [bool; 2],
     is_broken: bool,
+    pub(super) sent_states: SentStates,
 }
 
 impl Connection {
@@ -132,6 +133,7 @@ impl World {
             lost: [false; 2],
             unaware: [true; 2],
             is_broken: false,
+            sent_states: SentStates::new(),
         };
         let key = connection.key(End::Source);
         self.connections.insert(id, connection);
@@ -174,7 +176,9 @@ impl World {
             format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)),
         );
         let end = if key.role == StreamRole::Source { End::Target } else { End::Source };
-        self.send(connection, end, StreamMessage::Frame(Box::new(frame)));
+        for frame in self.frames_on_wire(cluster, connection, frame) {
+            self.send(connection, end, StreamMessage::Frame(Box::new(frame)));
+        }
     }
 
     /// Sends a message to one end.
