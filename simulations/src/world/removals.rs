@@ -17,7 +17,12 @@ use crate::{
 impl World {
     /// An operator removes a namespace in its active cluster.
     pub(super) fn remove_namespace(&mut self, number: usize) {
-        let (id, active) = (self.namespaces[number].id, self.namespaces[number].active);
+        self.remove_namespace_in(self.namespaces[number].active, number);
+    }
+
+    /// Does nothing unless the cluster is up, and the namespace is active there by its own record.
+    pub(super) fn remove_namespace_in(&mut self, active: usize, number: usize) {
+        let id = self.namespaces[number].id;
         let now = self.local_time(active);
         let here = &mut self.clusters[active];
         let Some(record) = here.records.get_mut(&id).filter(|_| here.is_up) else { return };

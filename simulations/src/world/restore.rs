@@ -88,7 +88,14 @@ impl World {
         let id = self.namespaces[number].id;
         if !self.clusters.iter().any(|any| any.records.get(&id).is_some_and(Namespace::is_removed)) {
             self.coverage.exemptions.hit(Exemption::RemovalLostWithStore);
-            self.remove_namespace(number);
+            // The restore may also have erased the last failover.
+            let records = self.clusters.iter().filter_map(|any| any.records.get(&id));
+            let active = records.max_by_key(|record| record.failover_version).map(|record| record.active.clone());
+            if let Some(cluster) =
+                (0..self.clusters.len()).find(|it| active.as_ref().is_some_and(|active| active.as_str() == name(*it)))
+            {
+                self.remove_namespace_in(cluster, number);
+            }
             self.after(RETRY_DELAY, Event::CheckRemoval(number));
         }
     }
