@@ -28,7 +28,7 @@ use tracing::warn;
 
 use crate::{
     failover::quorum_member::Quorum,
-    observability::{metrics::Metrics, telemetry},
+    observability::{metrics::Metrics, telemetry, timeline::Timeline},
     operations::{
         Operations,
         status::{Lags, count},
@@ -55,6 +55,7 @@ pub struct Cluster {
     pub(crate) lags: Lags,
     pub(crate) operations: Operations,
     pub(crate) metrics: Metrics,
+    pub(crate) timeline: Timeline,
     pub(crate) health: Health,
     pub(crate) quorum: Quorum,
     pub(crate) is_serving: AtomicBool,

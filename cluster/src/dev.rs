@@ -1,12 +1,43 @@
-//! Which clusters `meridian dev` runs, and at which addresses. Creating a plan starts nothing.
+//! Which clusters `meridian dev` runs, at which addresses and with what contents. Creating a plan starts nothing.
 
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
-use config::{Cluster, Config, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog};
+use config::{
+    Cluster, Config, Dynamic, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog,
+};
+use proto::temporal::api::enums::v1::IndexedValueType;
+
+use crate::ports::Connector;
+
+/// What development clusters have from the start, besides [`NAMESPACE`].
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    /// Further namespaces.
+    pub namespaces: Vec<String>,
+    /// The search attributes of all namespaces.
+    pub search_attributes: Vec<(String, IndexedValueType)>,
+}
+
+/// What a development process is given that no configuration can say.
+#[derive(Clone, Debug, Default)]
+pub struct Overrides {
+    /// The dynamic settings, if there is no file with them.
+    pub dynamic: Dynamic,
+    /// For the address of a peer or a witness: the proxy that is dialled in its place.
+    pub proxies: BTreeMap<String, String>,
+}
+
+impl Overrides {
+    pub(crate) fn connector(&self, direct: Connector) -> Connector {
+        let proxies = self.proxies.clone();
+        Arc::new(move |address| direct(proxies.get(address).map_or(address, String::as_str)))
+    }
+}
 
 /// The clusters of a development process, in the order of their names.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -65,6 +96,7 @@ impl Plan {
                     http: Some(at(HTTP_PORT_OFFSET)),
                     http_headers: Vec::new(),
                     http_origins: Vec::new(),
+                    web_ui: None,
                 },
                 host: None,
                 metrics: Some(at(METRICS_PORT_OFFSET)),
@@ -104,7 +136,7 @@ pub const MAX_CLUSTERS: usize = 9;
 pub const NAMESPACE: &str = "default";
 
 /// The distance between the ports of consecutive clusters.
-const PORT_STEP: u16 = 100;
+pub const PORT_STEP: u16 = 100;
 
 /// The offset of the HTTP port from the gRPC port.
 const HTTP_PORT_OFFSET: u16 = 10;

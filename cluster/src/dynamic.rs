@@ -1,6 +1,7 @@
 //! Dynamic configuration: limits that change while a cluster runs. The file is polled, and an invalid file is ignored.
 
 use std::{
+    collections::BTreeMap,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -52,6 +53,11 @@ impl DynamicConfig {
         Ok(loaded)
     }
 
+    /// Uses these settings if there is no file.
+    pub(crate) fn or(self, settings: &Dynamic) -> Self {
+        if self.file.is_some() { self } else { Self { current: Arc::new(Mutex::new(settings.clone())), ..self } }
+    }
+
     /// Returns a function that looks up the current limits.
     pub(crate) fn limits(&self) -> Limits {
         let current = self.current.clone();
@@ -73,6 +79,15 @@ impl DynamicConfig {
         Arc::new(move || lock(&current).destinations())
     }
 
+    /// The current settings by key, apart from those that depend on a cluster's addresses or machines.
+    pub(crate) fn portable_settings(&self) -> BTreeMap<String, String> {
+        let is_portable = |it: &Change| it.key != Setting::HistoryCacheBytes.key() && it.key != Dynamic::HTTP_HOSTS_KEY;
+        let entry = |Change { key, namespace, after, .. }| {
+            Some((namespace.map_or_else(|| key.to_string(), |name| format!("{key} of namespace {name}")), after?))
+        };
+        Dynamic::default().changes(&lock(&self.current)).into_iter().filter(is_portable).filter_map(entry).collect()
+    }
+
     /// The current limits for runs.
     pub(crate) fn run_limits(&self) -> limits::Limits {
         run_limits(&lock(&self.current))
@@ -80,9 +95,9 @@ impl DynamicConfig {
 
     /// Starts polling the file, and applies its limits to the shards and task queues of this host.
     pub(crate) fn watch(&self, spawn: &Spawner, metrics: &Metrics, history: History, matching: Matching) {
-        let Some(file) = self.file.clone() else { return };
         let (current, metrics) = (self.current.clone(), metrics.clone());
         apply_limits(&history, &lock(&current));
+        let Some(file) = self.file.clone() else { return };
         let mut logged_notices = self.notices.clone();
         spawn(Box::pin(async move {
             let mut logged_problems = Vec::new();

@@ -41,7 +41,8 @@ fn execute(cli: &Cli) -> Result<ExitCode, Failed> {
 async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
     match &cli.command {
         Command::Dev(command) => command.run(cli.output).await?,
-        Command::Server(command) => command.run().await?,
+        Command::Demo(command) => command.run(cli.output).await?,
+        Command::Server(command) => command.run(cli.output).await?,
         Command::Witness(command) => command.run().await?,
         Command::ValidateConfig(command) => command.run(cli.output)?,
         Command::Schema(command) => command.run(cli.output).await?,

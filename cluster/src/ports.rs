@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "this module wraps the real environment")]
 
 use std::{
+    collections::BTreeMap,
     future::Future,
     hash::{BuildHasher, RandomState},
     pin::Pin,
@@ -56,6 +57,10 @@ pub struct Ports {
     pub run_limits: limits::Limits,
     /// The currently allowed destinations of callbacks and Nexus requests.
     pub allowed: AllowedDestinations,
+    /// The dynamic settings that should be the same in all clusters, by key.
+    pub settings: Arc<dyn Fn() -> BTreeMap<String, String> + Send + Sync>,
+    /// When each certificate that the process presents expires, by its configuration key.
+    pub certificates: Arc<dyn Fn() -> BTreeMap<String, Timestamp> + Send + Sync>,
     /// The host name that operators know this machine by.
     pub host: String,
     /// Access control for the public port.
@@ -80,6 +85,8 @@ impl Ports {
             limits: Arc::new(|_, _| None),
             run_limits: limits::Limits::default(),
             allowed: Arc::new(Arc::default),
+            settings: Arc::new(BTreeMap::new),
+            certificates: Arc::new(BTreeMap::new),
             host: host(),
             access_control: AccessControl::default(),
             gossip: None,

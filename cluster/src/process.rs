@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, future::ready, io, sync::Arc, time::Duration};
 
+use cli::Transport;
 use config::{Config, Setting};
 use console::Console;
 use frontend::{Limits, SERVER_VERSION};
@@ -15,7 +16,11 @@ use futures_util::{
 };
 use http::StatusCode;
 use http_api::{HttpApi, Policy};
+use metadata::service::Operator;
 use percent_encoding::percent_decode_str;
+use proto::temporal::api::operatorservice::v1::{
+    AddSearchAttributesRequest, operator_service_server::OperatorService as _,
+};
 use replicator::version::ClusterName;
 use system::{Failed, Signals};
 use tokio::{
@@ -25,6 +30,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{
+    Request,
     service::Routes,
     transport::server::{Connected, Server, TcpIncoming},
 };
@@ -32,7 +38,7 @@ use tracing::{Instrument, Span, info, info_span, warn};
 
 use crate::{
     cluster::{Cluster, NamespaceRoute},
-    dev,
+    dev::{self, Contents, Overrides},
     dynamic::DynamicConfig,
     network::{
         access_control,
@@ -50,10 +56,10 @@ use crate::{
 /// # Errors
 ///
 /// [`Failed`] when it cannot start, or an upgrade was finalized that this release does not support.
-pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
+pub async fn run(config: Config, listeners: Listeners, overrides: &Overrides) -> Result<(), Failed> {
     let mut signals = Signals::listen();
     let member = select! {
-        member = Member::start(config, listeners) => member?,
+        member = Member::start(config, listeners, overrides, None) => member?,
         () = signals.stop_requested() => return Ok(()),
     };
     member.span.in_scope(|| info!("started"));
@@ -70,20 +76,22 @@ pub async fn run(config: Config, listeners: Listeners) -> Result<(), Failed> {
     ended
 }
 
-/// Runs interconnected clusters until the system asks the process to stop. Once they are connected and the namespace
-/// [`dev::NAMESPACE`] exists, calls `started` with its active cluster.
+/// Runs interconnected clusters until the system asks the process to stop. Once they are connected and have their
+/// contents, calls `started` with the active cluster of [`dev::NAMESPACE`].
 ///
 /// # Errors
 ///
 /// [`Failed`] if a cluster cannot start, the clusters cannot be connected, or `started` fails.
 pub async fn run_connected(
     members: Vec<(Config, Listeners)>,
+    overrides: &Overrides,
+    contents: &Contents,
     started: impl FnOnce(String) -> Result<(), Failed>,
 ) -> Result<(), Failed> {
     // The reader of the report may ask the process to stop immediately.
     let mut signals = Signals::listen();
     let (running, active) = select! {
-        running = start_connected(members) => running?,
+        running = start_connected(members, overrides, contents) => running?,
         () = signals.stop_requested() => return Ok(()),
     };
     let reported = started(active);
@@ -96,13 +104,18 @@ pub async fn run_connected(
 }
 
 /// Starts clusters and connects them. Also returns the namespace's active cluster.
-async fn start_connected(members: Vec<(Config, Listeners)>) -> Result<(Vec<Member>, String), Failed> {
-    let mut running = Vec::new();
+async fn start_connected(
+    members: Vec<(Config, Listeners)>,
+    overrides: &Overrides,
+    contents: &Contents,
+) -> Result<(Vec<Member>, String), Failed> {
+    // An SDK's test environment uses its namespace as soon as any call succeeds.
+    let (mut running, initial) = (Vec::new(), Some(contents).filter(|_| members.len() == 1));
     for (config, listeners) in members {
-        running.push(Member::start(config, listeners).await?);
+        running.push(Member::start(config, listeners, overrides, initial).await?);
     }
     connect(&running).await?;
-    let active = ensure_namespace(&running).await?;
+    let active = create(&Vec::from_iter(running.iter().map(|member| &*member.cluster)), contents).await?;
     Ok((running, active))
 }
 
@@ -126,17 +139,25 @@ async fn connect(members: &[Member]) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Creates the namespace in every cluster if necessary, and returns its active cluster. An existing namespace is kept
-/// as it is, because the database may be from an earlier run.
-async fn ensure_namespace(members: &[Member]) -> Result<String, Failed> {
-    let clusters = members.iter().map(|member| member.cluster.name().to_owned()).collect();
-    let ensured = members[0].cluster.ensure_namespace(dev::NAMESPACE, clusters).await;
-    let failed = |why: &str| Failed(format!("cannot create namespace {}: {why}", dev::NAMESPACE));
-    let active = ensured.map_err(|status| failed(status.message()))?;
-    for member in members {
-        let (name, cluster) = (member.cluster.name(), &member.cluster);
-        if timeout(CONNECT_TIMEOUT, cluster.wait_for_namespace(dev::NAMESPACE)).await.is_err() {
-            return Err(failed(&format!("it was not replicated to cluster {name} in time")));
+/// Creates the namespaces in every cluster if necessary, and returns the active cluster of [`dev::NAMESPACE`]. An existing
+/// namespace keeps its settings, because the database may be from an earlier run.
+async fn create(clusters: &[&Cluster], contents: &Contents) -> Result<String, Failed> {
+    let (names, mut active) = (Vec::from_iter(clusters.iter().map(|cluster| cluster.name().to_owned())), String::new());
+    for namespace in contents.namespaces.iter().map(String::as_str).chain([dev::NAMESPACE]) {
+        let failed = |why: &str| Failed(format!("cannot create namespace {namespace}: {why}"));
+        active =
+            clusters[0].ensure_namespace(namespace, names.clone()).await.map_err(|status| failed(status.message()))?;
+        if !contents.search_attributes.is_empty() {
+            let search_attributes =
+                contents.search_attributes.iter().map(|(name, kind)| (name.clone(), (*kind).into())).collect();
+            let request = Request::new(AddSearchAttributesRequest { namespace: namespace.into(), search_attributes });
+            let added = Operator::new(clusters[0].metadata.clone()).add_search_attributes(request).await;
+            added.map_err(|status| Failed(format!("--search-attribute: {}", status.message())))?;
+        }
+        for cluster in clusters {
+            if timeout(CONNECT_TIMEOUT, cluster.wait_for_namespace(namespace)).await.is_err() {
+                return Err(failed(&format!("it was not replicated to cluster {} in time", cluster.name())));
+            }
         }
     }
     Ok(active)
@@ -162,15 +183,24 @@ fn duration_setting(limits: &Limits, setting: Setting) -> Option<Duration> {
 }
 
 impl Member {
-    async fn start(config: Config, listeners: Listeners) -> Result<Self, Failed> {
+    /// `initial`: what the cluster must have before it accepts a call.
+    async fn start(
+        config: Config,
+        listeners: Listeners,
+        overrides: &Overrides,
+        initial: Option<&Contents>,
+    ) -> Result<Self, Failed> {
         let span = info_span!("cluster", cluster = config.cluster.name);
-        let address = config.frontend.grpc.to_string();
+        let address = config.cluster.rpc_address.clone();
         let security = Security::load_at_startup(&config)?;
-        let dynamic = span.in_scope(|| DynamicConfig::load_at_startup(&config))?;
+        let dynamic = span.in_scope(|| DynamicConfig::load_at_startup(&config))?.or(&overrides.dynamic);
         let mut ports = Ports::real(span.clone());
         (ports.limits, ports.run_limits) = (dynamic.limits(), dynamic.run_limits());
         ports.allowed = dynamic.allowed();
-        (ports.connect, ports.connect_internal) = (security.to_peers(), security.to_hosts());
+        let (settings, certificates) = (dynamic.clone(), security.clone());
+        ports.settings = Arc::new(move || settings.portable_settings());
+        ports.certificates = Arc::new(move || certificates.expiries());
+        (ports.connect, ports.connect_internal) = (overrides.connector(security.to_peers()), security.to_hosts());
         let gossip = listeners.gossip.zip(config.host);
         ports.gossip = gossip.map(|(socket, host)| security.gossip(socket, host.gossip_address(), ports.seed));
         ports.access_control = access_control::build(&config, &ports).instrument(span.clone()).await?;
@@ -180,6 +210,9 @@ impl Member {
         let cluster = Arc::new(
             cluster.map_err(|error| Failed(format!("cannot start cluster {}: {error}", config.cluster.name)))?,
         );
+        if let Some(contents) = initial {
+            create(&[&cluster], contents).await?;
+        }
         let (closing, closed) = (CancellationToken::new(), CancellationToken::new());
         let calls = TaskTracker::new();
         let api = listeners.grpc.is_some().then(|| {
@@ -187,8 +220,13 @@ impl Member {
             let tls = security.frontend.clone().map(|server| (server, security::refusals("http", metrics, marked)));
             let (headers, origins) = (config.frontend.http_headers.clone(), config.frontend.http_origins.clone());
             let policy = Policy { version: SERVER_VERSION, headers, origins, allows_host: dynamic.host_filter() };
-            let console =
-                Console::new(cluster.routes(), Arc::from(dynamic.host_filter()), tls.is_some(), ports.spawn.clone());
+            let console = Console::new(
+                Transport::new(cluster.routes()),
+                Arc::from(dynamic.host_filter()),
+                tls.is_some(),
+                ports.spawn.clone(),
+            )
+            .with_web_ui(config.frontend.web_ui.clone());
             let nexus = NexusService { frontend: cluster.frontend.clone(), metadata: cluster.metadata.clone() };
             Api { nexus, methods: HttpApi::new(cluster.routes(), policy), tls, calls: calls.clone(), console }
         });
@@ -202,6 +240,7 @@ impl Member {
                 (ports.spawn)(Box::pin(pages::serve(listener, site, ports.spawn.clone(), stop)));
             }
         }
+        (ports.spawn)(Box::pin(cluster.timeline.clone().sample()));
         span.in_scope(|| security.watch(&ports, cluster.counters()));
         dynamic.watch(&ports.spawn, cluster.counters(), cluster.history(), cluster.matching());
         let frontend = listeners.grpc.is_some().then(|| ports.limits.clone());

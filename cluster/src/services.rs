@@ -6,13 +6,16 @@ use config::{Config, Service};
 use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
-    service::{Admin, Operator},
+    service::{Admin, NamespaceCalls, Operator},
 };
 use proto::{
     meridian::{
         divergence::v1::divergence_service_server::DivergenceServiceServer,
+        doctor::v1::doctor_service_server::DoctorServiceServer,
+        documents::v1::document_service_server::DocumentServiceServer,
         drill::v1::drill_service_server::DrillServiceServer,
         errand::v1::errand_service_server::ErrandServiceServer,
+        evacuation::v1::evacuation_service_server::EvacuationServiceServer,
         failover::v1::failover_service_server::FailoverServiceServer,
         internal::v1::{
             host_service_server::HostServiceServer, lookup_service_server::LookupServiceServer,
@@ -26,6 +29,7 @@ use proto::{
         quorum::v1::{member_service_server::MemberServiceServer, quorum_service_server::QuorumServiceServer},
         routing::v1::routing_service_server::RoutingServiceServer,
         status::v1::status_service_server::StatusServiceServer,
+        timeline::v1::timeline_service_server::TimelineServiceServer,
         verification::v1::verification_service_server::VerificationServiceServer,
         visibility::v1::visibility_service_server::VisibilityServiceServer,
     },
@@ -45,16 +49,24 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 use crate::{
     failover::{
         Failovers,
+        evacuations::Evacuator,
         handovers::Driver,
         quorum_member::{self, MemberHost},
     },
     multi_host::{AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy},
     network::{draining::Draining, reflection, security::PeerCredentials},
-    operations::{Operations, drills::Drills, status::Lags},
+    observability::timeline::Timeline,
+    operations::{
+        Operations,
+        doctor::{self, Doctor},
+        drill_schedules::Scheduler,
+        drills::Drills,
+        status::Lags,
+    },
     outbound::{external_requests::ExternalRequests, nexus_calls::NexusService, notifications::Notifications},
     ports::Ports,
     starting::{Base, Engine},
-    storage,
+    storage::{self, documents::Documents},
 };
 
 /// The routes, and the handles that the cluster keeps to their services.
@@ -66,20 +78,25 @@ pub(crate) struct Services {
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
     pub(crate) operations: Operations,
+    pub(crate) timeline: Timeline,
     /// Ends streams to peers.
     pub(crate) draining: CancellationToken,
 }
 
+/// The running components that the services are built on.
+pub(crate) struct Parts<'a> {
+    pub(crate) base: &'a Base,
+    pub(crate) engine: &'a Engine,
+    pub(crate) frontend: &'a Frontend,
+    pub(crate) namespaces: &'a NamespaceCalls,
+    pub(crate) config: &'a Config,
+    pub(crate) ports: &'a Ports,
+}
+
 impl Services {
     /// Builds the services of a cluster whose components are running.
-    pub(crate) async fn new(
-        base: &Base,
-        engine: &Engine,
-        frontend: &Frontend,
-        notifications: Notifications,
-        config: &Config,
-        ports: &Ports,
-    ) -> Self {
+    pub(crate) async fn new(parts: &Parts<'_>, notifications: Notifications) -> Self {
+        let Parts { base, engine, frontend, config, ports, .. } = *parts;
         let (metadata, hosts, history) = (&base.metadata, &base.hosts, &engine.history);
         let draining = CancellationToken::new();
         let endpoint = Arc::new(history::Endpoint::new(history.clone(), metadata.clone()));
@@ -113,6 +130,7 @@ impl Services {
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
             quorum: engine.quorum.clone(),
+            log: base.failover_log.clone(),
             forwards_polls: config.redirection == config::Redirection::AllApis,
         };
         let (health, health_service) = tonic_health::server::health_reporter();
@@ -188,7 +206,7 @@ impl Services {
         let failovers = Failovers { driver, hosts: hosts.clone(), operations: Arc::new(operations.clone()) };
         // The quorum requests no handover before the first call.
         let _ = engine.handover_service.set(failovers.clone());
-        let drills = Drills::new(base.store.clone(), metadata.clusters().clone(), notifications);
+        let recovery = Recovery::start(parts, &failovers, notifications).await;
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let routings = RoutingServiceServer::new(metadata.routings().clone());
         let public = Routes::new(WorkflowService::new(frontend.clone()))
@@ -209,11 +227,71 @@ impl Services {
                 doors.wrap(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)),
             )
             .add_service(doors.wrap(QuorumServiceServer::new(quorum)))
-            .add_service(doors.wrap(DrillServiceServer::new(drills)))
             .add_service(doors.wrap(VisibilityServiceServer::new(base.visibility.clone())))
             // Health checks and reflection need no authorization.
             .add_service(health_service);
-        Self { public: reflection::add_to(public), internal, health, lags: measured, operations, draining }
+        let (public, internal) = recovery.add_to(public, internal, &doors);
+        (ports.spawn)(Box::pin(recovery.scheduler.run(public.clone())));
+        let timeline = recovery.timeline;
+        Self { public: reflection::add_to(public), internal, health, lags: measured, operations, timeline, draining }
+    }
+}
+
+/// The services for disaster recovery, beyond the failover of one namespace.
+struct Recovery {
+    documents: Documents,
+    evacuator: Evacuator,
+    drills: Drills,
+    scheduler: Scheduler,
+    doctor: Doctor,
+    timeline: Timeline,
+}
+
+impl Recovery {
+    async fn start(parts: &Parts<'_>, failovers: &Failovers, notifications: Notifications) -> Self {
+        let Parts { base, engine, frontend, namespaces, config, ports } = *parts;
+        let (documents, log, lags) = (&base.documents, &base.failover_log, &failovers.operations.lags);
+        log.start(lags.clone(), &ports.spawn).await;
+        let document = documents.evacuations.clone();
+        let evacuator =
+            Evacuator { document, failovers: failovers.clone(), namespaces: namespaces.clone(), log: log.clone() };
+        evacuator.start();
+        let scheduler = Scheduler {
+            document: documents.drill_schedules.clone(),
+            metadata: base.metadata.clone(),
+            clock: ports.now.clone(),
+        };
+        let drills =
+            Drills::new(base.store.clone(), base.metadata.clusters().clone(), notifications, scheduler.clone());
+        let doctor = Doctor {
+            lags: lags.clone(),
+            hosts: base.hosts.clone(),
+            frontend: frontend.clone(),
+            quorum: engine.quorum.clone(),
+            evacuations: documents.evacuations.clone(),
+            drills: drills.clone(),
+            settings: doctor::static_settings(config),
+            ports: ports.clone(),
+        };
+        let here = Lags { shards: AllShards { hosts: None, ..lags.shards.clone() }, ..lags.clone() };
+        let timeline =
+            Timeline::new(here, base.metrics.clone(), engine.matching.clone(), base.hosts.clone(), log.clone());
+        Self { documents: documents.clone(), evacuator, drills, scheduler, doctor, timeline }
+    }
+
+    fn add_to(&self, public: Routes, internal: Routes, doors: &AuthLayer) -> (Routes, Routes) {
+        let documents = DocumentServiceServer::new(self.documents.clone());
+        let public = public
+            .add_service(doors.wrap(documents.clone()))
+            .add_service(doors.wrap(EvacuationServiceServer::new(self.evacuator.clone())))
+            .add_service(doors.wrap(DrillServiceServer::new(self.drills.clone())))
+            .add_service(doors.wrap(DoctorServiceServer::new(self.doctor.clone())))
+            .add_service(doors.wrap(TimelineServiceServer::new(self.timeline.clone())));
+        let internal = internal
+            .add_service(documents)
+            .add_service(DoctorServiceServer::new(self.doctor.of_this_host()))
+            .add_service(TimelineServiceServer::new(self.timeline.of_this_host()));
+        (public, internal)
     }
 }
 

@@ -20,8 +20,8 @@ use quorum::{MemberId, decisions::Versions};
 use replicator::{
     batch,
     entropy::Entropy,
-    ids::{ClusterId, EventId, RunKey, WorkflowKey},
-    io::{Dispatch, DispatchQueue, StoredBacklog},
+    ids::{ClusterId, EventId, RunKey, ShardId, WorkflowKey},
+    io::{Dispatch, DispatchQueue, Report, StoredBacklog},
     stream::BacklogLimit,
     version::ClusterName,
 };
@@ -36,6 +36,7 @@ use crate::{
     failover::{
         Failovers,
         handovers::RunningHandovers,
+        log::FailoverRecorder,
         pause_reaper::{self, Drivers},
         quorum_member::{self, Author, ClusterParts, Quorum, Transport},
     },
@@ -48,11 +49,12 @@ use crate::{
         notifications::{self, Notifications},
     },
     ports::Ports,
-    services::Services,
+    services::{self, Services},
     storage::{
         self,
         archiving::{self, Archiving},
         counted_store::{Counted, Counts, Throttle},
+        documents::{self, Documents},
         removals::{self, Removals},
         visibility_stores::VisibilityStores,
     },
@@ -96,7 +98,15 @@ impl Cluster {
             (ports.spawn)(Box::pin(frontend.clone().run_batch_jobs(jobs)));
         }
         let notifications = notifications(&base, &engine, config, &ports).await;
-        let services = Box::pin(Services::new(&base, &engine, &frontend, notifications, config, &ports)).await;
+        let parts = services::Parts {
+            base: &base,
+            engine: &engine,
+            frontend: &frontend,
+            namespaces: &namespaces,
+            config,
+            ports: &ports,
+        };
+        let services = Box::pin(Services::new(&parts, notifications)).await;
         Ok(Self {
             name: config.cluster.name.clone(),
             store: base.store,
@@ -111,6 +121,7 @@ impl Cluster {
             lags: services.lags,
             operations: services.operations,
             metrics: base.metrics,
+            timeline: services.timeline,
             health: services.health,
             quorum: engine.quorum,
             is_serving: AtomicBool::new(true),
@@ -135,9 +146,20 @@ pub(crate) struct Base {
     pub(crate) metadata: Metadata,
     pub(crate) metrics: Metrics,
     pub(crate) upgrades: Upgrades,
+    pub(crate) documents: Documents,
+    pub(crate) failover_log: FailoverRecorder,
 }
 
 impl Base {
+    /// Returns the callback that receives the reports of shards.
+    fn reporter(&self, ports: &Ports) -> Arc<dyn Fn(ShardId, Report) + Send + Sync> {
+        let (count, log) = (self.metrics.reporter(self.metadata.clone(), ports.now.clone()), self.failover_log.clone());
+        Arc::new(move |shard, report| {
+            log.on_report(&report);
+            count(shard, report);
+        })
+    }
+
     async fn open(
         store: Arc<dyn Store>,
         config: &Config,
@@ -178,7 +200,23 @@ impl Base {
         let upgrades =
             Upgrades::new(store.clone(), ports.release, membership.clone(), hosts.clone(), metadata.clone(), upgrade);
         (ports.spawn)(Box::pin(upgrades.clone().follow()));
-        Ok(Self { store, visibility, archiving, cluster_id, membership, hosts, metadata, metrics, upgrades })
+        let (clusters, spawn) = (metadata.clusters().clone(), ports.spawn.clone());
+        let parts = documents::Parts { store: store.clone(), clusters, hosts: hosts.clone(), spawn };
+        let documents = Documents::open(&parts).await.map_err(StartError::Unavailable)?;
+        let failover_log = FailoverRecorder::new(documents.failovers.clone(), metadata.clone(), ports.now.clone());
+        Ok(Self {
+            store,
+            visibility,
+            archiving,
+            cluster_id,
+            membership,
+            hosts,
+            metadata,
+            metrics,
+            upgrades,
+            documents,
+            failover_log,
+        })
     }
 }
 
@@ -241,7 +279,7 @@ impl Engine {
                 sink: Arc::new(BatchJobRouter { offered, workers }),
                 metadata: Arc::new(metadata.clone()),
                 clusters: metadata.clusters().watch(),
-                report: base.metrics.reporter(metadata.clone(), ports.now.clone()),
+                report: base.reporter(ports),
                 handover: {
                     let (running, hosts, spawn) = (running.clone(), hosts.clone(), ports.spawn.clone());
                     Arc::new(move |shard, namespace, progress| {
@@ -285,8 +323,12 @@ impl Engine {
                 })
             },
         };
-        let cluster =
-            ClusterParts { namespaces: metadata.namespaces().clone(), history: history.clone(), hosts: hosts.clone() };
+        let cluster = ClusterParts {
+            namespaces: metadata.namespaces().clone(),
+            history: history.clone(),
+            hosts: hosts.clone(),
+            evacuations: base.documents.evacuations.clone(),
+        };
         let quorum = quorum_member::start(member_parts, cluster).await.map_err(StartError::Unavailable)?;
         Ok(Self {
             history,

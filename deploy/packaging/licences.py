@@ -38,6 +38,9 @@ def text(repository, target):
         for file in sorted(Path(package["manifest_path"]).parent.iterdir()):
             if file.is_file() and file.name.upper().startswith(NAMES):
                 texts[file.read_text(errors="replace").strip()].append(name)
+    for folder in sorted(Path(repository, "cluster/console/vendor").iterdir()):
+        lines.append(f"{folder.name}: see below")
+        texts[(folder / "LICENSE").read_text().strip()].append(folder.name)
     for licence, names in texts.items():
         lines += ["", "-" * 80, ", ".join(dict.fromkeys(names)), "", licence]
     return "\n".join(lines) + "\n"

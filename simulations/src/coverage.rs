@@ -70,6 +70,7 @@ pub const EXPECTED: &[&str] = &[
     "path: Temporal backfills a branch",
     "path: Temporal sends a state",
     "path: Temporal sends in two lanes",
+    "path: quorum moves a group",
     "path: run copied from Temporal",
     "path: runs imported",
     "path: activity cancelled",

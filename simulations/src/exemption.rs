@@ -392,8 +392,8 @@ exemptions! {
         "Namespaces are not checked for being served once the quorum has lost its majority; each skip counts.";
     QuorumNamespaceMayWait = "quorum-namespace-may-wait",
         Inherent("its policy or ownership forbids a failover"),
-        "A namespace is not checked for being served if it waits for its synchronous replica or its owner has no \
-         lease; each skip counts.";
+        "A namespace is not checked for being served if it waits for its synchronous replica, its owner has no \
+         lease, or only an evacuated cluster could take it; each skip counts.";
 }
 
 /// A count for each exemption.

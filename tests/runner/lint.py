@@ -29,7 +29,10 @@ def steps() -> Iterator[Step]:
     yield Step("mypy", mypy, subject="python")
     scripts = [file for file in sources if is_product(file) and file.suffix in (".js", ".mjs", ".ts")]
     tsc: list[str | Path] = [NODE / "node_modules/.bin/tsc", "--noEmit", "--allowJs", "--checkJs", "--strict"]
-    yield Step("tsc", [*tsc, "--target", "es2022", "--lib", "es2022,dom", *scripts], subject="javascript")
+    declarations = [file for file in sources if is_vendored(file) and file.name.endswith(".d.ts")]
+    yield Step(
+        "tsc", [*tsc, "--target", "es2022", "--lib", "es2022,dom", *scripts, *declarations], subject="javascript"
+    )
     eslint = NODE / "node_modules/.bin/eslint"
     yield Step("eslint of tests", [eslint, "."], subject="javascript", folder=NODE)
     yield Step("eslint", [eslint, "--config", NODE / "browser.config.js", *scripts], subject="javascript")
@@ -55,7 +58,12 @@ def is_python(file: Path) -> bool:
 
 
 def is_product(file: Path) -> bool:
-    return "tests" not in file.parts
+    return "tests" not in file.parts and not is_vendored(file)
+
+
+def is_vendored(file: Path) -> bool:
+    """Whether a file is an unchanged copy from a library's release."""
+    return file.is_relative_to("cluster/console/vendor")
 
 
 def needs_types(file: Path) -> bool:

@@ -4,8 +4,11 @@
 
 pub mod apply;
 pub mod divergence;
+pub mod doctor;
 pub mod drill;
+pub mod evacuation;
 pub mod failover;
+pub mod group;
 pub mod members;
 pub mod migration;
 pub mod policy;
@@ -32,6 +35,7 @@ mod table;
 mod text;
 pub mod time;
 mod tls_probe;
+mod transport;
 pub mod tree;
 
 use std::process::ExitCode;
@@ -42,7 +46,8 @@ use system::Failed;
 pub use self::{
     output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage},
     table::Table,
-    text::Text,
+    text::{Text, plural, shell_word, some_names},
+    transport::Transport,
 };
 
 /// Commands that call a running server.
@@ -57,10 +62,19 @@ pub enum Remote {
     /// Show or finalize the upgrade of a cluster to a new release.
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
-    /// Show clusters, namespaces and replication lag.
+    /// Show what is wrong, and the clusters, namespaces and replication lag.
     Status(status::Status),
+    /// Check whether a failover would work, for every namespace.
+    Doctor(doctor::Doctor),
     /// Fail a namespace over to another cluster.
     Failover(failover::Failover),
+    /// Move all namespaces that are active in a cluster to other clusters.
+    Evacuate(evacuation::Evacuate),
+    /// Bring back the namespaces that have left a cluster.
+    Failback(evacuation::Failback),
+    /// Manage groups of namespaces that fail over together.
+    #[command(subcommand)]
+    Group(group::Group),
     /// Show or set a namespace's failover policy.
     Policy(policy::SetPolicy),
     /// Apply failover policies from a file.
@@ -101,7 +115,11 @@ impl Remote {
                 Self::Visibility(command) => command.run(output).await?,
                 Self::Cluster(command) => command.run(output).await?,
                 Self::Upgrade(command) => command.run(output).await?,
-                Self::Status(command) => command.run(output).await?,
+                Self::Status(command) => return command.run(output).await,
+                Self::Doctor(command) => return command.run(output).await,
+                Self::Evacuate(command) => return command.run(output).await,
+                Self::Failback(command) => return command.run(output).await,
+                Self::Group(command) => command.run(output).await?,
                 Self::Failover(command) => return command.run(output).await,
                 Self::Policy(command) => command.run(output).await?,
                 Self::Apply(command) => command.run(output).await?,

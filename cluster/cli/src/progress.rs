@@ -43,24 +43,26 @@ pub(crate) async fn wait_for(
 /// A progress bar. If standard error is no terminal, a line is printed every few seconds instead.
 pub(crate) struct Bar {
     label: String,
+    /// What is counted, in the plural.
+    unit: &'static str,
     is_terminal: bool,
     reported: Instant,
 }
 
 impl Bar {
-    pub(crate) fn new(label: String) -> Self {
-        Self { label, is_terminal: io::stderr().is_terminal(), reported: Instant::now() }
+    pub(crate) fn new(label: String, unit: &'static str) -> Self {
+        Self { label, unit, is_terminal: io::stderr().is_terminal(), reported: Instant::now() }
     }
 
-    /// Shows how many runs are done. The total is an estimate.
+    /// Shows how many are done. The total is an estimate.
     pub(crate) fn show(&mut self, done: i64, total: i64) {
-        let (label, total) = (text::line(&self.label), total.max(done).max(1));
+        let (label, unit, total) = (text::line(&self.label), self.unit, total.max(done).max(1));
         if self.is_terminal {
             let filled = usize::try_from(done.saturating_mul(BAR_WIDTH as i64) / total).unwrap_or(0);
             let _ignored =
-                write!(io::stderr(), "\r{label} [{:<BAR_WIDTH$}] {done} of {total} runs", "#".repeat(filled));
+                write!(io::stderr(), "\r{label} [{:<BAR_WIDTH$}] {done} of {total} {unit}", "#".repeat(filled));
         } else if REPORT_INTERVAL <= self.reported.elapsed() {
-            note(&format!("{label}: {done} of {total} runs"));
+            note(&format!("{label}: {done} of {total} {unit}"));
             self.reported = Instant::now();
         }
     }

@@ -3,11 +3,14 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    io::{self, IsTerminal},
+    process::ExitCode,
     time::Duration,
 };
 
 use proto::{
     meridian::{
+        doctor::v1::{DiagnoseRequest, doctor_service_client::DoctorServiceClient},
         lifecycle::v1::{GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
         quorum::v1::{GetQuorumRequest, GetQuorumResponse, Mode, Policy, quorum_service_client::QuorumServiceClient},
         status::v1::{
@@ -25,16 +28,23 @@ use proto::{
     },
 };
 use serde::Serialize;
+use system::Signals;
 use tonic::{Code, Response};
 
 use super::{
-    CommandResult, Failed, Output, connection::Address, quorum::QuorumStatus, table::Table, text::Text,
-    time::format_duration, upgrade::UpgradeStatus,
+    CommandResult, Failed, Output, connection::Address, doctor::Findings, quorum::QuorumStatus, table::Table,
+    text::Text, time::format_duration, upgrade::UpgradeStatus, write_all, write_failure,
 };
 
-/// Show clusters, namespaces and replication lag, as seen by the queried cluster.
+/// Show what is wrong, and the clusters, namespaces and replication lag, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
 pub struct Status {
+    /// Show it again whenever it changes, until Ctrl-C.
+    #[arg(long)]
+    watch: bool,
+    /// Exit with 3 if there are warnings, and with 4 if a finding is critical.
+    #[arg(long, conflicts_with = "watch")]
+    exit_code: bool,
     #[command(flatten)]
     address: Address,
 }
@@ -44,6 +54,8 @@ pub struct Status {
 pub(crate) struct ClusterStatus {
     /// The queried cluster.
     cluster: Text,
+    /// What is wrong now.
+    findings: Findings,
     clusters: Vec<Cluster>,
     namespaces: Vec<Namespace>,
     /// Names that belong to two different namespaces.
@@ -209,7 +221,44 @@ impl Status {
     /// # Errors
     ///
     /// [`Failed`].
-    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+    pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
+        if self.watch {
+            let mut signals = Signals::listen();
+            return tokio::select! {
+                failed = self.follow(output) => Err(failed),
+                () = signals.stop_requested() => Ok(ExitCode::SUCCESS),
+            };
+        }
+        let status = self.fetch().await?;
+        status.write(output)?;
+        Ok(if self.exit_code { status.findings.exit_code() } else { ExitCode::SUCCESS })
+    }
+
+    /// Prints the status after each change. A server that does not respond is part of what is watched.
+    async fn follow(&self, output: Output) -> Failed {
+        let (mut shown, clears) = (String::new(), output == Output::Text && io::stdout().is_terminal());
+        loop {
+            let text = self.fetch().await.map(|status| status.render(output));
+            let next = text.as_ref().unwrap_or_else(|failed| &failed.0).clone();
+            if next != shown {
+                let separator = if clears {
+                    "\x1b[H\x1b[2J"
+                } else if shown.is_empty() {
+                    ""
+                } else {
+                    "\n"
+                };
+                if let Err(failed) = write_all(&format!("{separator}{}", text.as_deref().unwrap_or_default())) {
+                    return failed;
+                }
+                text.err().iter().for_each(write_failure);
+                shown = next;
+            }
+            tokio::time::sleep(WATCH_INTERVAL).await;
+        }
+    }
+
+    async fn fetch(&self) -> Result<ClusterStatus, Failed> {
         let channel = self.address.connect().await?;
         let mut workflows = WorkflowServiceClient::new(channel.clone());
         let failed = |status| self.address.failed("show the status", &status);
@@ -251,10 +300,16 @@ impl Status {
         // A different server, or an earlier release, has neither of these services.
         let upgrade = LifecycleServiceClient::new(channel.clone()).get_upgrade(GetUpgradeRequest {}).await;
         known.upgrade = upgrade.ok().map(|response| UpgradeStatus::of(response.into_inner()));
+        let request = DiagnoseRequest { is_brief: true, max_drill_age: None };
+        match DoctorServiceClient::new(channel.clone()).diagnose(request).await {
+            Ok(response) => known.findings = Findings::of(response.into_inner().findings),
+            Err(status) if self.exit_code => return Err(failed(status)),
+            Err(_) => {}
+        }
         if let Ok(response) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
             known.add_policies(response.into_inner());
         }
-        known.write(output)
+        Ok(known)
     }
 }
 
@@ -281,6 +336,7 @@ impl ClusterStatus {
         let removal = |left: wire::Removal| Removal { namespace: left.namespace.into(), runs: left.runs };
         Self {
             cluster,
+            findings: Findings::default(),
             clusters: Vec::new(),
             namespaces: Vec::new(),
             collisions: response.collisions.into_iter().map(Collision::of).collect(),
@@ -392,7 +448,7 @@ impl fmt::Display for ClusterStatus {
                 cluster.format_lag_time(),
             ]);
         }
-        writeln!(f, "Status as seen by cluster {}:\n\n{table}", self.cluster)?;
+        writeln!(f, "{}Status as seen by cluster {}:\n\n{table}", self.findings, self.cluster)?;
         for cluster in &self.clusters {
             cluster.temporal.iter().try_for_each(|temporal| temporal.describe(&cluster.name, f))?;
         }
@@ -483,6 +539,8 @@ impl fmt::Display for Link {
 }
 
 const PAGE: i32 = 100;
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

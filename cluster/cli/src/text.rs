@@ -52,6 +52,26 @@ impl fmt::Display for Text {
     }
 }
 
+/// A count with its noun: `1 namespace`, `2 namespaces`.
+pub fn plural(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A name as one word of a command line that an operator may paste into a shell.
+pub fn shell_word(name: &str) -> String {
+    let is_plain = !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}
+
+/// The first few of many names.
+pub fn some_names(names: &[String]) -> String {
+    let listed =
+        names.iter().take(MAX_NAMES).map(|name| Text::from(name.as_str()).cell()).collect::<Vec<_>>().join(", ");
+    if names.len() <= MAX_NAMES { listed } else { format!("{listed} and {} more", names.len() - MAX_NAMES) }
+}
+
+const MAX_NAMES: usize = 5;
+
 /// Escape text so that it occupies a single line.
 pub(super) fn line(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
@@ -98,6 +118,11 @@ const MAX_CELL_WIDTH: usize = 48;
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_is_one_word_for_the_shell() {
+        assert_eq!(["eu-1", "a b", "it's; rm"].map(shell_word), ["eu-1", "'a b'", r"'it'\''s; rm'"]);
+    }
     use crate::{CommandResult, Output};
 
     /// Clears the screen, starts a new line and reverses the remaining text.

@@ -5,7 +5,11 @@ use std::time::Duration;
 use replicator_types::time::Timestamp;
 
 /// Parse a duration option: `250ms`, `10s`, `2m`, `1h`. A bare number means seconds.
-pub(super) fn parse(text: &str) -> Result<Duration, String> {
+///
+/// # Errors
+///
+/// A message that says what is expected.
+pub fn parse(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let milliseconds = match unit {
@@ -21,7 +25,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, String> {
 }
 
 /// Format a duration in the syntax that options accept.
-pub(super) fn format_option(time: Duration) -> String {
+pub fn format_option(time: Duration) -> String {
     let milliseconds = time.as_millis();
     let units = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
     let (unit, length) =
@@ -40,8 +44,12 @@ pub fn format_duration(time: Duration) -> String {
         format!("{} ms", time.as_millis())
     } else if time < Duration::from_secs(120) {
         format!("{:.1} s", time.as_secs_f64())
-    } else {
+    } else if time < Duration::from_secs(3 * 3_600) {
         format!("{} min", time.as_secs() / 60)
+    } else if time < Duration::from_secs(3 * 86_400) {
+        format!("{} h", time.as_secs() / 3_600)
+    } else {
+        format!("{} days", time.as_secs() / 86_400)
     }
 }
 
@@ -70,9 +78,15 @@ mod tests {
 
     #[test]
     fn times_are_written() {
-        for (millis, expected) in
-            [(0, "0 ms"), (999, "999 ms"), (1_000, "1.0 s"), (119_000, "119.0 s"), (600_000, "10 min")]
-        {
+        for (millis, expected) in [
+            (0, "0 ms"),
+            (999, "999 ms"),
+            (1_000, "1.0 s"),
+            (119_000, "119.0 s"),
+            (600_000, "10 min"),
+            (36_000_000, "10 h"),
+            (864_000_000, "10 days"),
+        ] {
             assert_eq!(format_duration(Duration::from_millis(millis)), expected);
         }
     }

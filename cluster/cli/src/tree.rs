@@ -48,7 +48,7 @@ impl fmt::Display for VersionHistory {
 
 impl VersionHistory {
     /// The last event that this branch and another have in common; 0 if there is none.
-    fn common(&self, other: &Self) -> i64 {
+    pub fn common(&self, other: &Self) -> i64 {
         let mut common = 0;
         for (ours, theirs) in self.0.iter().zip(&other.0) {
             if ours.version != theirs.version {
@@ -67,7 +67,7 @@ impl VersionHistory {
     }
 
     /// The version of an event on this branch.
-    fn version(&self, event: i64) -> Option<i64> {
+    pub fn version(&self, event: i64) -> Option<i64> {
         self.0.iter().find(|item| event <= item.event_id).map(|item| item.version)
     }
 

@@ -202,7 +202,9 @@ impl Setting {
         (self == Self::IdLength).then_some(MAX_ID_LENGTH)
     }
 
-    fn key(self) -> &'static str {
+    /// The setting's key in the file.
+    #[must_use]
+    pub fn key(self) -> &'static str {
         SETTINGS.iter().find(|(_, setting)| *setting == self).map_or("", |(key, _)| key)
     }
 }
@@ -219,6 +221,9 @@ pub struct Dynamic {
 }
 
 impl Dynamic {
+    /// The key of the `Host` headers that the HTTP API accepts.
+    pub const HTTP_HOSTS_KEY: &str = HOSTS;
+
     /// Reads a dynamic configuration file.
     ///
     /// # Errors

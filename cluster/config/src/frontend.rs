@@ -21,6 +21,8 @@ pub struct Frontend {
     pub http_headers: Vec<String>,
     /// Origins whose pages may use the HTTP API.
     pub http_origins: Vec<String>,
+    /// The URL of Temporal's Web UI, to which the console links.
+    pub web_ui: Option<String>,
 }
 
 /// The result of reading `services`: where the frontend listens, and the internal ports of a process in a multi-process
@@ -78,6 +80,7 @@ fn read_frontend_rpc(mut rpc: Section<'_>, own: Option<&str>, report: &mut Repor
     };
     let http_headers = read_headers(&mut rpc, report);
     let http_origins = read_origins(&mut rpc, report);
+    let web_ui = read_web_ui(&mut rpc, report);
     for key in TUNING {
         rpc.inert(key, NO_TUNING, report);
     }
@@ -85,7 +88,19 @@ fn read_frontend_rpc(mut rpc: Section<'_>, own: Option<&str>, report: &mut Repor
     let (ip, grpc, http) = (ip?, grpc?, http?);
     let http = http.map(|port| SocketAddr::new(ip, port));
     let (http_headers, http_origins) = (http_headers?, http_origins?);
-    Some((Frontend { grpc: SocketAddr::new(ip, grpc), http, http_headers, http_origins }, gossip))
+    Some((Frontend { grpc: SocketAddr::new(ip, grpc), http, http_headers, http_origins, web_ui: web_ui? }, gossip))
+}
+
+fn read_web_ui(rpc: &mut Section<'_>, report: &mut Report) -> Option<Option<String>> {
+    let url = rpc.text(WEB_UI, report)?;
+    let rest = ["https://", "http://"].iter().find_map(|scheme| url.strip_prefix(scheme));
+    if !url.is_empty()
+        && rest.is_none_or(|rest| rest.is_empty() || rest.contains(|c: char| c.is_whitespace() || "?#".contains(c)))
+    {
+        report.problem(rpc.path(WEB_UI), format!("is {url:?}; a URL such as https://ui.example is required"));
+        return None;
+    }
+    Some((!url.is_empty()).then(|| url.trim_end_matches('/').to_owned()))
 }
 
 fn read_origins(rpc: &mut Section<'_>, report: &mut Report) -> Option<Vec<String>> {
@@ -158,6 +173,7 @@ pub(crate) const TUNING: [&str; 2] = ["keepAliveServerConfig", "clientConnection
 pub(crate) const HEADERS: &str = "httpAdditionalForwardedHeaders";
 
 pub(crate) const ORIGINS: &str = "httpCorsOrigins";
+const WEB_UI: &str = "webUIURL";
 
 const NO_TUNING: &str = "connections are not tuned from the file";
 
@@ -177,8 +193,13 @@ mod tests {
     fn addresses() {
         let check = |rpc: &str, grpc: &str, http: Option<&str>| {
             let http = http.map(|http| http.parse().unwrap());
-            let expected =
-                Frontend { grpc: grpc.parse().unwrap(), http, http_headers: Vec::new(), http_origins: Vec::new() };
+            let expected = Frontend {
+                grpc: grpc.parse().unwrap(),
+                http,
+                http_headers: Vec::new(),
+                http_origins: Vec::new(),
+                web_ui: None,
+            };
             let text = format!("frontend: {{rpc: {{{rpc}}}}}");
             assert_eq!(read("services", &text, read_single_process), (Some((expected, None)), vec![]), "{text}");
         };

@@ -1,15 +1,16 @@
 //! The channel through which pages call the regular gRPC services, as the signed-in user. Permissions, rate limits and
 //! the audit log are therefore the same as for the CLI.
 
+use cli::Transport;
 use http::Extensions;
 use tonic::{
     Request, Status,
     metadata::{Ascii, MetadataValue},
-    service::{Interceptor, Routes, interceptor::InterceptedService},
+    service::{Interceptor, interceptor::InterceptedService},
 };
 
 /// A channel to the services for one user.
-pub(super) type UserChannel = InterceptedService<Routes, User>;
+pub(super) type UserChannel = InterceptedService<Transport, User>;
 
 /// The identity of the user at the browser.
 #[derive(Clone)]

@@ -21,7 +21,7 @@ use proto::{
 use replicator_types::time::duration;
 use tonic::{Status, Streaming};
 
-use super::{PageRequest, Spawner, channel::UserChannel, overview, view::View};
+use super::{PageRequest, Spawner, channel::UserChannel, namespaces, view::View};
 
 /// The progress of failovers started from this console, by namespace. Clones share all state.
 #[derive(Clone, Default)]
@@ -78,9 +78,7 @@ impl Failovers {
     ) -> Result<u64, Status> {
         let (id, to) = (RandomState::new().hash_one(name), page_request.field("to").to_owned());
         if page_request.field("how") == "forced" {
-            if page_request.field("sure") != "yes" {
-                return Err(Status::failed_precondition("a forced failover must be confirmed"));
-            }
+            page_request.require_confirmation("a forced failover")?;
             let replication_config =
                 NamespaceReplicationConfig { active_cluster_name: to.clone(), ..NamespaceReplicationConfig::default() };
             let request = UpdateNamespaceRequest {
@@ -141,7 +139,7 @@ impl Failovers {
     pub(super) async fn show(&self, channel: UserChannel, name: &str, id: &str) -> Result<View, Status> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         let Some(known) = known.filter(|known| id.is_empty() || id == known.id.to_string()) else {
-            return overview::namespace(channel, name).await;
+            return namespaces::show(channel, name).await;
         };
         let page = ProgressPage { name, is_over: known.is_over, text: &known.text };
         View::live(format!("Failover of {name} to {}", known.to), &page)

@@ -1,13 +1,24 @@
 //! The web console for operators, served on a cluster's HTTP port. Pages work without JavaScript; a short script
-//! refreshes them.
+//! refreshes them and draws the charts.
 //!
 //! A page makes the same gRPC calls as the CLI, with the identity of the signed-in user (`channel`). Every change is a
 //! form submission, accepted only from the console's own pages.
 
+pub mod demo;
+
+mod branches;
 mod channel;
+mod charts;
+mod deployment;
+mod drills;
+mod evacuations;
 mod failovers;
+mod map;
+mod migrations;
+mod namespaces;
 mod operations;
 mod overview;
+mod policies;
 mod runs;
 mod view;
 
@@ -15,6 +26,7 @@ use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
 
 use askama::Template;
 use bytes::Bytes;
+use cli::Transport;
 use futures_util::{future::BoxFuture, stream};
 use http::{
     HeaderMap, Method, Request, Response, StatusCode,
@@ -26,10 +38,7 @@ use http_body_util::{BodyExt as _, Full, Limited, StreamBody, combinators::Unsyn
 use hyper::body::{Frame, Incoming};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::time::sleep;
-use tonic::{
-    Code, Status,
-    service::{Routes, interceptor::InterceptedService},
-};
+use tonic::{Code, Status, service::interceptor::InterceptedService};
 
 use self::{
     channel::{User, UserChannel},
@@ -46,13 +55,16 @@ pub type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
 /// Serves the console's pages. Clones share all state.
 #[derive(Clone)]
 pub struct Console {
-    services: Routes,
+    services: Transport,
     /// Whether requests with this `Host` header are allowed.
     allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// Whether the console is served only over TLS.
     is_secure: bool,
     failovers: Failovers,
     spawn: Spawner,
+    /// The URL of Temporal's Web UI.
+    web_ui: Option<String>,
+    demo: Option<Arc<dyn demo::Controls>>,
 }
 
 /// A parsed page request or form submission.
@@ -77,18 +89,49 @@ impl PageRequest {
     fn field(&self, name: &str) -> &str {
         self.fields.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
+
+    /// The words of a field.
+    fn words(&self, name: &str) -> Vec<String> {
+        self.field(name).split([' ', ',']).filter(|word| !word.is_empty()).map(Into::into).collect()
+    }
+
+    /// The value of a field that is a duration.
+    fn duration(&self, name: &str) -> Result<Duration, Status> {
+        cli::time::parse(self.field(name).trim()).map_err(|why| Status::invalid_argument(format!("{name}: {why}")))
+    }
+
+    /// Fails unless the box was ticked that names what may be lost.
+    fn require_confirmation(&self, what: &str) -> Result<(), Status> {
+        if self.field("sure") == "yes" {
+            Ok(())
+        } else {
+            Err(Status::failed_precondition(format!("{what} must be confirmed")))
+        }
+    }
 }
 
 impl Console {
     /// Create a console that calls these services.
     #[must_use]
     pub fn new(
-        services: Routes,
+        services: Transport,
         allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
         is_secure: bool,
         spawn: Spawner,
     ) -> Self {
-        Self { services, allows_host, is_secure, failovers: Failovers::default(), spawn }
+        Self { services, allows_host, is_secure, failovers: Failovers::default(), spawn, web_ui: None, demo: None }
+    }
+
+    /// Link to Temporal's Web UI at this URL.
+    #[must_use]
+    pub fn with_web_ui(self, web_ui: Option<String>) -> Self {
+        Self { web_ui, ..self }
+    }
+
+    /// Show the controls of `meridian demo` on the first page.
+    #[must_use]
+    pub fn with_demo(self, controls: Arc<dyn demo::Controls>) -> Self {
+        Self { demo: Some(controls), ..self }
     }
 
     /// Whether a request is for the console. A request for `/` that does not accept HTML goes to the API.
@@ -113,15 +156,11 @@ impl Console {
             return refusal(&Status::permission_denied("this host name is not allowed by the server"));
         }
         let path = head.uri.path();
-        match path {
-            "/" => return redirect(BASE_PATH),
-            "/console/console.css" => {
-                return asset("text/css; charset=utf-8", include_str!("../templates/console.css"));
-            }
-            "/console/console.js" => {
-                return asset("text/javascript; charset=utf-8", include_str!("../templates/console.js"));
-            }
-            _ => {}
+        if path == "/" {
+            return redirect(BASE_PATH);
+        }
+        if let Some((_, kind, text)) = ASSETS.iter().find(|(name, ..)| path.strip_prefix("/console/") == Some(name)) {
+            return asset(kind, text);
         }
         let user = User { token: token(&head.headers), connection: head.extensions.clone() };
         let channel: UserChannel = InterceptedService::new(self.services.clone(), user);
@@ -133,7 +172,7 @@ impl Console {
             if let [section, id] = &page_request.path[..]
                 && section == "drills"
             {
-                return operations::drill(channel, id)
+                return drills::evidence(channel, id)
                     .await
                     .map_or_else(|status| refusal(&status), |page| html(StatusCode::OK, page));
             }
@@ -159,15 +198,24 @@ impl Console {
     async fn show(&self, channel: UserChannel, page_request: &PageRequest) -> Result<View, Status> {
         let path: Vec<&str> = page_request.path.iter().map(String::as_str).collect();
         match path[..] {
-            [] => overview::show(channel, page_request).await,
-            ["namespaces", name] => overview::namespace(channel, name).await,
+            [] => overview::show(channel, page_request, self.demo.as_ref().map(|demo| demo.panel())).await,
+            ["doctor"] => overview::doctor(channel).await,
+            ["charts"] => charts::show(channel, page_request.field("range") == "day").await,
+            ["clusters", name] => evacuations::progress(channel, name).await,
+            ["clusters", name, action @ ("evacuate" | "failback")] => {
+                evacuations::plan(channel, name, action, page_request).await
+            }
+            ["migrations"] => migrations::show(channel).await,
+            ["drill-plan"] => drills::plan(channel, page_request).await,
+            ["namespaces", name] => namespaces::show(channel, name).await,
+            ["namespaces", name, "policy"] => policies::edit(channel, name, page_request).await,
             ["namespaces", name, "plan"] => failovers::plan(channel, name, page_request.field("to")).await,
             ["namespaces", name, "move"] => self.failovers.show(channel, name, page_request.field("id")).await,
             ["namespaces", name, "diverged"] => runs::diverged(channel, name, page_request).await,
-            ["namespaces", name, "workflows"] => runs::run(channel, name, page_request).await,
+            ["namespaces", name, "workflows"] => runs::show(channel, name, page_request, self.web_ui.as_deref()).await,
             ["quarantine"] => operations::quarantine(channel).await,
             ["quarantine", id] => operations::confirm_skip(id),
-            ["drills"] => operations::drills(channel).await,
+            ["drills"] => drills::list(channel).await,
             ["journal"] => operations::journal(channel).await,
             ["hosts"] => operations::hosts(channel).await,
             ["sign-in"] => View::fixed("Sign in", &SignIn { why: "" }),
@@ -187,6 +235,26 @@ impl Console {
                 failovers::abort(channel, name).await?;
                 Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move", encoded(name))))
             }
+            ["namespaces", name, "policy"] => {
+                policies::set(channel, name, page_request).await?;
+                Ok(redirect(&format!("{BASE_PATH}/namespaces/{}", encoded(name))))
+            }
+            ["clusters", name, action @ ("evacuate" | "failback" | "abort")] => {
+                evacuations::act(channel, name, action, page_request).await?;
+                Ok(redirect(&format!("{BASE_PATH}/clusters/{}", encoded(name))))
+            }
+            ["drills", action @ ("start" | "abort" | "unschedule")] => {
+                drills::act(channel, action, page_request).await?;
+                Ok(redirect("/console/drills"))
+            }
+            ["demo"] => {
+                self.demo
+                    .as_ref()
+                    .ok_or_else(|| Status::not_found("form not found"))?
+                    .press(page_request.field("key"))
+                    .await?;
+                Ok(redirect(BASE_PATH))
+            }
             ["quarantine", id, action @ ("retry" | "skip")] => {
                 operations::retry_or_skip(channel, id, action == "skip").await?;
                 Ok(redirect("/console/quarantine"))
@@ -204,21 +272,27 @@ impl Console {
         }
     }
 
-    /// Stream a page's body as server-sent events, one for each change.
+    /// Stream a page's body as server-sent events: one for each change, and an empty one to show that nothing has changed.
+    /// While the page cannot be rendered there are none, and the browser says that it is out of date.
     fn live(self, channel: UserChannel, page_request: PageRequest) -> HttpResponse {
         let events = stream::unfold(
-            (self, channel, page_request, String::new()),
+            (self, channel, page_request, None),
             |(console, channel, page_request, before)| async move {
-                loop {
-                    if let Ok(view) = console.show(channel.clone(), &page_request).await
-                        && view.body != before
-                    {
-                        let data = serde_json::to_string(&view.body).unwrap_or_default();
-                        let frame = Frame::data(Bytes::from(format!("data: {data}\n\n")));
-                        return Some((Ok::<_, Infallible>(frame), (console, channel, page_request, view.body)));
-                    }
+                if before.is_some() {
                     sleep(REFRESH_INTERVAL).await;
                 }
+                let before: String = before.unwrap_or_default();
+                let (event, body) = match console.show(channel.clone(), &page_request).await {
+                    Ok(view) if view.body == before => ("event: unchanged\ndata: 0\n\n".to_owned(), before),
+                    Ok(view) => {
+                        (format!("data: {}\n\n", serde_json::to_string(&view.body).unwrap_or_default()), view.body)
+                    }
+                    Err(_) => (":\n\n".to_owned(), before),
+                };
+                Some((
+                    Ok::<_, Infallible>(Frame::data(Bytes::from(event))),
+                    (console, channel, page_request, Some(body)),
+                ))
             },
         );
         let body = StreamBody::new(events).boxed_unsync();
@@ -299,6 +373,17 @@ fn redirect(to: &str) -> HttpResponse {
 fn full_body(text: impl Into<Bytes>) -> UnsyncBoxBody<Bytes, Infallible> {
     Full::new(text.into()).boxed_unsync()
 }
+
+/// The static files: name, content type and content.
+const ASSETS: [(&str, &str, &str); 5] = [
+    ("console.css", CSS, include_str!("../templates/console.css")),
+    ("console.js", SCRIPT, include_str!("../templates/console.js")),
+    ("charts.js", SCRIPT, include_str!("../templates/charts.js")),
+    ("uplot.css", CSS, include_str!("../vendor/uplot/uPlot.min.css")),
+    ("uplot.js", SCRIPT, include_str!("../vendor/uplot/uPlot.iife.min.js")),
+];
+const CSS: &str = "text/css; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path under which the console is served.
 const BASE_PATH: &str = "/console";

@@ -1,13 +1,8 @@
-//! Operations pages: quarantined tasks, drills, the quorum's journal, and hosts.
+//! Operations pages: quarantined tasks, the quorum's journal, and hosts.
 
 use askama::Template;
-use cli::{
-    drill::evidence_page,
-    quorum::{Entry, Journal},
-    time::format_timestamp,
-};
+use cli::quorum::{Entry, Journal};
 use proto::meridian::{
-    drill::v1::{Drill, GetDrillRequest, ListDrillsRequest, State, drill_service_client::DrillServiceClient},
     membership::v1::{
         ListMembersRequest, ListShardsRequest, MemberInfo, membership_service_client::MembershipServiceClient,
     },
@@ -17,7 +12,6 @@ use proto::meridian::{
     },
     quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient},
 };
-use replicator_types::time::Timestamp;
 use tonic::Status;
 
 use super::{channel::UserChannel, view::View};
@@ -78,41 +72,6 @@ fn task(id: &str) -> Result<TaskName, Status> {
     let parts = id.split_once('-').and_then(|(shard, task)| Some((shard.parse().ok()?, task.parse().ok()?)));
     let (shard_id, task_id) = parts.ok_or_else(|| Status::invalid_argument(format!("{id:?} is not a task name")))?;
     Ok(TaskName { shard_id, task_id })
-}
-
-#[derive(Template)]
-#[template(path = "drills.html")]
-struct Drills {
-    drills: Vec<Drill>,
-}
-
-impl Drills {
-    fn began(drill: &Drill) -> String {
-        format_timestamp(drill.began.as_ref().map(Timestamp::from).unwrap_or_default())
-    }
-
-    fn state(drill: &Drill) -> &'static str {
-        match drill.state() {
-            State::Passed => "passed",
-            State::Failed => "failed",
-            State::Aborted => "aborted",
-            State::Running | State::Unspecified => "running",
-        }
-    }
-}
-
-/// The page that lists recent drills.
-pub(super) async fn drills(channel: UserChannel) -> Result<View, Status> {
-    let drills = DrillServiceClient::new(channel).list_drills(ListDrillsRequest {}).await?.into_inner().drills;
-    View::live("Drills", &Drills { drills })
-}
-
-/// A drill's evidence, as a self-contained page.
-pub(super) async fn drill(channel: UserChannel, id: &str) -> Result<String, Status> {
-    let drill =
-        DrillServiceClient::new(channel).get_drill(GetDrillRequest { id: id.to_owned() }).await?.into_inner().drill;
-    evidence_page(&drill.unwrap_or_default().evidence)
-        .map_err(|error| Status::internal(format!("the drill was recorded by a different release: {error}")))
 }
 
 #[derive(Template)]

@@ -1,236 +1,219 @@
-//! The overview of namespaces and clusters: where each namespace is active, and the replication lag of each cluster.
-
-use std::collections::BTreeMap;
+//! The first page: whether anything is down, what is at risk, and what to press. Also the page of the full diagnosis.
 
 use askama::Template;
-use cli::{
-    policy,
-    time::{format_duration, format_timestamp},
+use cli::{plural, time::format_duration};
+use proto::meridian::{
+    doctor::v1::{DiagnoseRequest, Finding, Remedy, Severity, doctor_service_client::DoctorServiceClient},
+    evacuation::v1::{Evacuations, ListEvacuationsRequest, evacuation_service_client::EvacuationServiceClient},
+    quorum::v1::{GetQuorumResponse, Mode, Policy},
 };
-use proto::{
-    meridian::{
-        quorum::v1::{
-            GetQuorumRequest, GetQuorumResponse, Governed, Mode, Policy, quorum_service_client::QuorumServiceClient,
-        },
-        status::v1::{GetReplicationStatusRequest, PeerStatus, status_service_client::StatusServiceClient},
-    },
-    temporal::api::workflowservice::v1::{
-        DescribeNamespaceRequest, DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
-        workflow_service_client::WorkflowServiceClient,
-    },
-};
-use replicator_types::time::{Timestamp, duration};
+use replicator_types::time::duration;
 use tonic::Status;
 
 use super::{
     PageRequest,
     channel::UserChannel,
-    view::{View, render},
+    demo::Panel,
+    deployment::{Deployment, Placement, governed},
+    encoded,
+    map::{Map, Site},
+    view::{Level, View, render},
 };
 
-/// A cluster and a short description of its state.
-struct Cluster {
-    name: String,
-    /// Whether the cluster is healthy.
-    is_well: bool,
-    state: String,
-}
-
-struct Row {
-    name: String,
-    /// The role of each cluster for this namespace, in column order.
-    places: Vec<Place>,
-    policy: &'static str,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Place {
-    Active,
-    Standby,
-    None,
-}
-
 #[derive(Template)]
-#[template(path = "world.html")]
-struct Overview {
-    clusters: Vec<Cluster>,
-    rows: Vec<Row>,
-    quorum: Option<Quorum>,
+#[template(path = "overview.html")]
+struct Overview<'a> {
+    verdict: (Level, String),
+    findings: String,
+    demo: Option<Panel>,
+    map: String,
+    sites: Vec<(&'a Site, Details)>,
+    quorum: Option<String>,
+    rows: Vec<Row<'a>>,
     /// The number of matching namespaces, and the numbers of the previous and next pages.
     count: usize,
     before: Option<usize>,
     after: Option<usize>,
-    filter: String,
-}
-
-struct Quorum {
-    sentence: String,
-    is_well: bool,
-    findings: Vec<String>,
-}
-
-#[derive(Template)]
-#[template(path = "filter.html")]
-struct Filter<'a> {
     filter: &'a str,
 }
 
-/// The overview page.
-pub(super) async fn show(channel: UserChannel, page_request: &PageRequest) -> Result<View, Status> {
-    let filter = page_request.field("filter").to_owned();
-    let page = page_request.field("page").parse::<usize>().unwrap_or(1).max(1);
-    let names = clusters(&channel).await?;
-    let mut all = namespaces(&channel).await?;
-    all.retain(|namespace| name_of(namespace).contains(&filter));
-    all.sort_by(|left, right| name_of(left).cmp(name_of(right)));
-    let decided = quorum(&channel).await;
-    let policies: BTreeMap<&str, &'static str> = decided
-        .iter()
-        .flat_map(|response| response.decisions.iter().flat_map(|decisions| &decisions.namespaces))
-        .map(|governed| {
-            let mode = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
-            (governed.name.as_str(), policy::name(mode))
-        })
-        .collect();
-    let rows = all.iter().skip((page - 1) * PAGE).take(PAGE).map(|namespace| {
-        let replication = namespace.replication_config.clone().unwrap_or_default();
-        let place = |cluster: &Cluster| match () {
-            () if replication.active_cluster_name == cluster.name => Place::Active,
-            () if replication.clusters.iter().any(|known| known.cluster_name == cluster.name) => Place::Standby,
-            () => Place::None,
-        };
-        let name = name_of(namespace);
-        let policy = policies.get(name).copied().unwrap_or("manual");
-        Row { name: name.to_owned(), places: names.iter().map(place).collect(), policy }
-    });
-    let overview = Overview {
-        rows: rows.collect(),
-        clusters: names,
-        quorum: decided.filter(|response| !response.members.is_empty()).map(Quorum::of),
-        before: (page > 1).then(|| page - 1),
-        after: (page * PAGE < all.len()).then_some(page + 1),
-        count: all.len(),
-        filter: filter.clone(),
-    };
-    let top = render(&Filter { filter: &filter })?;
-    Ok(View { top, ..View::live("Namespaces", &overview)? })
+/// What the list beside the map says of a site.
+struct Details {
+    text: String,
+    can_evacuate: bool,
+    was_evacuated: bool,
 }
 
-impl Quorum {
-    fn of(response: GetQuorumResponse) -> Self {
-        let decisions = response.decisions.unwrap_or_default();
-        let names: Vec<_> = response.members.iter().map(|member| member.name.as_str()).collect();
-        let members = names.join(", ");
-        let (is_led, is_paused) = (!response.leader.is_empty(), decisions.is_paused);
-        let sentence = match (is_led, is_paused) {
-            (false, _) => format!("Quorum of {members}: no majority, so no decisions can be made."),
-            (true, true) => format!("Quorum of {members}: automatic failover is paused."),
-            (true, false) => format!("Quorum of {members}, led by {}.", response.leader),
-        };
-        let automatic = |governed: &&Governed| governed.policy.as_ref().is_some_and(|it| it.mode() == Mode::Automatic);
-        let needs_lease = !is_paused && decisions.namespaces.iter().any(|governed| automatic(&governed));
-        let (has_lease, is_well) = (response.lease.is_some(), is_led && !is_paused);
-        let lease = match (needs_lease, has_lease) {
-            (false, _) => "",
-            (true, true) => " This cluster has a lease, so it serves the namespaces that the quorum assigned to it.",
-            (true, false) => " This cluster has no lease, so it does not serve namespaces with automatic failover.",
-        };
-        Self {
-            sentence: sentence + lease,
-            is_well: is_well && (has_lease || !needs_lease),
-            findings: response.findings,
-        }
-    }
-}
-
-fn name_of(namespace: &DescribeNamespaceResponse) -> &str {
-    namespace.namespace_info.as_ref().map_or("", |info| &info.name)
-}
-
-/// The clusters known to this cluster, starting with itself.
-async fn clusters(channel: &UserChannel) -> Result<Vec<Cluster>, Status> {
-    let info = WorkflowServiceClient::new(channel.clone()).get_cluster_info(GetClusterInfoRequest {}).await?;
-    let own = info.into_inner().cluster_name;
-    let status =
-        StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await?;
-    let status = status.into_inner();
-    let (peers, all) = (status.peers, status.clusters);
-    let mut clusters = vec![Cluster { name: own.clone(), is_well: true, state: "serving this page".to_owned() }];
-    for cluster in all.into_iter().filter(|cluster| cluster.cluster_name != own) {
-        let peer = peers.iter().find(|peer| peer.cluster_name == cluster.cluster_name);
-        let (is_well, state) = match peer {
-            _ if !cluster.is_connection_enabled => (false, "disconnected by an operator".to_owned()),
-            None => (false, "status unknown".to_owned()),
-            Some(peer) => state(peer),
-        };
-        clusters.push(Cluster { name: cluster.cluster_name, is_well, state });
-    }
-    Ok(clusters)
-}
-
-fn state(peer: &PeerStatus) -> (bool, String) {
-    let lag = duration(peer.lag.as_ref());
-    match () {
-        () if peer.seeding_namespaces > 0 => (false, "resyncing".to_owned()),
-        () if peer.has_gap => (false, "needs resync".to_owned()),
-        () if !peer.connected => (false, "unreachable".to_owned()),
-        () if peer.lag_events == 0 => (true, "up to date".to_owned()),
-        () => (lag.as_secs() < 10, format!("{} events behind, lag {}", peer.lag_events, format_duration(lag))),
-    }
-}
-
-async fn namespaces(channel: &UserChannel) -> Result<Vec<DescribeNamespaceResponse>, Status> {
-    let (mut all, mut token) = (Vec::new(), bytes::Bytes::new());
-    loop {
-        let request = ListNamespacesRequest { page_size: 1_000, next_page_token: token, ..Default::default() };
-        let page = WorkflowServiceClient::new(channel.clone()).list_namespaces(request).await?.into_inner();
-        all.extend(page.namespaces);
-        token = page.next_page_token;
-        if token.is_empty() {
-            return Ok(all);
-        }
-    }
-}
-
-async fn quorum(channel: &UserChannel) -> Option<GetQuorumResponse> {
-    QuorumServiceClient::new(channel.clone())
-        .get_quorum(GetQuorumRequest {})
-        .await
-        .ok()
-        .map(tonic::Response::into_inner)
+struct Row<'a> {
+    namespace: &'a Placement,
+    /// Set if it is down: since when, if that is known.
+    outage: Option<String>,
+    mode: Mode,
 }
 
 #[derive(Template)]
-#[template(path = "namespace.html")]
-struct Namespace {
-    name: String,
-    active: String,
-    others: Vec<String>,
-    failover_version: i64,
-    /// The time and failover version of each failover, newest first.
-    failovers: Vec<(String, i64)>,
+#[template(path = "findings.html")]
+pub(super) struct Findings<'a>(pub(super) &'a [Finding]);
+
+impl Findings<'_> {
+    fn level(finding: &Finding) -> Level {
+        if finding.severity() == Severity::Critical { Level::Critical } else { Level::Warning }
+    }
+
+    /// The link and the label of the button that mends a finding.
+    fn remedy(finding: &Finding) -> Option<(String, String)> {
+        let (cluster, path) = (&finding.cluster, format!("/console/clusters/{}", encoded(&finding.cluster)));
+        match finding.remedy() {
+            Remedy::Unspecified => None,
+            Remedy::Evacuate => Some((format!("{path}/evacuate"), format!("Evacuate {cluster}…"))),
+            Remedy::FailBack => Some((format!("{path}/failback"), format!("Fail back to {cluster}…"))),
+            Remedy::Watch => Some((path, "Show progress".into())),
+        }
+    }
 }
 
-/// The page for one namespace.
-pub(super) async fn namespace(channel: UserChannel, name: &str) -> Result<View, Status> {
-    let request = DescribeNamespaceRequest { namespace: name.to_owned(), ..Default::default() };
-    let described = WorkflowServiceClient::new(channel).describe_namespace(request).await?.into_inner();
-    let replication = described.replication_config.unwrap_or_default();
-    let active = replication.active_cluster_name;
-    let others = replication.clusters.into_iter().map(|cluster| cluster.cluster_name).filter(|other| *other != active);
-    let failovers = described.failover_history.iter().rev().take(10).map(|failover| {
-        let at = failover.failover_time.as_ref().map(Timestamp::from).unwrap_or_default();
-        (format_timestamp(at), failover.failover_version)
+/// The first page.
+pub(super) async fn show(
+    channel: UserChannel,
+    page_request: &PageRequest,
+    demo: Option<Panel>,
+) -> Result<View, Status> {
+    let (filter, page) =
+        (page_request.field("filter"), page_request.field("page").parse::<usize>().unwrap_or(1).clamp(1, MAX_PAGE));
+    let (seen, all) = (Deployment::fetch(&channel).await?, Placement::list(&channel).await?);
+    let evacuations =
+        EvacuationServiceClient::new(channel).list_evacuations(ListEvacuationsRequest {}).await?.into_inner();
+    let rows = all.iter().filter(|it| it.name.contains(filter)).map(|namespace| Row {
+        namespace,
+        outage: seen.outage(&namespace.name).map(|_| seen.silence(&namespace.active).unwrap_or_default()),
+        mode: governed(&seen.quorum, &namespace.name)
+            .and_then(|it| it.policy.as_ref())
+            .map_or(Mode::Unspecified, Policy::mode),
     });
-    let page = Namespace {
-        name: name.to_owned(),
-        others: if described.is_global_namespace { others.collect() } else { Vec::new() },
-        active,
-        failover_version: described.failover_version,
-        failovers: failovers.collect(),
+    let mut rows = Vec::from_iter(rows);
+    rows.sort_by_key(|row| row.outage.is_none());
+    let sites = sites(&seen, &evacuations);
+    let overview = Overview {
+        verdict: verdict(&seen, &all),
+        findings: render(&Findings(&seen.findings))?,
+        demo,
+        map: render(&Map::of(&sites))?,
+        sites: sites.iter().map(|site| (site, details(site, &seen, &all, &evacuations))).collect(),
+        quorum: Some(&seen.quorum).filter(|it| !it.members.is_empty()).map(quorum),
+        before: (page > 1).then(|| page - 1),
+        after: (page * PAGE < rows.len()).then_some(page + 1),
+        count: rows.len(),
+        rows: rows.into_iter().skip((page - 1) * PAGE).take(PAGE).collect(),
+        filter,
     };
-    View::live(name, &page)
+    View::live("Overview", &overview)
+}
+
+fn verdict(seen: &Deployment, all: &[Placement]) -> (Level, String) {
+    let down = all.iter().filter(|it| seen.outage(&it.name).is_some()).count();
+    let lost = seen.findings.iter().filter(|it| it.check == "peers" && it.severity() == Severity::Critical);
+    let lost: String = lost.map(|it| format!("Cluster {} is down. ", it.cluster)).collect();
+    match (down, seen.findings.len()) {
+        (0, 0) => (Level::Good, format!("Nothing is down: {} served.", plural(all.len(), "namespace"))),
+        (0, count) => (Level::Warning, format!("All namespaces are served, with {}.", plural(count, "warning"))),
+        _ => (Level::Critical, format!("{lost}Not served: {down} of {}.", plural(all.len(), "namespace"))),
+    }
+}
+
+/// The clusters, starting with this one, and the witnesses.
+fn sites(seen: &Deployment, evacuations: &Evacuations) -> Vec<Site> {
+    let others = seen.status.clusters.iter().map(|it| &it.cluster_name).filter(|name| **name != seen.own);
+    let clusters = [&seen.own].into_iter().chain(others).map(|name| {
+        let is_evacuated = evacuations.by_cluster.get(name).is_some_and(|it| it.is_cluster_evacuated);
+        let has_fault = seen.quorum.members.iter().any(|it| it.name == *name && !it.trouble.is_empty());
+        let (level, state) = match seen.link(name) {
+            (Level::Critical, _) => (Level::Critical, "down"),
+            _ if has_fault => (Level::Critical, "faulty"),
+            _ if seen.peer(name).is_none() && *name != seen.own => (Level::Warning, "unknown"),
+            _ if is_evacuated => (Level::Warning, "evacuated"),
+            _ => (Level::Good, "up"),
+        };
+        Site {
+            name: name.clone(),
+            is_witness: false,
+            level,
+            state: state.into(),
+            link: (*name != seen.own).then(|| seen.link(name)),
+        }
+    });
+    let witnesses = seen.quorum.decisions.iter().flat_map(|it| &it.members).filter(|it| it.is_witness).map(|witness| {
+        let heard = seen
+            .quorum
+            .members
+            .iter()
+            .find(|it| it.name == witness.name)
+            .and_then(|it| it.heard)
+            .map(|ago| duration(Some(&ago)));
+        let (level, state, link) = match heard {
+            Some(ago) if ago.as_secs() < MAX_SILENCE_SECONDS => (Level::Good, "up", "voting".to_owned()),
+            Some(ago) => (Level::Critical, "down", format!("silent {}", format_duration(ago))),
+            None => (Level::Critical, "down", "silent".to_owned()),
+        };
+        Site { name: witness.name.clone(), is_witness: true, level, state: state.into(), link: Some((level, link)) }
+    });
+    clusters.chain(witnesses).collect()
+}
+
+fn details(site: &Site, seen: &Deployment, all: &[Placement], evacuations: &Evacuations) -> Details {
+    let (name, active) = (&site.name, Vec::from_iter(all.iter().filter(|it| it.active == site.name)));
+    let temporal = seen.peer(name).and_then(|peer| peer.temporal.as_ref());
+    let parts = [
+        Some(if site.is_witness {
+            "witness".to_owned()
+        } else {
+            format!("active for {}", plural(active.len(), "namespace"))
+        }),
+        temporal.map(|it| format!("Temporal {}", it.server_version)),
+        seen.silence(name).or_else(|| site.link.as_ref().map(|(_, text)| text.clone())),
+        (*name == seen.own).then(|| "serving this page".to_owned()),
+    ];
+    Details {
+        text: Vec::from_iter(parts.into_iter().flatten()).join(", "),
+        can_evacuate: temporal.is_none() && active.iter().any(|it| !it.standbys.is_empty()),
+        was_evacuated: evacuations.by_cluster.contains_key(name),
+    }
+}
+
+fn quorum(state: &GetQuorumResponse) -> String {
+    let members = Vec::from_iter(state.members.iter().map(|member| member.name.as_str())).join(", ");
+    let lease = if state.lease.is_some() { " This cluster has a lease." } else { "" };
+    match (state.leader.is_empty(), state.decisions.as_ref().is_some_and(|it| it.is_paused)) {
+        (true, _) => format!("Quorum of {members}: no leader, so no decisions can be made."),
+        (false, true) => format!("Quorum of {members}: automatic failover is paused."),
+        (false, false) => format!("Quorum of {members}, led by {}.{lease}", state.leader),
+    }
+}
+
+#[derive(Template)]
+#[template(path = "doctor.html")]
+struct Doctor {
+    level: Level,
+    findings: String,
+    count: usize,
+    namespaces: usize,
+}
+
+/// The page that says whether a failover would work.
+pub(super) async fn doctor(channel: UserChannel) -> Result<View, Status> {
+    let diagnosis = DoctorServiceClient::new(channel).diagnose(DiagnoseRequest::default()).await?.into_inner();
+    let (count, namespaces) = (diagnosis.findings.len(), diagnosis.replicated_namespaces.len());
+    View::fixed(
+        "Would a failover work?",
+        &Doctor {
+            level: diagnosis.findings.first().map_or(Level::Good, Findings::level),
+            findings: render(&Findings(&diagnosis.findings))?,
+            count,
+            namespaces,
+        },
+    )
 }
 
 /// Namespaces per page.
 const PAGE: usize = 50;
+const MAX_PAGE: usize = 1 << 20;
+const MAX_SILENCE_SECONDS: u64 = 5;

@@ -1,4 +1,4 @@
-//! Pages for runs whose histories diverged between two clusters, with the outcome of the losing events.
+//! Pages for runs: a list, the branches of one, and those whose histories diverged, with the outcome of the losing events.
 
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
@@ -14,15 +14,21 @@ use proto::{
     },
     temporal::api::{
         common::v1::WorkflowExecution,
-        workflowservice::v1::{DescribeWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient},
+        workflow::v1::WorkflowExecutionInfo,
+        workflowservice::v1::{
+            DescribeWorkflowExecutionRequest, ListWorkflowExecutionsRequest,
+            workflow_service_client::WorkflowServiceClient,
+        },
     },
 };
 use replicator_types::time::Timestamp;
-use tonic::Status;
+use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use super::{
     PageRequest,
+    branches::Branches,
     channel::UserChannel,
+    encoded,
     view::{View, render},
 };
 
@@ -75,11 +81,10 @@ pub(super) async fn diverged(
     namespace: &str,
     page_request: &PageRequest,
 ) -> Result<View, Status> {
-    let page_token = BASE64_URL_SAFE_NO_PAD.decode(page_request.field("after"));
     let request = ListDivergencesRequest {
         namespace: namespace.to_owned(),
         page_size: PAGE,
-        next_page_token: page_token.map_err(|_| Status::invalid_argument("invalid page token"))?.into(),
+        next_page_token: page_token(page_request)?,
         ..ListDivergencesRequest::default()
     };
     let response = client(channel).list_divergences(request).await?.into_inner();
@@ -102,28 +107,89 @@ struct Page {
     began: String,
     run: Run,
     tree: String,
+    picture: String,
+    web_ui: Option<String>,
 }
 
 #[derive(Template)]
-#[template(path = "find.html")]
-struct Find<'a> {
+#[template(path = "workflows.html")]
+struct Workflows<'a> {
     namespace: &'a str,
-    id: &'a str,
+    query: &'a str,
+    /// What is wrong with the query.
+    refusal: Option<String>,
+    runs: Vec<WorkflowExecutionInfo>,
+    /// The token for the next page; empty on the last.
+    after: String,
+    web_ui: Option<String>,
+}
+
+/// The page of the run that the request names, or else the list.
+pub(super) async fn show(
+    channel: UserChannel,
+    namespace: &str,
+    page_request: &PageRequest,
+    web_ui: Option<&str>,
+) -> Result<View, Status> {
+    let web_ui = web_ui.map(|url| format!("{url}/namespaces/{}/workflows", encoded(namespace)));
+    if !page_request.field("id").trim().is_empty() {
+        return run(channel, namespace, page_request, web_ui).await;
+    }
+    let query = page_request.field("query");
+    let request = ListWorkflowExecutionsRequest {
+        namespace: namespace.into(),
+        page_size: PAGE,
+        next_page_token: page_token(page_request)?,
+        query: query.into(),
+    };
+    let (listed, refusal) = match WorkflowServiceClient::new(channel).list_workflow_executions(local(request)).await {
+        Ok(listed) => (listed.into_inner(), None),
+        Err(status) if status.code() == Code::InvalidArgument => {
+            (Default::default(), Some(status.message().to_owned()))
+        }
+        Err(status) => return Err(status),
+    };
+    let after = BASE64_URL_SAFE_NO_PAD.encode(listed.next_page_token);
+    View::fixed(
+        format!("Workflows of {namespace}"),
+        &Workflows { namespace, query, refusal, runs: listed.executions, after, web_ui },
+    )
+}
+
+/// A read of this cluster's own copy, which also works while the active cluster is down.
+fn local<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("xdc-redirection", MetadataValue::from_static("false"));
+    request
+}
+
+fn page_token(page_request: &PageRequest) -> Result<bytes::Bytes, Status> {
+    let token = BASE64_URL_SAFE_NO_PAD.decode(page_request.field("after"));
+    Ok(token.map_err(|_| Status::invalid_argument("invalid page token"))?.into())
+}
+
+fn status(info: &WorkflowExecutionInfo) -> String {
+    info.status().as_str_name().trim_start_matches("WORKFLOW_EXECUTION_STATUS_").to_lowercase().replace('_', " ")
+}
+
+fn began(info: &WorkflowExecutionInfo) -> String {
+    format_timestamp(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default())
 }
 
 /// The page with the branches of a run and the outcome of its losing events.
-pub(super) async fn run(channel: UserChannel, namespace: &str, page_request: &PageRequest) -> Result<View, Status> {
+async fn run(
+    channel: UserChannel,
+    namespace: &str,
+    page_request: &PageRequest,
+    web_ui: Option<String>,
+) -> Result<View, Status> {
     let (workflow_id, run_id) = (page_request.field("id").trim().to_owned(), page_request.field("run").to_owned());
-    let top = render(&Find { namespace, id: &workflow_id })?;
-    if workflow_id.is_empty() {
-        return Ok(View { top, ..View::fixed(format!("Workflows of {namespace}"), &EmptyPage {})? });
-    }
     let execution = Some(WorkflowExecution { workflow_id: workflow_id.clone(), run_id });
     let request = DescribeWorkflowExecutionRequest { namespace: namespace.to_owned(), execution };
     let described =
-        WorkflowServiceClient::new(channel.clone()).describe_workflow_execution(request).await?.into_inner();
+        WorkflowServiceClient::new(channel.clone()).describe_workflow_execution(local(request)).await?.into_inner();
     let info = described.workflow_execution_info.unwrap_or_default();
-    let status = info.status().as_str_name().trim_start_matches("WORKFLOW_EXECUTION_STATUS_").to_lowercase();
+    let (status, began) = (status(&info), began(&info));
     let request = DescribeDivergenceRequest {
         namespace: namespace.to_owned(),
         workflow_id: workflow_id.clone(),
@@ -131,30 +197,27 @@ pub(super) async fn run(channel: UserChannel, namespace: &str, page_request: &Pa
     };
     let response = client(channel).describe_divergence(request).await?.into_inner();
     let run = response.run.unwrap_or_default();
+    let branches = branches(&run);
     let page = Page {
         namespace: namespace.to_owned(),
         kind: info.r#type.map(|kind| kind.name).unwrap_or_default(),
-        status: status.replace('_', " "),
-        began: format_timestamp(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default()),
-        tree: tree(&run),
+        status,
+        began,
+        tree: Tree { current: 0, branches: &branches }.to_string(),
+        picture: render(&Branches::of(&branches))?,
+        web_ui: web_ui.map(|url| format!("{url}/{}/{}/history", encoded(&workflow_id), encoded(&run.run_id))),
         run: Run::from(run),
     };
-    Ok(View { top, ..View::live(workflow_id, &page)? })
+    View::live(workflow_id, &page)
 }
 
-#[derive(Template)]
-#[template(source = "<p>Enter a workflow ID to see its branches.</p>", ext = "html")]
-struct EmptyPage {}
-
-/// Draw the branches of a run. Branches that lost to another run are left out.
-fn tree(run: &RunDivergence) -> String {
-    let history = |items: &[VersionItem]| {
+/// The branches of a run, beginning with the current one. Those that lost to another run are left out.
+fn branches(run: &RunDivergence) -> Vec<VersionHistory> {
+    let history = |items: &Vec<VersionItem>| {
         VersionHistory(items.iter().map(|item| Item { event_id: item.event_id, version: item.version }).collect())
     };
     let own = run.conflicts.iter().filter(|conflict| conflict.winning_run_id.is_empty());
-    let mut branches: Vec<_> = own.map(|conflict| history(&conflict.lost)).collect();
-    branches.push(history(&run.current));
-    Tree { current: branches.len() - 1, branches: &branches }.to_string()
+    [&run.current].into_iter().chain(own.map(|conflict| &conflict.lost)).map(history).collect()
 }
 
 /// Runs per page.
@@ -184,7 +247,16 @@ mod tests {
         let run = Run::from(RunDivergence { conflicts: vec![conflict], ..RunDivergence::default() });
         assert_eq!(Diverged::cost(&run), "Executed, and its result discarded. Effects outside the run: 2 signal.");
         let none = String::new;
-        let page = Page { namespace: none(), kind: none(), status: none(), began: none(), run, tree: none() };
+        let page = Page {
+            namespace: none(),
+            kind: none(),
+            status: none(),
+            began: none(),
+            run,
+            tree: none(),
+            picture: none(),
+            web_ui: None,
+        };
         let page = page.render().unwrap();
         assert!(!page.contains("<script") && page.contains("script") && page.contains("not listed: 1."), "{page}");
     }
@@ -202,7 +274,7 @@ mod tests {
             conflicts: vec![conflict(vec![item(4, 1)], ""), conflict(vec![item(9, 1)], "another")],
             ..RunDivergence::default()
         };
-        let drawn = tree(&run);
+        let drawn = Tree { current: 0, branches: &branches(&run) }.to_string();
         assert!(drawn.contains("3@1 ── 4@1") && drawn.contains("3@2   current") && !drawn.contains("9@1"), "{drawn}");
     }
 }

@@ -32,6 +32,25 @@ impl View {
     }
 }
 
+/// How well something is. Pages show a symbol and a word with the colour.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Level {
+    Good,
+    Warning,
+    Critical,
+}
+
+impl Level {
+    /// The CSS class.
+    pub(super) fn class(self) -> &'static str {
+        ["good", "warn", "bad"][self as usize]
+    }
+
+    pub(super) fn symbol(self) -> &'static str {
+        ["✓", "▲", "✕"][self as usize]
+    }
+}
+
 /// Render a template.
 pub(super) fn render(template: &impl Template) -> Result<String, Status> {
     template.render().map_err(|error| Status::internal(format!("cannot render the page: {error}")))
@@ -47,10 +66,13 @@ struct Layout<'a> {
     links: &'a [(&'static str, &'static str)],
 }
 
-const LINKS: [(&str, &str); 5] = [
-    ("/console", "Namespaces"),
-    ("/console/quarantine", "Quarantine"),
+const LINKS: [(&str, &str); 8] = [
+    ("/console", "Overview"),
+    ("/console/charts", "Charts"),
+    ("/console/doctor", "Doctor"),
     ("/console/drills", "Drills"),
+    ("/console/migrations", "Migrations"),
+    ("/console/quarantine", "Quarantine"),
     ("/console/journal", "Journal"),
     ("/console/hosts", "Hosts"),
 ];

@@ -1,11 +1,58 @@
 // Refreshes the body of a live page. Without this script, a page shows the state at the time it was loaded.
-const part = document.querySelector("[data-live]");
-if (part) {
+
+/**
+ * Changes only what differs, so that the focus, a selection and a click in progress survive. An element with
+ * `data-keep` keeps its content: a form that is being filled in, or a chart.
+ * @param {ParentNode} shown
+ * @param {ParentNode} next
+ */
+function patch(shown, next) {
+  const [olds, news] = [Array.from(shown.childNodes), Array.from(next.childNodes)];
+  news.forEach((node, index) => {
+    const old = olds[index];
+    if (!old) {
+      shown.append(node);
+    } else if (old instanceof Element && node instanceof Element && old.tagName === node.tagName && old.id === node.id) {
+      copyAttributes(old, node);
+      if (!node.hasAttribute("data-keep")) patch(old, node);
+    } else if (!old.isEqualNode(node)) {
+      old.replaceWith(node);
+    }
+  });
+  olds.slice(news.length).forEach((old) => old.remove());
+}
+
+/**
+ * @param {Element} to
+ * @param {Element} from
+ */
+function copyAttributes(to, from) {
+  for (const name of new Set([...to.getAttributeNames(), ...from.getAttributeNames()])) {
+    const value = from.getAttribute(name);
+    if (value === null) to.removeAttribute(name);
+    else if (value !== to.getAttribute(name)) to.setAttribute(name, value);
+  }
+}
+
+const [part, stale] = [document.querySelector("[data-live]"), document.getElementById("stale")];
+if (part && stale) {
   const place = new URL(location.href);
   place.searchParams.set("live", "1");
-  new EventSource(place).onmessage = (event) => {
-    const focused = document.activeElement?.id;
-    part.innerHTML = JSON.parse(event.data);
-    if (focused) document.getElementById(focused)?.focus();
+  const events = new EventSource(place);
+  let timer = 0;
+  const heard = () => {
+    stale.hidden = true;
+    clearTimeout(timer);
+    timer = window.setTimeout(() => (stale.hidden = false), 6000);
+  };
+  heard();
+  events.addEventListener("unchanged", heard);
+  events.onmessage = (event) => {
+    heard();
+    const [next, focused] = [document.createElement("template"), document.activeElement?.id];
+    next.innerHTML = JSON.parse(event.data);
+    patch(part, next.content);
+    if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
+    document.dispatchEvent(new Event("refreshed"));
   };
 }

@@ -78,6 +78,10 @@ pub struct Origin {
     pub is_peer: bool,
 }
 
+/// The request extension of a call that this process makes to its own services. It counts as a peer's.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnCall;
+
 impl Origin {
     /// Takes the original caller's certificate from the headers of a forwarded call, if a peer cluster or another host
     /// of this cluster (`is_internal`) forwarded it.
@@ -163,6 +167,10 @@ mod tests {
             "SetPaused",
             "TakeOver",
             "AbortDrill",
+            "ScheduleDrill",
+            "DeleteDrillSchedule",
+            "StartEvacuation",
+            "AbortEvacuation",
             "CopyNextRuns",
             "CopyRuns",
             "ImportNamespace",

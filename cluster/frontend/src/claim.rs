@@ -67,7 +67,7 @@ pub(crate) fn text(message: &Bytes, number: u32) -> Result<String, Error> {
 }
 
 /// Visits every length-delimited field (string, bytes or message) of an encoded message.
-fn each_field(message: &Bytes, mut visit: impl FnMut(u32, Bytes)) -> Result<(), Error> {
+pub(crate) fn each_field(message: &Bytes, mut visit: impl FnMut(u32, Bytes)) -> Result<(), Error> {
     let mut rest = message.clone();
     while rest.has_remaining() {
         let (tag, wire_type) = decode_key(&mut rest).map_err(undecodable)?;

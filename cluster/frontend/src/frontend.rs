@@ -27,11 +27,12 @@ use tonic::metadata::MetadataMap;
 use uuid::Uuid;
 
 use crate::{
-    access_control::{AccessControl, Origin, OriginResolver},
+    access_control::{AccessControl, Origin, OriginResolver, OwnCall},
     errors::Error,
     long_polls::LongPolls,
     metrics::Meter,
     namespaces::Namespaces,
+    polled_queues::PolledQueues,
     rates::{Limits, RateLimiter},
     redirection_policy::Policy,
     refused_workers::RefusedWorkers,
@@ -130,6 +131,7 @@ pub struct Frontend {
     pub(crate) long_polls: LongPolls,
     pub(crate) rates: RateLimiter,
     pub(crate) refused_workers: RefusedWorkers,
+    pub(crate) polled_queues: PolledQueues,
     pub(crate) workers: Arc<Workers>,
     /// Identifies this process incarnation: see [`Self::start_id`].
     incarnation: Uuid,
@@ -153,6 +155,7 @@ impl Frontend {
             long_polls,
             rates: RateLimiter::default(),
             refused_workers: RefusedWorkers::default(),
+            polled_queues: PolledQueues::default(),
             workers: Arc::default(),
             incarnation,
             polls: Arc::default(),
@@ -167,6 +170,12 @@ impl Frontend {
         Self { access_control, ..self }
     }
 
+    /// The task queues that workers have lately polled at this process, apart from polls that other clusters forwarded.
+    #[must_use]
+    pub fn polled_queues(&self) -> Vec<(replicator::ids::NamespaceId, String)> {
+        self.polled_queues.recent(self.now())
+    }
+
     /// Determines the origin of a call, if access control is enabled. `is_internal`: another host of the cluster
     /// forwarded the call.
     pub(crate) fn origin(&self, extensions: &Extensions, headers: &MetadataMap, is_internal: bool) -> Origin {
@@ -174,7 +183,7 @@ impl Frontend {
             return Origin::default();
         }
         let mut origin = (self.origins)(extensions);
-        origin.is_peer |= self.check_peer_secret(headers) == Some(true);
+        origin.is_peer |= self.check_peer_secret(headers) == Some(true) || extensions.get::<OwnCall>().is_some();
         origin.with_forwarded_certificate(headers, is_internal)
     }
 

@@ -41,6 +41,7 @@ mod workers;
 mod frontend;
 mod long_polls;
 pub mod metrics;
+mod polled_queues;
 mod rates;
 mod refused_workers;
 
@@ -60,12 +61,13 @@ mod nexus;
 mod permission;
 mod pipeline;
 mod routing;
+mod scheduled_drills;
 
 mod middleware;
 pub mod service;
 
 pub use crate::{
-    access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver},
+    access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver, OwnCall},
     errors::Error,
     frontend::{AllowedDestinations, Clock, ClusterInfo, Frontend, Lease, NoLease, Parts, Peers, Uuids},
     middleware::{AuthLayer, AuthMiddleware},
@@ -75,6 +77,7 @@ pub use crate::{
     rates::Limits,
     redirection_policy::Policy,
     routing::POLL_DRAIN_TIMEOUT,
+    scheduled_drills::DRILL_HEADER,
     service::{InternalWorkflowService, WorkflowService},
     shards::Shards,
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},

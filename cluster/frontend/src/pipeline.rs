@@ -56,7 +56,10 @@ impl Frontend {
                 call_class(caller),
             )?;
             match namespace {
-                Some(namespace) => self.route_to_cluster(caller, &namespace).await,
+                Some(namespace) => {
+                    self.polled_queues.record(caller, namespace.id, metrics.began);
+                    self.route_to_cluster(caller, &namespace).await
+                }
                 None => self.handle(caller, None).await,
             }
         };

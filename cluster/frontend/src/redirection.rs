@@ -26,6 +26,7 @@ use crate::{
     frontend::Frontend,
     redirection_policy::Policy,
     rpcs,
+    scheduled_drills::DRILL_HEADER,
 };
 
 impl Frontend {
@@ -62,6 +63,10 @@ impl Frontend {
         };
         let mut request = Request::new(caller.request.clone());
         *request.metadata_mut() = headers(&caller.headers, &self.cluster_info.cluster);
+        // Anybody can set this header, and the other cluster trusts this one.
+        if let Some(mark) = caller.headers.get(DRILL_HEADER).filter(|_| caller.origin.is_peer) {
+            request.metadata_mut().insert(DRILL_HEADER, mark.clone());
+        }
         caller.origin.forward_certificate(request.metadata_mut());
         if let Some(known) = self.namespaces.by_id(namespace).filter(|known| known.active == *cluster) {
             request.metadata_mut().insert(FORWARDED_VERSION, known.failover_version.0.into());

@@ -293,7 +293,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services that operators and other clusters call.
-pub(crate) static OTHERS: [Service; 17] = {
+pub(crate) static OTHERS: [Service; 21] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
         rpc(name, ClusterRouting::Local, Scope::Cluster, HostRouting::Shard, ADMIN).and_peers()
@@ -379,7 +379,7 @@ pub(crate) static OTHERS: [Service; 17] = {
         Service {
             name: "meridian.verification.v1.VerificationService",
             rows: &[
-                local("VerifyNamespace", Name(1), READ),
+                local("VerifyNamespace", Name(1), READ).and_peers(),
                 local("ListRunDigests", Name(1), READ).and_peers(),
                 local("SumRunDigests", Name(1), READ).and_peers(),
                 local("ListBatchDigests", Name(1), READ).and_peers(),
@@ -414,9 +414,34 @@ pub(crate) static OTHERS: [Service; 17] = {
             rows: &[
                 local("TellDrill", Cluster, ADMIN).and_peers(),
                 local("ListDrills", Cluster, READ),
-                local("GetDrill", Cluster, READ),
+                local("GetDrill", Cluster, READ).and_peers(),
                 local("AbortDrill", Cluster, ADMIN).and_peers(),
+                local("ScheduleDrill", Cluster, ADMIN),
+                local("ListDrillSchedules", Cluster, READ),
+                local("DeleteDrillSchedule", Cluster, ADMIN),
             ],
+        },
+        Service {
+            name: "meridian.evacuation.v1.EvacuationService",
+            rows: &[
+                local("PlanEvacuation", Cluster, READ).and_peers(),
+                local("StartEvacuation", Cluster, ADMIN).and_peers(),
+                local("ListEvacuations", Cluster, READ).and_peers(),
+                local("AbortEvacuation", Cluster, ADMIN).and_peers(),
+                local("GetSurvey", Cluster, READ).and_peers(),
+            ],
+        },
+        Service {
+            name: "meridian.doctor.v1.DoctorService",
+            rows: &[local("Diagnose", Cluster, READ), local("GetFacts", Cluster, READ).and_peers()],
+        },
+        Service {
+            name: "meridian.timeline.v1.TimelineService",
+            rows: &[local("ListSamples", Cluster, READ), local("ListFailovers", Cluster, READ)],
+        },
+        Service {
+            name: "meridian.documents.v1.DocumentService",
+            rows: &[local("TellDocument", Cluster, ADMIN).and_peers()],
         },
         Service {
             name: "meridian.migration.v1.MigrationService",

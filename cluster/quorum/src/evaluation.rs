@@ -1,13 +1,16 @@
 //! Evaluates whether a namespace should fail over, and to which cluster. The leader does this continuously.
+//!
+//! Of a group, only the first member is judged by its policy, and its target must suit all. Each other member follows once
+//! the one before it has arrived.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use replicator_types::{ids::NamespaceId, time::Timestamp, version::ClusterName};
 
 use crate::{
-    decisions::{Decisions, Governed},
+    decisions::{Decisions, Governed, Ownership},
     policy::Mode,
-    reports::{ClusterFault, Reports},
+    reports::{ClusterFault, NamespaceStatus, Reports},
     timing::MonotonicTime,
 };
 
@@ -22,9 +25,12 @@ pub struct Finding {
     pub reason: String,
     /// The target cluster, or why there is none.
     pub to: Result<ClusterName, String>,
-    /// Whether this is a failback, for which the active cluster can do a graceful handover.
-    pub is_failback: bool,
+    /// Whether the active cluster is healthy, and can do a graceful handover.
+    pub is_graceful: bool,
 }
+
+/// A namespace that the quorum judges.
+type Judged<'a> = (NamespaceId, &'a Governed);
 
 /// The inputs of one evaluation.
 pub(crate) struct Evaluator<'a> {
@@ -44,26 +50,90 @@ impl Evaluator<'_> {
             return Vec::new();
         }
         let judged = self.decisions.namespaces.iter().filter(|(_, governed)| !governed.is_paused);
-        judged.filter_map(|(id, governed)| self.evaluate(*id, governed)).collect()
+        let (mut findings, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (id, governed) in judged {
+            let mut statuses = self.statuses((*id, governed)).filter(|_| governed.policy.mode == Mode::Automatic);
+            match statuses.next().and_then(|status| status.group.as_ref()).filter(|_| !self.is_stuck(governed)) {
+                Some(it) => groups.entry(&it.group).or_default().push((it.position, (*id, governed))),
+                None => findings.extend(self.evaluate(&[(*id, governed)])),
+            }
+        }
+        for (name, mut members) in groups {
+            members.sort_by_key(|(position, (_, governed))| (*position, &governed.name));
+            let members = Vec::from_iter(members.into_iter().map(|(_, member)| member));
+            findings.extend(self.evaluate(&members).into_iter().chain(self.follow(name, &members)));
+        }
+        findings
     }
 
-    fn evaluate(&self, namespace: NamespaceId, governed: &Governed) -> Option<Finding> {
+    /// What clusters report of a namespace: the last report of the active cluster, then the recent ones of the others.
+    fn statuses(&self, (namespace, governed): Judged<'_>) -> impl Iterator<Item = &NamespaceStatus> {
+        let active =
+            self.decisions.cluster(&governed.active_cluster).and_then(|peer| self.reports.latest(peer.id, self.now));
+        let recent = self.decisions.members.keys().filter_map(|id| self.reports.fresh(*id, self.now));
+        active
+            .map(|(report, _)| report)
+            .into_iter()
+            .chain(recent)
+            .filter_map(move |report| report.statuses.get(&namespace))
+    }
+
+    /// Whether the active cluster fell silent between a change of policy and its first lease. It cannot be fenced.
+    fn is_stuck(&self, governed: &Governed) -> bool {
+        let is_silent = self
+            .decisions
+            .cluster(&governed.active_cluster)
+            .is_some_and(|it| self.reports.fresh(it.id, self.now).is_none());
+        governed.policy.mode == Mode::Automatic && governed.ownership == Ownership::Unleased && is_silent
+    }
+
+    /// Evaluates the first of some namespaces that move together.
+    fn evaluate(&self, members: &[Judged<'_>]) -> Option<Finding> {
+        let (namespace, governed) = *members.first()?;
         let active_cluster = &governed.active_cluster;
-        let found = |reason: String, to, is_failback| {
-            Some(Finding { namespace, name: governed.name.clone(), reason, to, is_failback })
+        let found = |reason: String, to, is_graceful| {
+            Some(Finding { namespace, name: governed.name.clone(), reason, to, is_graceful })
         };
         let stay = self.wall.since(governed.since);
         if let Some((fault, is_down)) = self.fault(active_cluster, governed.policy.fault_timeout(), stay) {
             let to = match is_down || governed.policy.minimum_stay <= stay {
-                true => self.successor(namespace, governed),
+                true if self.is_stuck(governed) => Err("It has not taken a lease yet, and may still be serving".into()),
+                true => self.successor(members),
                 false => Err(format!("it became active in cluster {active_cluster} only {} s ago", stay.as_secs())),
             };
             return found(fault, to, false);
         }
         let policy = &governed.policy;
         let first = policy.order.first().filter(|first| policy.fails_back && *first != active_cluster)?;
-        let is_time = policy.minimum_stay <= stay && self.replica_problem(namespace, governed, first).is_none();
+        let is_time = policy.minimum_stay <= stay && members.iter().all(|it| self.unsuitability(*it, first).is_none());
         is_time.then(|| found(format!("cluster {first} is well again"), Ok(first.clone()), true)).flatten()
+    }
+
+    /// The findings about the members of a group that are not where its first member is. One moves at a time, but none stays
+    /// in a cluster that is down because another is slow to move, or because the group's cluster cannot take it.
+    fn follow(&self, group: &str, members: &[Judged<'_>]) -> Vec<Finding> {
+        let (mut findings, (_, first)) = (Vec::new(), members[0]);
+        let to = &first.active_cluster;
+        for member @ (namespace, governed) in members.iter().copied().filter(|(_, it)| it.active_cluster != *to) {
+            let fault = self.fault(&governed.active_cluster, first.policy.fault_timeout(), Duration::MAX);
+            let obstacle = if fault.is_some() { self.obstacle(member, to) } else { self.unsuitability(member, to) };
+            let (reason, to) = match (&fault, obstacle) {
+                (None, _) if !findings.is_empty() => continue,
+                (Some(_), Some(_)) => {
+                    findings.extend(self.evaluate(&[member]));
+                    continue;
+                }
+                (_, obstacle) => (
+                    format!("its group {group} is active in cluster {to}"),
+                    obstacle.map_or_else(|| Ok(to.clone()), |obstacle| Err(format!("{to}: {obstacle}"))),
+                ),
+            };
+            findings.push(Finding { namespace, name: governed.name.clone(), reason, to, is_graceful: fault.is_none() });
+            if fault.is_some() {
+                break;
+            }
+        }
+        findings
     }
 
     /// A cluster's fault, once it has lasted for `timeout`, and whether the cluster is down.
@@ -82,12 +152,16 @@ impl Evaluator<'_> {
         (timeout <= *lasted + ago).then(|| (format!("cluster {cluster}: {text}"), *is_down && timeout <= stay))
     }
 
-    fn successor(&self, namespace: NamespaceId, governed: &Governed) -> Result<ClusterName, String> {
-        let mut obstacles = Vec::new();
+    fn successor(&self, members: &[Judged<'_>]) -> Result<ClusterName, String> {
+        let (mut obstacles, (first, governed)) = (Vec::new(), members[0]);
         for cluster in governed.policy.order.iter().filter(|cluster| **cluster != governed.active_cluster) {
-            match self.obstacle(namespace, governed, cluster) {
+            let mut moving = members.iter().filter(|(_, it)| it.active_cluster != *cluster);
+            match moving.find_map(|member| Some((member, self.obstacle(*member, cluster)?))) {
                 None => return Ok(cluster.clone()),
-                Some(obstacle) => obstacles.push(format!("{cluster}: {obstacle}")),
+                Some(((id, _), obstacle)) if *id == first => obstacles.push(format!("{cluster}: {obstacle}")),
+                Some(((_, other), obstacle)) => {
+                    obstacles.push(format!("{cluster}: for {} of its group, {obstacle}", other.name))
+                }
             }
         }
         Err(obstacles.join("; "))
@@ -101,10 +175,21 @@ impl Evaluator<'_> {
         (report.applied < governed.governed_from).then(|| "it does not know the policy yet".into())
     }
 
-    /// What prevents a cluster from taking over a namespace.
-    fn obstacle(&self, namespace: NamespaceId, governed: &Governed, cluster: &ClusterName) -> Option<String> {
-        if !governed.is_safe_in(cluster) {
+    /// What prevents a cluster from taking over a namespace by force.
+    fn obstacle(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
+        if !member.1.is_safe_in(cluster) {
             return Some("it may lack acknowledged writes".into());
+        }
+        self.unsuitability(member, cluster)
+    }
+
+    /// Why the quorum does not move a namespace to a cluster, not even gracefully. An evacuated cluster may not know that it is.
+    fn unsuitability(&self, member @ (namespace, governed): Judged<'_>, cluster: &ClusterName) -> Option<String> {
+        if self.statuses(member).any(|status| status.evacuated.contains(cluster)) {
+            return Some("it is evacuated".into());
+        }
+        if !governed.policy.order.contains(cluster) {
+            return Some("it is not in the policy's order".into());
         }
         self.replica_problem(namespace, governed, cluster)
     }

@@ -40,6 +40,8 @@ mod leases;
 mod reports;
 
 mod evaluation;
+#[cfg(test)]
+mod evaluation_tests;
 mod pending_failover;
 mod stored;
 

@@ -142,7 +142,7 @@ pub struct Member {
     /// Tickets of the commands that this member has appended to the log as leader.
     proposed: BTreeSet<u64>,
     leader_since: Option<MonotonicTime>,
-    suggested: BTreeMap<NamespaceId, MonotonicTime>,
+    suggested: BTreeMap<NamespaceId, (FailoverVersion, MonotonicTime)>,
     /// When this member, as leader, last recommended a failover of each namespace.
     advised: BTreeMap<NamespaceId, MonotonicTime>,
     outbox: Outbox,

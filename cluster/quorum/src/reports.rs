@@ -9,6 +9,7 @@ use std::{
 use proto::meridian::quorum::v1 as wire;
 use replicator_types::{
     ids::NamespaceId,
+    namespace::GroupMembership,
     time::{duration, proto_duration},
     version::ClusterName,
 };
@@ -48,6 +49,10 @@ pub struct ClusterFault {
 pub struct NamespaceStatus {
     /// What prevents the cluster from taking over the namespace.
     pub obstacle: Option<String>,
+    /// The clusters that the namespace is kept from, because an operator has evacuated them.
+    pub evacuated: Vec<ClusterName>,
+    /// The group that the namespace moves with.
+    pub group: Option<GroupMembership>,
     /// If the cluster is active: the synchronous replica, which must have a write before it is acknowledged. Not sent
     /// to other members.
     pub sync_replica: Option<SyncReplica>,
@@ -72,6 +77,9 @@ impl From<&Report> for wire::Report {
         let status = |(id, status): (&NamespaceId, &NamespaceStatus)| wire::Standing {
             namespace_id: namespace_bytes(*id),
             obstacle: status.obstacle.clone().unwrap_or_default(),
+            evacuated: status.evacuated.iter().map(ToString::to_string).collect(),
+            group: status.group.as_ref().map(|it| it.group.clone()).unwrap_or_default(),
+            position: status.group.as_ref().map_or(0, |it| it.position),
         };
         Self {
             applied: report.applied,
@@ -93,7 +101,12 @@ impl TryFrom<&wire::Report> for Report {
         for status in &report.standings {
             statuses.insert(
                 namespace_of(&status.namespace_id)?,
-                NamespaceStatus { obstacle: given(&status.obstacle), ..NamespaceStatus::default() },
+                NamespaceStatus {
+                    obstacle: given(&status.obstacle),
+                    evacuated: names(&status.evacuated),
+                    group: given(&status.group).map(|group| GroupMembership { group, position: status.position }),
+                    ..NamespaceStatus::default()
+                },
             );
         }
         Ok(Self {

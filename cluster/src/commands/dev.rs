@@ -1,47 +1,120 @@
-//! `meridian dev`: connected clusters in one process, for development.
+//! `meridian dev` and `meridian server start-dev`: clusters in one process, for development and for tests of applications.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     fs::{self, OpenOptions},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
-use cli::{CommandResult, Output, Table, Text};
-use config::{Config, Level, Location};
+use cli::{CommandResult, Output, Table, Text, write_note};
+use config::{Config, Dynamic, Format, Level, Location};
+use proto::temporal::api::enums::v1::IndexedValueType;
 use serde::Serialize;
+use serde_json::{Value, json};
 use system::Failed;
+use tokio::net::TcpListener;
 
 use crate::{
-    dev::{NAMESPACE, Plan},
+    dev::{Contents, NAMESPACE, Overrides, PORT_STEP, Plan},
     network::listen::Listeners,
     observability::logs,
     process,
 };
 
-/// Run connected development clusters in this process, on 127.0.0.1.
+/// Run connected development clusters in this process.
 #[derive(Debug, clap::Args)]
 pub struct Dev {
-    /// Number of clusters. They are named a, b, c and so on.
+    /// Number of clusters. They are named a, b, c and so on. Each further cluster adds 100 to the ports.
     #[arg(long, default_value_t = 2, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     clusters: u8,
-    /// gRPC port of the first cluster. Each further cluster adds 100.
-    #[arg(long, default_value_t = 7233, value_parser = clap::value_parser!(u16).range(1..))]
-    port: u16,
     /// Store data in this directory, in one file per cluster. By default, data is kept in memory.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "db_filename")]
     db_dir: Option<PathBuf>,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The options of `temporal server start-dev`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// gRPC port.
+    #[arg(short, long, default_value_t = 7233, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    /// Port of the HTTP API and the console; 0 for any free one. [default: --port plus 10; for start-dev, a free one]
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
+    /// The same, unless --http-port is given.
+    #[arg(long, value_name = "PORT")]
+    ui_port: Option<u16>,
+    /// Port of the metrics; 0 for any free one. [default: --port plus 20; for start-dev, a free one]
+    #[arg(long, value_name = "PORT")]
+    metrics_port: Option<u16>,
+    /// Address to listen on. Callers need no authorization.
+    #[arg(long, default_value = "127.0.0.1", value_parser = ip)]
+    ip: IpAddr,
+    /// A namespace to create besides `default`. May be repeated.
+    #[arg(short, long, value_name = "NAME")]
+    namespace: Vec<String>,
+    /// Store data in this file. A further cluster appends a dot and its name.
+    #[arg(short = 'f', long, value_name = "FILE")]
+    db_filename: Option<PathBuf>,
+    /// A dynamic setting, with a JSON value. May be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
+    dynamic_config_value: Vec<(String, Value)>,
+    /// A search attribute of the namespaces: Text, Keyword, Int, Double, Bool, Datetime or KeywordList. May be repeated.
+    #[arg(long, value_name = "NAME=TYPE", value_parser = search_attribute)]
+    search_attribute: Vec<(String, IndexedValueType)>,
     /// Accepted, but has no effect.
     #[arg(long)]
     headless: bool,
     /// Minimum severity of the log entries written to standard error.
     #[arg(long, value_enum, default_value_t = LogLevel::Warn, value_name = "LEVEL")]
     log_level: LogLevel,
+    /// Format of the log entries.
+    #[arg(long, default_value = "text", value_name = "FORMAT", value_parser = ["text", "pretty", "json"])]
+    log_format: String,
+    /// Options of Temporal's Web UI and its database. They have no effect.
+    #[arg(long = "sqlite-pragma", hide = true, aliases = ["ui-ip", "ui-asset-path", "ui-codec-endpoint", "ui-public-path"])]
+    ignored: Vec<String>,
+    /// The same, without a value.
+    #[arg(long = "log-config", hide = true, alias = "ui-disable-news-fetch", action = clap::ArgAction::Count)]
+    ignored_switches: u8,
+}
+
+fn ip(text: &str) -> Result<IpAddr, String> {
+    if text == "localhost" {
+        Ok(Ipv4Addr::LOCALHOST.into())
+    } else {
+        text.parse().map_err(|_| "expected an IP address, or localhost".into())
+    }
+}
+
+fn setting(text: &str) -> Result<(String, Value), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((
+        key.into(),
+        serde_json::from_str(value)
+            .map_err(|error| format!("the value is not JSON ({error}); text needs double quotes"))?,
+    ))
+}
+
+fn search_attribute(text: &str) -> Result<(String, IndexedValueType), String> {
+    let (name, kind) = text.split_once('=').ok_or("expected NAME=TYPE")?;
+    let plain = |name: &str| name.trim_start_matches("INDEXED_VALUE_TYPE_").replace('_', "").to_lowercase();
+    let mut all = (1..).map_while(|number| IndexedValueType::try_from(number).ok());
+    let found = all.find(|known| plain(known.as_str_name()) == plain(kind));
+    Ok((name.into(), found.ok_or("the type must be Text, Keyword, Int, Double, Bool, Datetime or KeywordList")?))
 }
 
 /// Severity of a log entry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum LogLevel {
+    /// No entries.
+    Never,
     /// Failures.
+    #[value(alias = "fatal")]
     Error,
     /// Conditions that may lead to a failure.
     Warn,
@@ -78,28 +151,113 @@ impl Dev {
     ///
     /// [`Failed`] if startup fails.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let plan = Plan::new(self.clusters.into(), self.port, self.db_dir.as_deref(), self.log_level.into());
-        let plan = plan.map_err(|error| Failed(error.to_string()))?;
-        let mut members = Vec::new();
-        for config in &plan.clusters {
-            members
-                .push(Listeners::bind(config).await.map_err(|error| Failed(format!("{error}; try another --port")))?);
-        }
-        if let Some(folder) = &self.db_dir {
-            prepare(folder, &plan.clusters)?;
-        }
-        logs::init(&plan.clusters[0].log);
-        let running = Running::new(&plan.clusters);
-        let members = plan.clusters.into_iter().zip(members).collect();
-        process::run_connected(members, |active| Running { active, ..running }.write(output)).await
+        self.options.run(self.clusters, self.db_dir.as_deref(), None, output).await
     }
 }
 
+impl Options {
+    /// Runs one cluster. Tests start several of them, so it takes no port that was not asked for.
+    pub(super) async fn run_one(&self, output: Output) -> Result<(), Failed> {
+        self.run(1, None, Some(0), output).await
+    }
+
+    async fn run(
+        &self,
+        clusters: u8,
+        folder: Option<&Path>,
+        default_port: Option<u16>,
+        output: Output,
+    ) -> Result<(), Failed> {
+        let overrides = Overrides { dynamic: self.dynamic()?, ..Overrides::default() };
+        // Only the gRPC port counts if the others are not derived from it.
+        let first = if default_port.is_some() { 1 } else { self.port };
+        let mut plan = Plan::new(clusters.into(), first, folder, self.log_level.into())
+            .map_err(|error| Failed(error.to_string()))?;
+        let mut members = Vec::new();
+        for (config, index) in plan.clusters.iter_mut().zip(0..) {
+            self.apply(config, index, default_port)?;
+            let listeners =
+                Listeners::bind(config).await.map_err(|error| Failed(format!("{error}; try another --port")))?;
+            let bound = |listener: &Option<TcpListener>| listener.as_ref()?.local_addr().ok();
+            (config.frontend.http, config.metrics) = (bound(&listeners.http), bound(&listeners.metrics));
+            config.cluster.http_address = config.frontend.http.map(dialled);
+            members.push(listeners);
+        }
+        prepare(folder, &plan.clusters)?;
+        if self.log_level != LogLevel::Never {
+            logs::init(&plan.clusters[0].log);
+        }
+        let running = Running::new(&plan.clusters);
+        let members = plan.clusters.into_iter().zip(members).collect();
+        let contents =
+            Contents { namespaces: self.namespace.clone(), search_attributes: self.search_attribute.clone() };
+        process::run_connected(members, &overrides, &contents, |active| Running { active, ..running }.write(output))
+            .await
+    }
+
+    fn apply(&self, config: &mut Config, index: u16, default_port: Option<u16>) -> Result<(), Failed> {
+        let at = |option: &str, first: u16| {
+            let port = if first == 0 { Some(0) } else { first.checked_add(PORT_STEP * index) };
+            port.map(|port| SocketAddr::new(self.ip, port))
+                .ok_or_else(|| Failed(format!("{option} is too high for this many clusters")))
+        };
+        let or_planned = |option, given: Option<u16>, planned: Option<SocketAddr>| match given.or(default_port) {
+            Some(port) => at(option, port).map(Some),
+            None => Ok(planned.map(|planned| SocketAddr::new(self.ip, planned.port()))),
+        };
+        config.frontend.grpc = at("--port", self.port)?;
+        config.frontend.http = or_planned("--http-port", self.http_port.or(self.ui_port), config.frontend.http)?;
+        config.metrics = or_planned("--metrics-port", self.metrics_port, config.metrics)?;
+        config.cluster.rpc_address = dialled(config.frontend.grpc);
+        config.log.format = if self.log_format == "json" { Format::Json } else { Format::Text };
+        if let Some(file) = &self.db_filename {
+            let mut file = file.clone().into_os_string();
+            file.push(if index == 0 { String::new() } else { format!(".{}", config.cluster.name) });
+            config.persistence.location = Location::File(file.into());
+        }
+        Ok(())
+    }
+
+    /// The dynamic settings. Of two values for a key, the later one counts.
+    fn dynamic(&self) -> Result<Dynamic, Failed> {
+        let mut ignored = Vec::from_iter(
+            (!self.ignored.is_empty() || 0 < self.ignored_switches)
+                .then(|| "options of Temporal's Web UI and database".to_owned()),
+        );
+        let mut file = BTreeMap::new();
+        for (key, value) in &self.dynamic_config_value {
+            let entry = json!([{"value": value}]);
+            let (_, notices) = Dynamic::parse(&json!({key: entry}).to_string()).map_err(|problems| {
+                Failed(format!(
+                    "--dynamic-config-value {key}: {}",
+                    Vec::from_iter(problems.iter().map(|it| it.text.as_str())).join("; ")
+                ))
+            })?;
+            ignored.extend((!notices.is_empty()).then(|| key.clone()));
+            file.insert(key, entry);
+        }
+        if !ignored.is_empty() && !matches!(self.log_level, LogLevel::Never | LogLevel::Error) {
+            write_note(&format!("meridian: without effect here: {}", ignored.join(", ")));
+        }
+        let parsed = Dynamic::parse(&json!(file).to_string());
+        Ok(parsed.map_err(|problems| Failed(format!("--dynamic-config-value: {}", problems[0].text)))?.0)
+    }
+}
+
+/// The address at which this machine reaches a socket.
+fn dialled(mut address: SocketAddr) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    address.to_string()
+}
+
 /// Creates the directory if necessary, and checks that the database files can be written.
-fn prepare(folder: &Path, clusters: &[Config]) -> Result<(), Failed> {
+fn prepare(folder: Option<&Path>, clusters: &[Config]) -> Result<(), Failed> {
+    let option = if folder.is_some() { "--db-dir" } else { "--db-filename" };
     let refused =
-        |path: &Path, error| Failed(format!("cannot write to {} ({error}); use another --db-dir", path.display()));
-    fs::create_dir_all(folder).map_err(|error| refused(folder, error))?;
+        |path: &Path, error| Failed(format!("cannot write to {} ({error}); use another {option}", path.display()));
+    folder.map_or(Ok(()), |folder| fs::create_dir_all(folder).map_err(|error| refused(folder, error)))?;
     for config in clusters {
         if let Location::File(file) = &config.persistence.location {
             let opened = OpenOptions::new().append(true).create(true).open(file);
@@ -112,7 +270,7 @@ fn prepare(folder: &Path, clusters: &[Config]) -> Result<(), Failed> {
 impl From<LogLevel> for Level {
     fn from(level: LogLevel) -> Self {
         match level {
-            LogLevel::Error => Self::Error,
+            LogLevel::Never | LogLevel::Error => Self::Error,
             LogLevel::Warn => Self::Warn,
             LogLevel::Info => Self::Info,
             LogLevel::Debug => Self::Debug,
@@ -216,11 +374,11 @@ Press Ctrl-C to stop.
         fs::write(&file, "").unwrap();
         let folder = file.join("below");
         let plan = Plan::new(1, 7233, Some(&folder), Level::Warn).unwrap();
-        let failed = prepare(&folder, &plan.clusters).unwrap_err().to_string();
+        let failed = prepare(Some(&folder), &plan.clusters).unwrap_err().to_string();
         assert!(failed.starts_with(&format!("cannot write to {} (Not a directory", folder.display())), "{failed}");
         let folder = directory.path().join("a/b");
         let plan = Plan::new(2, 7233, Some(&folder), Level::Warn).unwrap();
-        prepare(&folder, &plan.clusters).unwrap();
+        prepare(Some(&folder), &plan.clusters).unwrap();
         assert!(folder.join("b.db").exists());
     }
 }

@@ -2,6 +2,7 @@
 //! commands that call a running server are in the `cli` package.
 
 pub mod completions;
+pub mod demo;
 pub mod dev;
 pub mod manual;
 pub mod schema;
@@ -31,7 +32,9 @@ pub struct Cli {
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Run connected development clusters in this process.
-    Dev(dev::Dev),
+    Dev(Box<dev::Dev>),
+    /// Run two regions and a witness with a workload, and break them from the console or the keyboard.
+    Demo(demo::Demo),
     /// Run a cluster, or some of its services, from a configuration file.
     Server(server::Server),
     /// Run a witness: a quorum member without a cluster.
@@ -70,6 +73,9 @@ mod tests {
         for line in [
             "meridian dev",
             "meridian dev --clusters 3 --port 9000 --db-dir data --headless --log-level debug",
+            "meridian dev -n shop --ip 0.0.0.0 -f dev.db --dynamic-config-value a.b=1 --search-attribute Tier=keyword",
+            "meridian server start-dev -p 7000 --ui-port 3000 --log-format pretty --log-level never --sqlite-pragma a=b",
+            "meridian demo --port 9000",
             "meridian server --config a.yaml",
             "meridian server --config a.yaml --services frontend,history",
             "meridian server --config a.yaml --service matching --service worker",
@@ -110,6 +116,20 @@ mod tests {
             "meridian apply -f policies.yaml --dry-run",
             "meridian drill run shop billing --to b --waves 2 --stay 1m --workers orders --workers mail=Probe",
             "meridian drill run shop --to b --forced --every 1h --times 3 --window Sat,Sun/02:00-04:00 --reason audit",
+            "meridian drill run --evacuate a -n shop-* --label tier=gold --forced",
+            "meridian drill schedule weekly --evacuate a --every 7d --window Sun/02:00-04:00",
+            "meridian drill schedule once shop --to b",
+            "meridian drill schedules",
+            "meridian drill unschedule weekly",
+            "meridian evacuate a --plan --to b -n shop-* --label tier=gold",
+            "meridian evacuate a --force --yes --parallel 100",
+            "meridian evacuate a --abort",
+            "meridian failback a --watch -o json",
+            "meridian group set pay bank shop",
+            "meridian group delete pay",
+            "meridian doctor -n shop --max-drill-age 30d",
+            "meridian status --watch",
+            "meridian status --exit-code",
             "meridian drill abort 20261221-101500-7f",
             "meridian drill list -o json",
             "meridian drill show 20261221-101500-7f --html evidence.html",
@@ -149,6 +169,10 @@ mod tests {
             "meridian completions cmd",
             "meridian dev --clusters 0",
             "meridian dev --clusters 10",
+            "meridian dev --db-dir data -f dev.db",
+            "meridian dev --search-attribute Tier=Gold",
+            "meridian dev --dynamic-config-value a.b=text",
+            "meridian server start-dev --clusters 2",
             "meridian server --config a.yaml --services histories",
             "meridian status --tls-cert-path c.pem",
             "meridian cluster drain",
@@ -163,6 +187,11 @@ mod tests {
             "meridian drill run shop",
             "meridian drill run shop --to b --times 3",
             "meridian drill run shop --to b --window night",
+            "meridian drill run shop --evacuate a",
+            "meridian evacuate a --label gold",
+            "meridian evacuate a --watch --force",
+            "meridian failback a --to b",
+            "meridian group set pay",
             "meridian quorum add",
             "meridian quorum add b --witness w:1",
             "meridian policy --mode automatic",

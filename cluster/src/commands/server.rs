@@ -1,25 +1,35 @@
 //! `meridian server`: one cluster from a configuration file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use cli::write_note;
+use cli::{Output, write_note};
 use config::{Service, Services};
 use system::Failed;
 use tracing::warn;
 
-use crate::{network::listen::Listeners, observability::logs, process};
+use super::dev;
+use crate::{dev::Overrides, network::listen::Listeners, observability::logs, process};
 
 /// Run a cluster, or some of its services, from a configuration file.
 #[derive(Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Server {
+    #[command(subcommand)]
+    command: Option<ServerCommand>,
     /// Configuration file, in the format of Temporal's static configuration.
-    #[arg(long, env = "TEMPORAL_SERVER_CONFIG_FILE_PATH", value_name = "FILE")]
-    config: PathBuf,
+    #[arg(long, env = "TEMPORAL_SERVER_CONFIG_FILE_PATH", value_name = "FILE", required = true)]
+    config: Option<PathBuf>,
     #[command(flatten)]
     services: ServiceSelection,
     /// Suppress the warning that authorization is disabled.
     #[arg(long)]
     allow_no_auth: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum ServerCommand {
+    /// Run one development cluster, with the options of `temporal server start-dev`.
+    StartDev(Box<dev::Options>),
 }
 
 /// The services that a process runs.
@@ -48,22 +58,24 @@ impl Server {
     /// # Errors
     ///
     /// [`Failed`] if startup fails.
-    pub async fn run(&self) -> Result<(), Failed> {
-        self.serve().await.map_err(print_multiline)
+    pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        match &self.command {
+            Some(ServerCommand::StartDev(options)) => options.run_one(output).await,
+            None => self.serve(&self.config.clone().unwrap_or_default()).await.map_err(print_multiline),
+        }
     }
 
-    async fn serve(&self) -> Result<(), Failed> {
-        let (config, notices) =
-            config::load(&self.config, self.services.get()).map_err(|error| Failed(error.to_string()))?;
+    async fn serve(&self, file: &Path) -> Result<(), Failed> {
+        let (config, notices) = config::load(file, self.services.get()).map_err(|error| Failed(error.to_string()))?;
         for notice in notices {
-            write_note(&format!("{}: {notice}", self.config.display()));
+            write_note(&format!("{}: {notice}", file.display()));
         }
         let listeners = Listeners::bind(&config).await.map_err(|error| Failed(error.to_string()))?;
         logs::init(&config.log);
         if config.authorization.is_none() && !self.allow_no_auth && !config.frontend.grpc.ip().is_loopback() {
             warn!("authorization is disabled; set global.authorization, or pass --allow-no-auth");
         }
-        process::run(config, listeners).await
+        process::run(config, listeners, &Overrides::default()).await
     }
 }
 

@@ -20,7 +20,7 @@ use replicator::{
 use store::Spawner;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{readiness::Inspector, requirements::Waivers};
+use super::{log::FailoverRecorder, readiness::Inspector, requirements::Waivers};
 use crate::{
     failover::quorum_member::{Author, Quorum},
     multi_host::AllShards,
@@ -116,6 +116,7 @@ pub(crate) struct Driver {
     pub(crate) metadata: Metadata,
     pub(crate) shards: AllShards,
     pub(crate) metrics: Metrics,
+    pub(crate) log: FailoverRecorder,
     pub(crate) clock: Clock,
     pub(crate) spawn: Spawner,
     /// Decides the active cluster of the namespaces that it governs.
@@ -126,7 +127,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     /// Checks the readiness of clusters.
-    pub(super) fn inspector(&self) -> Inspector<'_> {
+    pub(crate) fn inspector(&self) -> Inspector<'_> {
         Inspector { metadata: &self.metadata, shards: &self.shards }
     }
 
@@ -149,6 +150,7 @@ impl Driver {
             driver.running.end(namespace.id);
             tracing::info!(namespace = namespace.name, %to, ?outcome, "handover finished");
             driver.metrics.handover(&namespace.name, to, &outcome);
+            driver.log.on_handover(namespace, to, &outcome);
             stage.send_replace(Stage::Finished(outcome));
         }));
         Some(seen)

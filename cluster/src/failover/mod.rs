@@ -1,7 +1,9 @@
 //! `meridian.failover.v1.FailoverService`: operator calls for namespace failovers. This module also contains the quorum
 //! member, which fails namespaces over automatically.
 
+pub(crate) mod evacuations;
 pub(crate) mod handovers;
+pub(crate) mod log;
 pub(crate) mod pause_reaper;
 pub(crate) mod quorum_member;
 pub(crate) mod readiness;
@@ -196,7 +198,7 @@ impl FailoverService for Failovers {
             max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
         };
         let stages = self.driver.begin(&namespace, terms, waivers, author).ok_or_else(|| {
-            Status::failed_precondition(format!("namespace {} is already being handed over", namespace.name))
+            Status::failed_precondition(format!("namespace {} {ALREADY_HANDED_OVER}", namespace.name))
         })?;
         let (sender, messages) = mpsc::unbounded_channel();
         (self.driver.spawn)(Box::pin(stream_progress(stages, wire::ProgressEncoder::new(&namespace, &view), sender)));
@@ -341,6 +343,7 @@ fn bounded(field: &str, given: Option<&prost_types::Duration>, default: Duration
 
 /// The metadata key that marks a forwarded request.
 pub(crate) const FORWARDED_HEADER: &str = "meridian-passed-on";
+const ALREADY_HANDED_OVER: &str = "is already being handed over";
 /// The default limit on the write pause. Clients wait this long for a response.
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(10);
 /// The default time that the target cluster has to nearly catch up.

@@ -63,7 +63,11 @@ impl Failovers {
 
 /// Summarizes what the target cluster's shards have received from the active cluster.
 fn outage<'a>(active_lags: impl Iterator<Item = &'a PeerReplicationStatus>, now: Timestamp) -> Outage {
-    let contact = active_lags.filter_map(|lag| lag.received).reduce(PeerContact::merge);
+    of_contact(active_lags.filter_map(|lag| lag.received).reduce(PeerContact::merge), now)
+}
+
+/// What a cluster has received from a peer.
+pub(super) fn of_contact(contact: Option<PeerContact>, now: Timestamp) -> Outage {
     let ago = |contact: PeerContact| if contact.is_open { Duration::ZERO } else { now.since(contact.last_contact) };
     Outage {
         last_heard: contact.map(|contact| proto_duration(ago(contact))),

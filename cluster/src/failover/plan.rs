@@ -71,7 +71,7 @@ impl Failovers {
         }
     }
 
-    fn unreplicated_message(&self, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
+    pub(super) fn unreplicated_message(&self, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
         let age = unreplicated.since.map(|since| (self.driver.clock)().since(since));
         wire::Exposure {
             events: count(unreplicated.events),

@@ -21,6 +21,7 @@ use tonic_health::ServingStatus;
 use tracing::{Instrument, info, info_span};
 
 use crate::{
+    dev::Overrides,
     failover::quorum_member::{self, Parts, Service, Transport},
     network::{
         access_control::cluster_tokens,
@@ -36,7 +37,7 @@ use crate::{
 /// # Errors
 ///
 /// [`Failed`] when it cannot start.
-pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> {
+pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides) -> Result<(), Failed> {
     let mut signals = Signals::listen();
     let span = info_span!("witness", witness = witness.name);
     let security = Security::of(&witness.tls, None).map_err(|problems| {
@@ -44,7 +45,7 @@ pub async fn run(witness: Witness, listener: TcpListener) -> Result<(), Failed> 
         Failed(format!("the certificates of witness {} are invalid{}", witness.name, lines.concat()))
     })?;
     let mut ports = Ports::real(span.clone());
-    ports.connect = security.to_peers();
+    ports.connect = overrides.connector(security.to_peers());
     let tokens = cluster_tokens::load_and_watch(&witness.cluster_tokens, &ports)
         .map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;

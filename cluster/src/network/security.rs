@@ -6,7 +6,7 @@ use authorization::ClusterTokens;
 use config::{Config, Problem, Tls, TlsChecks};
 use futures_util::{Stream, StreamExt};
 use membership::{AuthenticatedSocket, GossipAuthenticator, GossipKeys, Socket};
-use replicator::entropy::Entropy;
+use replicator::{entropy::Entropy, time::Timestamp};
 use system::Failed;
 use tls::{
     Client, Clients, Handshakes, LogLimiter, Names, OnRefused, Reason, RefreshOutcome, Reloadable, Server,
@@ -101,13 +101,24 @@ impl Security {
         }
     }
 
-    /// Starts reloading the files periodically, and warns about expiring certificates.
-    pub(crate) fn watch(&self, ports: &Ports, metrics: &Metrics) {
+    fn reloadable(&self) -> Vec<Box<dyn Reloadable>> {
         let (mut all, Self { frontend, internode, internode_client, .. }) =
             (Vec::<Box<dyn Reloadable>>::new(), self.clone());
         all.extend(frontend.into_iter().chain(internode).map(|server| Box::new(server) as Box<dyn Reloadable>));
         all.extend(internode_client.into_iter().map(|client| Box::new(client) as Box<dyn Reloadable>));
         all.extend(self.peers.all().map(|client| Box::new(client.clone()) as Box<dyn Reloadable>));
+        all
+    }
+
+    /// When each certificate that this process presents expires, by its configuration key.
+    pub(crate) fn expiries(&self) -> BTreeMap<String, Timestamp> {
+        let all = self.reloadable().into_iter().flat_map(|live| live.expiries());
+        all.map(|expiry| (expiry.path, prost_types::Timestamp { seconds: expiry.not_after, nanos: 0 }.into())).collect()
+    }
+
+    /// Starts reloading the files periodically, and warns about expiring certificates.
+    pub(crate) fn watch(&self, ports: &Ports, metrics: &Metrics) {
+        let all = self.reloadable();
         if all.is_empty() {
             return;
         }

@@ -210,7 +210,7 @@ impl Metrics {
                 Report::Recovered { namespace } => {
                     info!(%shard, %namespace, "namespace recovered from peers after the restore");
                 }
-                Report::Applied { from, written } => {
+                Report::Applied { from, written, .. } => {
                     let from = [name(from)];
                     families.replication_tasks_applied.with_label_values(&from).inc();
                     families.replication_latency.with_label_values(&from).observe(now().since(written).as_secs_f64());

@@ -3,3 +3,4 @@
 pub mod logs;
 pub mod metrics;
 pub mod telemetry;
+pub(crate) mod timeline;

@@ -1,23 +1,26 @@
 //! `meridian.drill.v1.DrillService`: stores the records of drills. The drills themselves are executed by
-//! `meridian drill`.
+//! `meridian drill run`, or on a schedule (`drill_schedules`).
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use metadata::{Clusters, PeerChannel};
 use prost::Message as _;
 use proto::meridian::drill::v1::{
-    AbortDrillRequest, AbortDrillResponse, Drill, GetDrillRequest, GetDrillResponse, Kept, ListDrillsRequest,
-    ListDrillsResponse, Place, State, TellDrillRequest, TellDrillResponse, drill_service_client::DrillServiceClient,
-    drill_service_server::DrillService,
+    AbortDrillRequest, AbortDrillResponse, DeleteDrillScheduleRequest, DeleteDrillScheduleResponse, Drill,
+    DrillSchedule, DrillSchedules, GetDrillRequest, GetDrillResponse, Kept, ListDrillSchedulesRequest,
+    ListDrillsRequest, ListDrillsResponse, Place, State, TellDrillRequest, TellDrillResponse,
+    drill_service_client::DrillServiceClient, drill_service_server::DrillService,
 };
+use replicator::time::Timestamp;
 use store::{Store, Unavailable};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Response, Status, async_trait};
 
+use super::drill_schedules::Scheduler;
 use crate::{
-    failover::{FORWARDED_HEADER, forwarded},
+    failover::{FORWARDED_HEADER, forwarded, quorum_member::Author},
     outbound::notifications::{NotificationEvent, Notifications},
 };
 
@@ -27,13 +30,34 @@ pub(crate) struct Drills {
     store: Arc<dyn Store>,
     clusters: Clusters,
     notifications: Notifications,
+    scheduler: Scheduler,
     /// Held while drills are written. Writes by other hosts of the cluster are detected through document versions.
     writing: Arc<Mutex<()>>,
 }
 
 impl Drills {
-    pub(crate) fn new(store: Arc<dyn Store>, clusters: Clusters, notifications: Notifications) -> Self {
-        Self { store, clusters, notifications, writing: Arc::default() }
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        clusters: Clusters,
+        notifications: Notifications,
+        scheduler: Scheduler,
+    ) -> Self {
+        Self { store, clusters, notifications, scheduler, writing: Arc::default() }
+    }
+
+    /// The namespaces that have passed a drill lately.
+    pub(crate) async fn passed_within(&self, now: Timestamp, age: Duration) -> Result<BTreeSet<String>, Status> {
+        let mut namespaces = BTreeSet::new();
+        for place in self.load_index().await.map_err(unavailable)?.1.places.iter().rev() {
+            let Some((_, drill)) = self.read(place).await.map_err(unavailable)? else { continue };
+            if age < now.since(drill.began.map(Timestamp::from).unwrap_or_default()) {
+                break;
+            }
+            if drill.state() == State::Passed {
+                namespaces.extend(drill.namespaces);
+            }
+        }
+        Ok(namespaces)
     }
 
     async fn load_index(&self) -> Result<(Option<i64>, Kept), Unavailable> {
@@ -174,6 +198,25 @@ impl DrillService for Drills {
             .await;
         }
         Ok(Response::new(AbortDrillResponse {}))
+    }
+
+    async fn schedule_drill(&self, request: Request<DrillSchedule>) -> Result<Response<DrillSchedule>, Status> {
+        let author = Author::of(&request);
+        self.scheduler.put(request.into_inner(), author.as_str()).await.map(Response::new)
+    }
+
+    async fn list_drill_schedules(
+        &self,
+        _: Request<ListDrillSchedulesRequest>,
+    ) -> Result<Response<DrillSchedules>, Status> {
+        Ok(Response::new(self.scheduler.list()))
+    }
+
+    async fn delete_drill_schedule(
+        &self,
+        request: Request<DeleteDrillScheduleRequest>,
+    ) -> Result<Response<DeleteDrillScheduleResponse>, Status> {
+        self.scheduler.delete(&request.into_inner().name).await.map(|()| Response::new(DeleteDrillScheduleResponse {}))
     }
 }
 

@@ -24,6 +24,8 @@ use crate::{
 mod comparison;
 mod digests;
 mod divergence;
+pub(crate) mod doctor;
+pub(crate) mod drill_schedules;
 pub(crate) mod drills;
 mod members;
 pub(crate) mod migration;

@@ -3,6 +3,7 @@
 pub(crate) mod archiving;
 pub(crate) mod copying;
 pub(crate) mod counted_store;
+pub(crate) mod documents;
 pub(crate) mod promotion;
 pub(crate) mod removals;
 pub(crate) mod visibility_stores;

@@ -39,7 +39,7 @@ fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> C
             num_history_shards: shards,
             backlog: ReplicationBacklog::default(),
         },
-        frontend: Frontend { grpc, http: None, http_headers: Vec::new(), http_origins: Vec::new() },
+        frontend: Frontend { grpc, http: None, http_headers: Vec::new(), http_origins: Vec::new(), web_ui: None },
         host: None,
         metrics: None,
         gossip_keys: None,

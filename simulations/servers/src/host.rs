@@ -375,6 +375,8 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         limits: Arc::new(|_, _| None),
         run_limits: Default::default(),
         allowed: Arc::new(Arc::default),
+        settings: Arc::new(Default::default),
+        certificates: Arc::new(Default::default),
         host: "simulated".to_owned(),
         access_control: Default::default(),
         gossip: None,

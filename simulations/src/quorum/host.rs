@@ -13,6 +13,7 @@ use quorum::{
 };
 use replicator::{
     ids::{ClusterId, NamespaceId},
+    namespace::GroupMembership,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -51,6 +52,8 @@ pub(super) struct Host {
     /// The cluster's writes, by namespace. Durable.
     pub(super) writes: Vec<Writes>,
     clusters: Vec<ClusterName>,
+    evacuated: Option<ClusterName>,
+    is_grouped: bool,
     lease_state: LeaseState,
 }
 
@@ -81,6 +84,8 @@ impl Host {
             records: vec![(name(0), FailoverVersion(1)); plan.namespaces],
             writes: vec![Writes::new(plan.clusters); plan.namespaces],
             clusters: (0..plan.clusters).map(name).collect(),
+            evacuated: plan.evacuated.map(name),
+            is_grouped: plan.is_grouped,
             lease_state: LeaseState::default(),
         }
     }
@@ -168,7 +173,12 @@ impl Host {
         let mut statuses: BTreeMap<NamespaceId, NamespaceStatus> = BTreeMap::new();
         if self.versions.is_some() {
             for (number, writes) in self.writes.iter_mut().enumerate() {
-                statuses.insert(namespace(number), writes.status(now, &self.clusters));
+                let group = self.is_grouped.then(|| GroupMembership { group: "group".into(), position: number as u32 });
+                let evacuated = Vec::from_iter(self.evacuated.clone());
+                statuses.insert(
+                    namespace(number),
+                    NamespaceStatus { group, evacuated, ..writes.status(now, &self.clusters) },
+                );
             }
         }
         self.with(|member| {

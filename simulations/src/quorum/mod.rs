@@ -7,6 +7,7 @@
 
 mod host;
 mod plan;
+mod regions;
 mod writes;
 
 use std::time::Duration;
@@ -326,6 +327,7 @@ impl QuorumWorld {
                 Output::HandOver { namespace, to, reason } => {
                     self.coverage.hit("path: quorum asked to hand over");
                     self.note(host, "hands over", &format!("{namespace} to {to}: {reason}"));
+                    self.check_target(&to);
                     self.request_failover(host, namespace, &to, true);
                 }
             }
@@ -373,6 +375,7 @@ impl QuorumWorld {
         {
             let before = before.clone();
             self.check_sync_replica(&before, decisions);
+            self.check_automatic_failovers(before.index, decisions);
         }
         let known = self.decided.entry(decisions.index).or_insert_with(|| decisions.clone()).clone();
         if *known != **decisions {
@@ -662,7 +665,7 @@ impl QuorumWorld {
         }
         for (number, silent) in silent.iter_mut().enumerate() {
             let Some(governed) = decisions.namespaces.get(&namespace(number)) else { continue };
-            let may_wait = governed.policy.durability == Durability::RemoteOrWait;
+            let may_wait = governed.policy.durability == Durability::RemoteOrWait || self.needs_evacuated(governed);
             if !decisions.is_leased(governed) || governed.ownership == Ownership::Unleased || may_wait {
                 self.coverage.exemptions.hit_if(decisions.is_leased(governed), Exemption::QuorumNamespaceMayWait);
                 continue;
@@ -675,12 +678,18 @@ impl QuorumWorld {
                     && host.serving_version(number, self.now).is_some()
                     && host.writes[number].is_served(self.now)
             });
-            *silent = if is_served && stray.is_none() { 0 } else { *silent + 1 };
+            let is_apart = self.is_apart_from_group(&decisions, governed);
+            *silent = if is_served && stray.is_none() && !is_apart { 0 } else { *silent + 1 };
             // A namespace that is failing over is served a moment later.
             if let Some(stray) = stray.filter(|_| LIVENESS_CHECKS <= *silent) {
                 self.fail(
                     REPLICA_IS_IN_ORDER,
                     format!("{stray} confirms the writes of namespace {number}: {governed:?}"),
+                );
+            } else if is_apart && LIVENESS_CHECKS <= *silent {
+                self.fail(
+                    regions::GROUP_MOVES_AS_ONE,
+                    format!("namespace {number} is not with its group: {decisions:?}"),
                 );
             } else if LIVENESS_CHECKS <= *silent {
                 let why: Vec<String> = self.hosts.iter().map(|host| host.explain_unserved(number, self.now)).collect();

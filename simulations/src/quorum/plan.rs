@@ -26,6 +26,12 @@ pub struct Plan {
     /// A cluster that the operator takes out of the policies' order, and puts back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) drains: Option<usize>,
+    /// A cluster that is evacuated throughout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) evacuated: Option<usize>,
+    /// Whether the namespaces are a group.
+    #[serde(default)]
+    pub(super) is_grouped: bool,
     pub(super) latency: Range,
     pub(super) disk: Range,
     /// Lost and duplicated packets, per million.
@@ -108,6 +114,9 @@ impl Plan {
         if self.drains.is_some_and(|cluster| clusters < 3 || clusters <= cluster) {
             return Err("quorum.drains: it must be one of at least 3 clusters".into());
         }
+        if self.evacuated.is_some_and(|cluster| clusters <= cluster) {
+            return Err("quorum.evacuated: it must be a cluster".into());
+        }
         let is_valid = |fault: &Fault| match *fault {
             Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Clog(one, _) => one < members,
             Fault::Cut(one, other, _) => one.max(other) < members,
@@ -188,8 +197,11 @@ impl Plan {
         let mut last = Random::of(seed, "quorum's last fault", 0);
         let store_dies = last.chance(400_000).then(|| last.duration(Range::millis(0, 5_000)));
         let mut drains = Random::of(seed, "quorum's drained cluster", 0);
+        let mut regions = Random::of(seed, "quorum's regions", 0);
         Self {
             seed,
+            evacuated: regions.chance(200_000).then(|| regions.index(clusters)),
+            is_grouped: regions.chance(if is_faultless { 700_000 } else { 300_000 }),
             drains: (2 < clusters && drains.chance(400_000)).then(|| drains.index(clusters)),
             store_dies,
             members,

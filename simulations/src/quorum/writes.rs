@@ -78,6 +78,6 @@ impl Writes {
             is_late: self.acknowledged < self.written && now.since(self.acknowledged_at).as_millis() > 1_500,
             name,
         });
-        NamespaceStatus { obstacle: None, sync_replica, nearly_caught_up }
+        NamespaceStatus { sync_replica, nearly_caught_up, ..NamespaceStatus::default() }
     }
 }

@@ -18,7 +18,11 @@ pub(crate) struct Evidence {
     pub(crate) by: Text,
     pub(crate) approved_by: Text,
     pub(crate) reason: Text,
+    /// The target; several, if an evacuation has several.
     pub(crate) to: Text,
+    /// The cluster, if the drill is an evacuation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) evacuated: Option<Text>,
     pub(crate) forced: bool,
     /// Why the drill did not pass.
     pub(crate) finding: Option<Text>,
@@ -45,6 +49,8 @@ pub(crate) struct Trial {
     pub(crate) namespace: Text,
     /// The cluster in which the namespace was active before the drill.
     pub(crate) home: Text,
+    #[serde(default)]
+    pub(crate) to: Text,
     pub(crate) wave: usize,
     pub(crate) checks: Vec<Check>,
     pub(crate) there: Option<FailoverRecord>,
@@ -101,10 +107,23 @@ pub(crate) struct Comparison {
 impl Evidence {
     /// The number of namespaces in the drill, as text.
     fn what(&self) -> String {
-        match self.namespaces.len() {
-            1 => "1 namespace".to_owned(),
-            count => format!("{count} namespaces"),
-        }
+        let of = self.evacuated.as_ref().map(|cluster| format!("an evacuation of {cluster} with ")).unwrap_or_default();
+        of + &crate::plural(self.namespaces.len(), "namespace")
+    }
+
+    /// The longest time for which a namespace took no writes, or its workers got no task.
+    pub(super) fn recovery_time(&self) -> Option<std::time::Duration> {
+        let failovers = self.namespaces.iter().flat_map(|trial| trial.there.iter().chain(&trial.back));
+        let times = failovers.filter_map(|it| {
+            let first_task = it.workers.iter().map(|worker| worker.first_task_seconds).reduce(f64::max);
+            [it.writes_paused_seconds, first_task].into_iter().flatten().reduce(|paused, waited| paused + waited)
+        });
+        std::time::Duration::try_from_secs_f64(times.reduce(f64::max)?).ok()
+    }
+
+    /// How many acknowledged signals were lost.
+    pub(super) fn lost_signals(&self) -> Option<i64> {
+        self.namespaces.iter().filter_map(|trial| trial.signals?.lost.try_into().ok()).reduce(i64::saturating_add)
     }
 
     /// Render the evidence as a self-contained HTML page.
@@ -229,6 +248,7 @@ pub(crate) mod tests {
         let trial = Trial {
             namespace: "<script>alert(1)</script>".into(),
             home: "a".into(),
+            to: "b".into(),
             wave: 1,
             checks: vec![Check { check: "workers of q".into(), passed: true, found: "2".into() }],
             there: Some(failover("a", "b")),
@@ -246,6 +266,7 @@ pub(crate) mod tests {
             approved_by: "lead".into(),
             reason: "the quarter's drill".into(),
             to: "b".into(),
+            evacuated: None,
             forced: false,
             finding: None,
             namespaces: vec![trial],

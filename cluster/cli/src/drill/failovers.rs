@@ -9,8 +9,7 @@ use proto::{
     },
     temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
 };
-use replicator_types::time::{duration, proto_duration};
-use system::wall_clock;
+use replicator_types::time::duration;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
@@ -30,12 +29,12 @@ pub(super) async fn hand_over(
     namespace: &str,
     from: &str,
     to: &str,
-    max_pause: Duration,
+    max_pause: Option<prost_types::Duration>,
 ) -> Result<FailoverRecord, String> {
     let request = HandOverRequest {
         namespace: namespace.to_owned(),
         to_cluster: to.to_owned(),
-        max_pause: Some(proto_duration(max_pause)),
+        max_pause,
         ..HandOverRequest::default()
     };
     // Other clusters may not know yet that the namespace is active in `from`.
@@ -48,7 +47,7 @@ pub(super) async fn hand_over(
             return Err(format!("it stays in {}: {}", ended.active_cluster, ended.reason));
         }
         return Ok(FailoverRecord {
-            at: format_timestamp(wall_clock()),
+            at: format_timestamp(sites.now()),
             from: from.into(),
             to: to.into(),
             old_version: ended.old_version,
@@ -77,7 +76,7 @@ pub(super) async fn force(sites: &Sites, namespace: &str, from: &str, to: &str) 
     };
     let moved = Client::new(sites.at(to).unwrap_or_else(|| sites.first())).update_namespace(request).await;
     Ok(FailoverRecord {
-        at: format_timestamp(wall_clock()),
+        at: format_timestamp(sites.now()),
         from: from.into(),
         to: to.into(),
         old_version: before,
@@ -107,7 +106,7 @@ pub(super) async fn fail_back(
         let is_idle = aborted.is_err_and(|status| status.code() == Code::FailedPrecondition);
         match sites.active(namespace).await {
             Ok(active) if active == original && is_idle => return Ok(failover),
-            Ok(active) if is_idle => match hand_over(sites, namespace, &active, original, MAX_PAUSE).await {
+            Ok(active) if is_idle => match hand_over(sites, namespace, &active, original, None).await {
                 Ok(moved) => failover = Some(moved),
                 Err(why) => last = why,
             },
@@ -121,5 +120,3 @@ pub(super) async fn fail_back(
 
 /// Timeout for failing a namespace back to its original cluster.
 const FAILBACK_TIMEOUT: Duration = Duration::from_secs(90);
-
-const MAX_PAUSE: Duration = Duration::from_secs(10);

@@ -1,12 +1,17 @@
 //! `meridian drill`: disaster recovery drills and the evidence that they record.
 //!
-//! The command runs the drill (`run`), and any cluster stores the evidence that it reports. A drill fails namespaces
-//! over and back (`trial`, `failovers`). Meanwhile it signals a probe workflow in each namespace, and counts the
-//! signals afterwards (`probe`).
+//! The command (`run`) or a server (`schedules`) runs a drill (`execution`), and any cluster stores the evidence that it
+//! reports (`progress`). A drill fails namespaces over and back (`trial`, `failovers`, `evacuations`). Meanwhile it signals a
+//! probe workflow in each namespace, and counts the signals afterwards (`probe`).
 
+pub mod execution;
+pub mod schedules;
+
+mod evacuations;
 mod evidence;
 mod failovers;
 mod probe;
+mod progress;
 mod run;
 mod sites;
 mod trial;
@@ -21,7 +26,11 @@ use proto::meridian::drill::v1::{
 use replicator_types::time::Timestamp;
 use serde::Serialize;
 
-use self::{evidence::Evidence, run::Run};
+use self::{
+    evidence::{Evidence, State},
+    run::Run,
+};
+pub use self::{sites::Sites, window::Window};
 use super::{CommandResult, Failed, Output, connection::Address, output::write_note, table::Table, text::Text, time};
 
 /// Commands for disaster recovery drills.
@@ -29,6 +38,12 @@ use super::{CommandResult, Failed, Output, connection::Address, output::write_no
 pub enum Drill {
     /// Fail namespaces over to another cluster and back, and record evidence. Exits with 1 if a drill fails.
     Run(Box<Run>),
+    /// Have the cluster run drills by itself: one, or one for each --every.
+    Schedule(Box<schedules::Schedule>),
+    /// List the schedules of drills.
+    Schedules(List),
+    /// Delete a schedule. A drill that is in progress goes on.
+    Unschedule(schedules::Unschedule),
     /// Abort a running drill and fail back any namespaces that it has moved.
     Abort(DrillSelector),
     /// List recent drills.
@@ -72,6 +87,9 @@ impl Drill {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         match self {
             Self::Run(run) => run.run(output).await,
+            Self::Schedule(schedule) => schedule.run(output).await,
+            Self::Schedules(list) => schedules::list(&list.address, output).await,
+            Self::Unschedule(schedule) => schedule.run(output).await,
             Self::Abort(one) => one.abort().await,
             Self::List(list) => list.show(output).await,
             Self::Show(show) => show.show(output).await,
@@ -102,9 +120,14 @@ impl DrillSelector {
                 return Ok(());
             }
             let last_report = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
-            if system::wall_clock().since(last_report) > run::LIVENESS_TIMEOUT {
+            if system::wall_clock().since(last_report) > progress::LIVENESS_TIMEOUT {
                 write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
-                return run::clean_up(&self.address, evidence).await;
+                let why = "whoever carried it out was gone, and an operator aborted it";
+                let ended = execution::clean_up(&Sites::connect(&self.address).await?, evidence, why).await;
+                return match ended.state {
+                    State::Aborted => Ok(()),
+                    _ => Err(Failed(ended.finding.unwrap_or_default().to_string())),
+                };
             }
             if until < tokio::time::Instant::now() {
                 return Err(Failed(format!("drill {} is still being aborted; check `meridian drill show`", self.id)));

@@ -39,9 +39,11 @@ impl<'a> Probe<'a> {
         Ok(Self { sites, namespace, execution: WorkflowExecution { workflow_id, run_id } })
     }
 
-    /// Send signals until `stop` is cancelled. Returns the names of the acknowledged signals.
-    pub(super) async fn send_signals(&self, stop: &CancellationToken) -> BTreeSet<String> {
+    /// Send signals until `stop` is cancelled, less often if there are many probes. Returns the names of the acknowledged signals.
+    pub(super) async fn send_signals(&self, probes: usize, stop: &CancellationToken) -> BTreeSet<String> {
         let mut acknowledged = BTreeSet::new();
+        let interval =
+            SIGNAL_INTERVAL.saturating_mul(u32::try_from(probes.div_ceil(PROBES_AT_FULL_RATE)).unwrap_or(u32::MAX));
         for number in 0..MAX_SIGNALS {
             if stop.is_cancelled() {
                 break;
@@ -62,7 +64,7 @@ impl<'a> Probe<'a> {
             if signalled.await.is_ok() {
                 acknowledged.insert(name);
             }
-            sleep(SIGNAL_INTERVAL).await;
+            stop.run_until_cancelled(sleep(interval)).await;
         }
         acknowledged
     }
@@ -154,6 +156,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Interval between two signals.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
+
+const PROBES_AT_FULL_RATE: usize = 10;
 
 /// Maximum number of signals, because history size is limited.
 const MAX_SIGNALS: usize = 5_000;

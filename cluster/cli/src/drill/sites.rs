@@ -1,6 +1,8 @@
 //! Connections to the clusters of a drill. Any cluster may be briefly unavailable, or may not serve a namespace.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
+
+use replicator_types::time::Timestamp;
 
 use proto::temporal::api::{
     operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
@@ -12,18 +14,32 @@ use proto::temporal::api::{
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::{
-    Failed,
-    connection::{Address, Connection},
-};
+use crate::{Failed, Transport, connection::Address};
 
 /// A client for one cluster.
-pub(super) type Client = WorkflowServiceClient<Connection>;
+pub(super) type Client = WorkflowServiceClient<Transport>;
 
-/// Connections by cluster name. The first is the cluster given on the command line.
-pub(super) struct Sites(Vec<(String, Connection)>);
+/// The clusters of a drill, and its clock.
+pub struct Sites {
+    /// By name. The first is the one that was given on the command line, or that runs the drill.
+    clusters: Vec<(String, Transport)>,
+    clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+}
 
 impl Sites {
+    /// The cluster that runs a drill, and its peers.
+    pub fn new(
+        own: (String, Transport),
+        peers: impl Iterator<Item = (String, Transport)>,
+        clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+    ) -> Self {
+        Self { clusters: [own].into_iter().chain(peers).collect(), clock }
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        (self.clock)()
+    }
+
     /// Connect to a cluster and to its peers. Unreachable peers are skipped.
     pub(super) async fn connect(address: &Address) -> Result<Self, Failed> {
         let channel = address.connect().await?;
@@ -32,34 +48,34 @@ impl Sites {
         let own = info.map_err(failed)?.into_inner().cluster_name;
         let request = ListClustersRequest { page_size: PAGE_SIZE, ..ListClustersRequest::default() };
         let clusters = OperatorServiceClient::new(channel.clone()).list_clusters(request).await.map_err(failed)?;
-        let mut sites = vec![(own.clone(), channel)];
+        let mut peers = Vec::new();
         for cluster in clusters.into_inner().clusters {
             if cluster.cluster_name == own || !cluster.is_connection_enabled {
                 continue;
             }
             let there = Address { address: cluster.address, ..address.clone() };
             if let Ok(Ok(channel)) = timeout(CLUSTER_TIMEOUT, there.connect()).await {
-                sites.push((cluster.cluster_name, channel));
+                peers.push((cluster.cluster_name, Transport::new(channel)));
             }
         }
-        Ok(Self(sites))
+        Ok(Self::new((own, Transport::new(channel)), peers.into_iter(), Arc::new(system::wall_clock)))
     }
 
-    /// The cluster given on the command line.
-    pub(super) fn first(&self) -> Connection {
-        self.0[0].1.clone()
+    /// The cluster that was given on the command line, or that runs the drill.
+    pub(super) fn first(&self) -> Transport {
+        self.clusters[0].1.clone()
     }
 
     /// The connection to a cluster, if it is reachable.
-    pub(super) fn at(&self, cluster: &str) -> Option<Connection> {
-        self.0.iter().find(|(name, _)| name == cluster).map(|(_, channel)| channel.clone())
+    pub(super) fn at(&self, cluster: &str) -> Option<Transport> {
+        self.clusters.iter().find(|(name, _)| name == cluster).map(|(_, channel)| channel.clone())
     }
 
     /// Try the clusters in turn until one responds.
     pub(super) async fn call_any<T, F>(
         &self,
         retry_timeout: Duration,
-        call: impl Fn(Connection) -> F,
+        call: impl Fn(Transport) -> F,
     ) -> Result<T, Status>
     where
         F: Future<Output = Result<T, Status>>,
@@ -67,7 +83,7 @@ impl Sites {
         let until = Instant::now() + retry_timeout;
         loop {
             let mut last = Status::unavailable("no cluster answers");
-            for (_, channel) in &self.0 {
+            for (_, channel) in &self.clusters {
                 match timeout(CALL_TIMEOUT, call(channel.clone())).await {
                     Ok(Ok(response)) => return Ok(response),
                     Ok(Err(status)) if is_non_retryable(status.code()) => return Err(status),

@@ -1,8 +1,12 @@
-//! The steps of a drill for one namespace.
+//! The steps of a drill for namespaces that move together: one, or all of an evacuation.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures_util::future::{join, join_all};
+use futures_util::{
+    StreamExt,
+    future::{join, join_all},
+    stream,
+};
 use proto::{
     meridian::{
         failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
@@ -24,79 +28,156 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, metadata::MetadataValue};
 
 use super::{
-    evidence::{Check, Comparison, FailoverRecord, Trial, Worker},
+    evacuations,
+    evidence::{Check, Comparison, FailoverRecord, Worker},
     failovers,
     probe::{self, Probe},
-    run::ActiveDrill,
+    progress::{ActiveDrill, Route},
     sites::Client,
 };
 use crate::time::format_duration;
 
-impl ActiveDrill<'_> {
-    /// Fail a namespace over and back, and record the evidence. If it does not pass, its finding says why.
-    pub(super) async fn run_trial(&self, index: usize) {
-        let namespace = self.with_evidence(|evidence| evidence.namespaces[index].namespace.as_str().to_owned());
-        let outcome = self.run_steps(index, &namespace).await;
-        self.update_trial(index, |trial| trial.finding = outcome.err().map(Into::into));
-    }
+#[derive(Clone, Copy, PartialEq)]
+enum Direction {
+    There,
+    Back,
+}
 
-    async fn run_steps(&self, index: usize, namespace: &str) -> Result<(), String> {
-        let original = self.with_evidence(|evidence| evidence.namespaces[index].home.as_str().to_owned());
-        let checks = self.preflight_checks(namespace, &original).await;
-        let failed = checks.iter().find(|check| !check.passed).map(|check| format!("{}: {}", check.check, check.found));
-        self.update_trial(index, |trial| trial.checks = checks);
-        if let Some(failed) = failed {
-            return Err(format!("it was not moved: {failed}"));
+impl ActiveDrill<'_> {
+    /// Fail namespaces over and back, and record the evidence. If one does not pass, its finding says why.
+    pub(super) async fn run_trials(&self, indices: &[usize]) {
+        self.each(indices, |index| self.check_before(index)).await;
+        if self.first_finding(indices).is_some() {
+            return;
         }
-        let to_message = |status: tonic::Status| status.message().to_owned();
-        let probe = Probe::begin(self.sites, namespace, &self.id).await.map_err(to_message)?;
+        let names = Vec::from_iter(indices.iter().map(|index| self.route(*index).namespace));
+        let begun = join_all(names.iter().map(|namespace| Probe::begin(self.sites, namespace, &self.id))).await;
+        let mut probes = Vec::new();
+        for (index, probe) in indices.iter().zip(begun) {
+            match probe {
+                Ok(probe) => probes.push((*index, probe)),
+                Err(status) => self.note_failure(*index, status.message().to_owned()),
+            }
+        }
         let stop = CancellationToken::new();
         let moves = async {
-            let moved = self.fail_over_and_back(index, namespace, &original).await;
+            if self.first_finding(indices).is_none() {
+                self.move_and_return(indices).await;
+            }
             stop.cancel();
-            moved
         };
-        let (moved, acknowledged): (_, BTreeSet<String>) = join(moves, probe.send_signals(&stop)).await;
-        let signals = probe.close(&acknowledged).await.map_err(to_message)?;
-        self.update_trial(index, |trial| trial.signals = Some(signals));
-        moved?;
-        let compared = self.compare(namespace, &original).await?;
-        self.update_trial(index, |trial| trial.compared = Some(compared));
-        match (signals.lost, signals.doubled, compared.different) {
-            (0, 0, 0) => Ok(()),
-            (0, 0, different) => Err(format!("{different} runs differ between the clusters")),
-            (lost, doubled, _) => Err(format!("{lost} acknowledged signals are lost, and {doubled} counted twice")),
+        let count = probes.len();
+        let ((), acknowledged) =
+            join(moves, join_all(probes.iter().map(|(_, probe)| probe.send_signals(count, &stop)))).await;
+        let counts = Vec::from_iter(
+            probes.into_iter().zip(acknowledged).map(|((index, probe), sent)| self.count_signals(index, probe, sent)),
+        );
+        stream::iter(counts).buffer_unordered(CONCURRENCY).collect::<()>().await;
+        if self.first_finding(indices).is_none() {
+            self.each(indices, |index| self.check_after(index)).await;
         }
     }
 
-    async fn fail_over_and_back(&self, index: usize, namespace: &str, original: &str) -> Result<(), String> {
-        let (to, pause) = (&self.plan.to, self.plan.max_pause);
-        let there = match self.plan.forced {
-            true => failovers::force(self.sites, namespace, original, to).await,
-            false => failovers::hand_over(self.sites, namespace, original, to, pause).await,
+    /// Run a step for each namespace, a few at a time, and record its failures.
+    pub(super) async fn each<F: Future<Output = Result<(), String>>>(
+        &self,
+        indices: &[usize],
+        step: impl Fn(usize) -> F,
+    ) {
+        let steps = Vec::from_iter(indices.iter().map(|index| self.noting(*index, step(*index))));
+        stream::iter(steps).buffer_unordered(CONCURRENCY).collect::<()>().await;
+    }
+
+    async fn noting(&self, index: usize, step: impl Future<Output = Result<(), String>>) {
+        step.await.unwrap_or_else(|finding| self.note_failure(index, finding));
+    }
+
+    async fn check_before(&self, index: usize) -> Result<(), String> {
+        let checks = self.preflight_checks(&self.route(index)).await;
+        let failed = checks.iter().find(|check| !check.passed).map(|check| format!("{}: {}", check.check, check.found));
+        self.update_trial(index, |trial| trial.checks = checks);
+        failed.map_or(Ok(()), |failed| Err(format!("it was not moved: {failed}")))
+    }
+
+    async fn count_signals(&self, index: usize, probe: Probe<'_>, acknowledged: BTreeSet<String>) {
+        match probe.close(&acknowledged).await {
+            Ok(signals) => self.update_trial(index, |trial| trial.signals = Some(signals)),
+            Err(status) => self.note_failure(index, status.message().to_owned()),
+        }
+    }
+
+    async fn check_after(&self, index: usize) -> Result<(), String> {
+        let compared = self.compare(&self.route(index)).await?;
+        self.update_trial(index, |trial| trial.compared = Some(compared));
+        let signals = self.with_evidence(|evidence| evidence.namespaces[index].signals);
+        match (signals.map_or((0, 0), |it| (it.lost, it.doubled)), compared.different) {
+            ((0, 0), 0) => Ok(()),
+            ((0, 0), different) => Err(format!("{different} runs differ between the clusters")),
+            ((lost, doubled), _) => Err(format!("{lost} acknowledged signals are lost, and {doubled} counted twice")),
+        }
+    }
+
+    async fn move_and_return(&self, indices: &[usize]) {
+        for direction in [Direction::There, Direction::Back] {
+            if self.plan.evacuated_cluster.is_empty() {
+                self.each(indices, |index| self.fail_over(index, direction)).await;
+            } else {
+                self.evacuate(indices, direction).await;
+            }
+            if direction == Direction::Back || self.first_finding(indices).is_some() {
+                return;
+            }
+            sleep(duration(self.plan.stay.as_ref())).await;
+        }
+    }
+
+    async fn fail_over(&self, index: usize, direction: Direction) -> Result<(), String> {
+        let (Route { namespace, home, to }, pause) = (self.route(index), self.plan.max_pause);
+        let failover = match direction {
+            Direction::There if self.plan.is_forced => failovers::force(self.sites, &namespace, &home, &to).await,
+            Direction::There => failovers::hand_over(self.sites, &namespace, &home, &to, pause).await,
+            Direction::Back => failovers::hand_over(self.sites, &namespace, &to, &home, pause).await,
         };
-        let there = there.map_err(|why| format!("it did not move to {to}: {why}"))?;
-        self.check_workers(index, namespace, there, "there", |trial, failover| trial.there = Some(failover)).await?;
-        sleep(self.plan.stay).await;
-        let back = failovers::hand_over(self.sites, namespace, to, original, pause).await;
-        let back = back.map_err(|why| format!("it did not move back to {original}: {why}"))?;
-        self.check_workers(index, namespace, back, "back", |trial, failover| trial.back = Some(failover)).await
+        self.check_workers(index, failover, direction).await
+    }
+
+    async fn evacuate(&self, indices: &[usize], direction: Direction) {
+        let names = indices.iter().map(|index| self.route(*index).namespace).collect();
+        let ended = match direction {
+            Direction::There => evacuations::run(self.sites, evacuations::request(self.plan, &self.id, names)).await,
+            Direction::Back => {
+                evacuations::run(self.sites, evacuations::failback(&self.plan.evacuated_cluster, &self.id, names)).await
+            }
+        };
+        let failover =
+            |index| evacuations::failover(ended.as_ref().map_err(String::clone)?, &self.route(index).namespace);
+        self.each(indices, |index| self.check_workers(index, failover(index), direction)).await;
     }
 
     /// Record a failover, then check that workers receive tasks.
     async fn check_workers(
         &self,
         index: usize,
-        namespace: &str,
-        failover: FailoverRecord,
-        direction: &str,
-        note: impl Fn(&mut Trial, FailoverRecord),
+        failover: Result<FailoverRecord, String>,
+        direction: Direction,
     ) -> Result<(), String> {
-        self.update_trial(index, |trial| note(trial, failover.clone()));
+        let Route { namespace, home, to } = self.route(index);
+        let (word, target) = if direction == Direction::There {
+            ("there", format!("to {to}"))
+        } else {
+            ("back", format!("back to {home}"))
+        };
+        let failover = failover.map_err(|why| format!("it did not move {target}: {why}"))?;
+        let note = |failover| {
+            self.update_trial(index, |trial| {
+                *(if direction == Direction::There { &mut trial.there } else { &mut trial.back }) = Some(failover)
+            })
+        };
+        note(failover.clone());
         let moved = Instant::now();
-        let queues = self.plan.workers.iter().map(|queue| self.first_task(namespace, queue, direction, moved));
+        let queues = self.plan.workers.iter().map(|queue| self.first_task(&namespace, queue, word, moved));
         let workers = join_all(queues).await.into_iter().collect::<Result<Vec<_>, String>>()?;
-        self.update_trial(index, |trial| note(trial, FailoverRecord { workers: workers.clone(), ..failover.clone() }));
+        note(FailoverRecord { workers, ..failover });
         Ok(())
     }
 
@@ -143,8 +224,7 @@ impl ActiveDrill<'_> {
     }
 
     /// Run the checks that must pass before the failover.
-    async fn preflight_checks(&self, namespace: &str, original: &str) -> Vec<Check> {
-        let to = &self.plan.to;
+    async fn preflight_checks(&self, Route { namespace, home: original, to }: &Route) -> Vec<Check> {
         let request = PlanFailoverRequest { namespace: namespace.to_owned(), to_cluster: to.clone(), is_urgent: false };
         let plan = FailoverServiceClient::new(self.sites.first()).plan_failover(request).await;
         let plan = plan.map(tonic::Response::into_inner);
@@ -199,12 +279,12 @@ impl ActiveDrill<'_> {
     }
 
     /// Compare the namespace's data in the two clusters.
-    async fn compare(&self, namespace: &str, original: &str) -> Result<Comparison, String> {
+    async fn compare(&self, Route { namespace, home: original, to }: &Route) -> Result<Comparison, String> {
         let to_message = |status: tonic::Status| format!("the clusters cannot be compared: {}", status.message());
         let here = self.sites.at(original).ok_or_else(|| format!("{original} is not reached from here"))?;
         let request = VerifyNamespaceRequest {
             namespace: namespace.to_owned(),
-            cluster_name: self.plan.to.clone(),
+            cluster_name: to.clone(),
             patience: Some(proto_duration(WAIT_TIMEOUT)),
             resume: None,
         };
@@ -228,6 +308,9 @@ fn check(name: &str, found: Result<String, String>) -> Check {
 
 /// History length of a workflow that no worker has touched: it has started, and a workflow task is scheduled.
 const INITIAL_HISTORY_LENGTH: i64 = 2;
+
+/// How many namespaces of an evacuation are checked at a time.
+const CONCURRENCY: usize = 16;
 
 /// Maximum replication lag of the target cluster.
 const MAX_LAG: Duration = Duration::from_secs(10);

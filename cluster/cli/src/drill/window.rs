@@ -6,7 +6,7 @@ use replicator_types::time::Timestamp;
 
 /// A range of hours on selected weekdays.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Window {
+pub struct Window {
     /// Indexed from Monday.
     days: [bool; 7],
     /// Seconds after midnight.
@@ -17,7 +17,11 @@ pub(super) struct Window {
 
 impl Window {
     /// Parse a window: `02:00-04:00`, or `Sat,Sun/22:00-02:00`.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    ///
+    /// # Errors
+    ///
+    /// A message that says what is expected.
+    pub fn parse(text: &str) -> Result<Self, String> {
         let read = || {
             let (days, hours) = text.split_once('/').map_or((None, text), |(days, hours)| (Some(days), hours));
             let mut allowed = [days.is_none(); 7];
@@ -33,7 +37,7 @@ impl Window {
     }
 
     /// Time until the window opens; zero if it is open.
-    pub(super) fn opens_in(&self, now: Timestamp) -> Duration {
+    pub fn opens_in(&self, now: Timestamp) -> Duration {
         let now = now.seconds();
         let today = now.div_euclid(DAY);
         // Yesterday's window may still be open.

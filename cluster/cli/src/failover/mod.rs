@@ -16,7 +16,9 @@ use proto::{
         },
     },
 };
+use replicator_types::namespace::GroupMembership;
 use serde::Serialize;
+use tonic::Status;
 
 pub use self::graceful::progress;
 pub(crate) use self::missing::Missing;
@@ -24,14 +26,16 @@ use self::plan::Unreplicated;
 use super::{
     CommandResult, Failed, Output,
     connection::{Address, Connection},
+    group::{self, Groups},
     output::{confirm, write_note},
+    some_names,
     text::Text,
     time::{self, format_duration},
 };
 
 /// Fail a namespace over to another cluster without data loss: writes pause briefly until the target has caught up. The
-/// command can be sent to any cluster of the namespace. Ctrl-C cancels the failover.
-#[derive(Debug, clap::Args)]
+/// command can be sent to any cluster of the namespace. Ctrl-C cancels the failover. The other namespaces of its group move with it.
+#[derive(Clone, Debug, clap::Args)]
 pub struct Failover {
     /// Namespace to fail over.
     namespace: String,
@@ -56,6 +60,9 @@ pub struct Failover {
     /// Abort a graceful failover that is in progress. The namespace stays in its current cluster.
     #[arg(long, conflicts_with = "to")]
     abort: bool,
+    /// Leave the other namespaces of its group where they are.
+    #[arg(long, conflicts_with = "abort")]
+    alone: bool,
     #[command(flatten)]
     limits: HandoverLimits,
     /// A third cluster that is lost: do not wait for the target to receive all of its writes. May be repeated.
@@ -70,10 +77,10 @@ pub struct Failover {
 pub(crate) struct HandoverLimits {
     /// Maximum time that writes may be paused. If it is exceeded, the namespace stays in its current cluster.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
-    max_pause: Duration,
+    pub(crate) max_pause: Duration,
     /// Maximum time for the target to reduce its replication lag before writes are paused.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
-    catch_up: Duration,
+    pub(crate) catch_up: Duration,
 }
 
 /// The result of a failover.
@@ -112,39 +119,84 @@ impl Failover {
             ));
             return Ok(ExitCode::SUCCESS);
         };
-        let doing = format!("fail over namespace {} to {to}", self.namespace);
-        let mut client = WorkflowServiceClient::new(channel.clone());
-        let request = DescribeNamespaceRequest { namespace: self.namespace.clone(), ..Default::default() };
-        let before = client.describe_namespace(request).await;
-        let before = before.map_err(|status| self.address.failed(&doing, &status))?.into_inner();
-        let from = self.check(to, &before)?.to_owned();
-        let outcome = if from == to {
-            self.unchanged(from.into(), &before)
-        } else if self.plan {
-            let plan = self.fetch_plan(channel, to).await.map_err(|status| self.address.failed(&doing, &status))?;
+        let mut pending = Vec::new();
+        for member in self.members(&channel, to).await? {
+            let before = member.describe(&channel, to).await?;
+            pending.push((member.check(to, &before)?.to_owned(), before, member));
+        }
+        if self.plan && pending.iter().any(|(from, _, member)| from != to && member.namespace == self.namespace) {
+            let plan = self.fetch_plan(channel, to).await.map_err(|status| self.failed(to, &status))?;
             plan.write(output)?;
             return Ok(if plan.safe { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) });
-        } else if self.force {
-            let (lost, missing) = self.confirm_data_loss(channel.clone(), &from, to, output).await?;
-            let new_version = match self.without_quorum {
-                true => {
-                    let request = TakeOverRequest { namespace: self.namespace.clone() };
-                    let response = QuorumServiceClient::new(channel).take_over(request).await;
-                    response.map(|response| response.into_inner().failover_version)
+        }
+        let mut losses = Vec::new();
+        for (from, _, member) in pending.iter().filter(|(from, ..)| self.force && from != to) {
+            losses.push(member.show_data_loss(channel.clone(), from, to).await?);
+        }
+        if let Some((from, ..)) = pending.iter().find(|(from, ..)| self.force && from != to) {
+            self.confirm(from, to, output)?;
+        }
+        let (mut losses, mut results) = (losses.into_iter(), Vec::new());
+        for (from, before, member) in pending {
+            let result = if from == to || self.plan {
+                member.unchanged(from.into(), &before)
+            } else if let Some((lost, missing)) = losses.next() {
+                let (new_version, to) = (member.force(channel.clone(), to).await?, to.into());
+                FailoverResult {
+                    to,
+                    new_version,
+                    forced: true,
+                    lost,
+                    missing,
+                    ..member.unchanged(from.into(), &before)
                 }
-                false => client
-                    .update_namespace(self.request(to))
-                    .await
-                    .map(|response| response.into_inner().failover_version),
+            } else {
+                member.hand_over(channel.clone(), from, to).await?
             };
-            let new_version = new_version.map_err(|status| self.address.failed(&doing, &status))?;
-            let to = to.into();
-            FailoverResult { to, new_version, forced: true, lost, missing, ..self.unchanged(from.into(), &before) }
-        } else {
-            self.hand_over(channel, from, to).await?
-        };
-        outcome.write(output)?;
+            if member.namespace != self.namespace && !self.plan {
+                write_note(&format!("meridian: {result}"));
+            }
+            results.extend((member.namespace == self.namespace).then_some(result));
+        }
+        results.iter().try_for_each(|result| result.write(output))?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// This command for each namespace that moves, in their order.
+    async fn members(&self, channel: &Connection, to: &str) -> Result<Vec<Self>, Failed> {
+        let info = self.describe(channel, to).await?.namespace_info.unwrap_or_default();
+        let Some(GroupMembership { group, .. }) = GroupMembership::of(&info.data).filter(|_| !self.alone) else {
+            return Ok(vec![self.clone()]);
+        };
+        let all = group::namespaces(channel).await.map_err(|status| self.failed(to, &status))?;
+        let members = Groups::of(&all).groups.remove(&group).filter(|it| it.contains(&self.namespace));
+        let members = members.unwrap_or_else(|| vec![self.namespace.clone()]);
+        write_note(&format!("meridian: group {group} moves as one: {}", some_names(&members)));
+        Ok(members.into_iter().map(|namespace| Self { namespace, ..self.clone() }).collect())
+    }
+
+    async fn describe(&self, channel: &Connection, to: &str) -> Result<DescribeNamespaceResponse, Failed> {
+        let request = DescribeNamespaceRequest { namespace: self.namespace.clone(), ..Default::default() };
+        let described = WorkflowServiceClient::new(channel.clone()).describe_namespace(request).await;
+        Ok(described.map_err(|status| self.failed(to, &status))?.into_inner())
+    }
+
+    /// Returns the new failover version.
+    async fn force(&self, channel: Connection, to: &str) -> Result<i64, Failed> {
+        let new_version = if self.without_quorum {
+            let request = TakeOverRequest { namespace: self.namespace.clone() };
+            QuorumServiceClient::new(channel).take_over(request).await.map(|it| it.into_inner().failover_version)
+        } else {
+            WorkflowServiceClient::new(channel)
+                .update_namespace(self.request(to))
+                .await
+                .map(|it| it.into_inner().failover_version)
+        };
+        new_version.map_err(|status| self.failed(to, &status))
+    }
+
+    fn failed(&self, to: &str, status: &Status) -> Failed {
+        self.address.failed(&format!("fail over namespace {} to {to}", self.namespace), status)
     }
 
     /// Fail a namespace over gracefully, as a step of another command.
@@ -162,6 +214,7 @@ impl Failover {
             yes: false,
             without_quorum: false,
             abort: false,
+            alone: true,
             limits,
             without: Vec::new(),
             address: address.clone(),
@@ -186,14 +239,12 @@ impl Failover {
         Ok(&replication.active_cluster_name)
     }
 
-    /// Show the potential data loss and what else the target lacks, and ask for confirmation. Returns both, as far as
-    /// they are known.
-    async fn confirm_data_loss(
+    /// Show the potential data loss and what else the target lacks. Returns both, as far as they are known.
+    async fn show_data_loss(
         &self,
         channel: Connection,
         from: &str,
         to: &str,
-        output: Output,
     ) -> Result<(Option<Unreplicated>, Vec<Missing>), Failed> {
         let name = &self.namespace;
         let plan = self.fetch_plan(channel.clone(), to).await;
@@ -212,17 +263,18 @@ impl Failover {
         for missing in plan.iter().flat_map(|plan| &plan.missing) {
             write_note(&format!("meridian: warning: {missing}"));
         }
-        if !self.yes {
-            if output == Output::Json {
-                return Err(Failed(format!(
-                    "cannot prompt with --output json: use --yes to fail over namespace {name}"
-                )));
-            }
-            if !confirm(&format!("Force a failover of namespace {name} to {to}?")) {
-                return Err(Failed(format!("namespace {name} stays in {from} (use --yes to skip the prompt)")));
-            }
-        }
         Ok(plan.map(|plan| (plan.outage.is_none().then_some(plan.would_lose), plan.missing)).unwrap_or_default())
+    }
+
+    fn confirm(&self, from: &str, to: &str, output: Output) -> Result<(), Failed> {
+        let name = &self.namespace;
+        if !self.yes && output == Output::Json {
+            return Err(Failed(format!("cannot prompt with --output json: use --yes to fail over namespace {name}")));
+        }
+        if !self.yes && !confirm(&format!("Force a failover of namespace {name} to {to}?")) {
+            return Err(Failed(format!("namespace {name} stays in {from} (use --yes to skip the prompt)")));
+        }
+        Ok(())
     }
 
     fn request(&self, to: &str) -> UpdateNamespaceRequest {
@@ -294,6 +346,7 @@ mod tests {
             yes: true,
             without_quorum: false,
             abort: false,
+            alone: true,
             limits: HandoverLimits { max_pause: Duration::from_secs(10), catch_up: Duration::from_secs(60) },
             without: Vec::new(),
             address: Address::from("h:1"),

@@ -51,7 +51,8 @@ impl Pass<'_> {
             .unwrap_or_default();
         let (client, failed) = (&self.temporal.client, self.temporal.failed("list the runs"));
         let total = client.count_runs(self.namespace, &query).await.map_err(&failed)?;
-        let (mut bar, mut token, mut done) = (Bar::new(format!("importing {}", self.namespace)), Bytes::new(), 0);
+        let (mut bar, mut token, mut done) =
+            (Bar::new(format!("importing {}", self.namespace), "runs"), Bytes::new(), 0);
         loop {
             let started = Instant::now();
             let page = client.list_runs(self.namespace, &query, source.page_size(), token).await.map_err(&failed)?;

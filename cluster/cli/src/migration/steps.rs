@@ -77,7 +77,7 @@ impl Clusters {
             closed_within,
         };
         let (mut copy, mut bar, started) =
-            (resumed.unwrap_or_default(), Bar::new(format!("copying {name}")), Instant::now());
+            (resumed.unwrap_or_default(), Bar::new(format!("copying {name}"), "runs"), Instant::now());
         let before = copy.runs;
         while !copy.is_complete {
             let earliest = Instant::now() + source.time_for(request.page_size.cast_unsigned() as usize);

@@ -138,7 +138,7 @@ impl Member {
         let is_found = |namespace: &NamespaceId| findings.iter().any(|finding| finding.namespace == *namespace);
         self.pending_failovers.retain(|namespace, pending| !pending.is_automatic || is_found(namespace));
         for finding in findings {
-            let Finding { namespace, reason, to, is_failback, .. } = finding;
+            let Finding { namespace, reason, to, is_graceful, .. } = finding;
             let Some(governed) = self.decisions().namespaces.get(&namespace).cloned() else { continue };
             let Ok(to) = to else { continue };
             let command = |action, ticket| Command {
@@ -167,12 +167,12 @@ impl Member {
                         self.propose(&command(Action::Advise { namespace, to }, ticket));
                     }
                 }
-                Mode::Automatic if is_failback => {
-                    let last = self.suggested.get(&namespace);
-                    if last.is_none_or(|last| HANDOVER_RETRY_INTERVAL <= self.now.since(*last))
+                Mode::Automatic if is_graceful => {
+                    let last = self.suggested.get(&namespace).filter(|(version, _)| *version == governed.version);
+                    if last.is_none_or(|(_, last)| HANDOVER_RETRY_INTERVAL <= self.now.since(*last))
                         && let Some(active) = self.decisions().cluster(&governed.active_cluster).map(|peer| peer.id)
                     {
-                        self.suggested.insert(namespace, self.now);
+                        self.suggested.insert(namespace, (governed.version, self.now));
                         let namespace_id = namespace_bytes(namespace);
                         let suggestion = wire::Suggestion { namespace_id, to: to.to_string(), why: reason };
                         match active == self.me.id {

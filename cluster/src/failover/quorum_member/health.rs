@@ -9,11 +9,14 @@ use std::{
 use futures_util::future::{join, join_all};
 use history::History;
 use hosts::{Host, HostCallError, Hosts, Service};
-use proto::meridian::internal::v1::{
-    GetHealthRequest, GetHealthResponse, NamespaceHealth, member_host_service_client::MemberHostServiceClient,
+use proto::meridian::{
+    evacuation::v1::Evacuations,
+    internal::v1::{
+        GetHealthRequest, GetHealthResponse, NamespaceHealth, member_host_service_client::MemberHostServiceClient,
+    },
 };
 use quorum::{ClusterFault, NamespaceStatus, SyncReplica};
-use replicator::{ids::NamespaceId, shard::ConfirmationStatus};
+use replicator::{ids::NamespaceId, namespace::GroupMembership, shard::ConfirmationStatus};
 use store::Store;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
@@ -22,13 +25,17 @@ use super::{
     driver::{Event, LocalMember, Parts},
     store_probe::{self, StoreProbe},
 };
-use crate::multi_host::{AllShards, quarantined_at_least};
+use crate::{
+    failover::evacuations::record::evacuated_clusters,
+    multi_host::{AllShards, quarantined_at_least},
+    storage::documents::Document,
+};
 
 /// Starts the health checks. They run while the quorum governs at least one namespace.
-pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards) {
+pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacuations: Document<Evacuations>) {
     let (mut probe, monotonic) =
         (StoreProbe::new(parts.store.clone(), parts.monotonic.clone()), parts.monotonic.clone());
-    let (mut lease_state, mut failing_since) = (member.lease_state.clone(), None);
+    let (mut lease_state, mut failing_since, records) = (member.lease_state.clone(), None, parts.namespaces.clone());
     (parts.spawn)(Box::pin(async move {
         // The channel closes when the member stops.
         while lease_state.has_changed().is_ok()
@@ -45,7 +52,13 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards) {
             let lasted = failing_since.and_then(|since| now.checked_sub(since + grace));
             let shard_fault =
                 failing.zip(lasted).map(|((text, is_down), lasted)| ClusterFault { text, lasted, is_down });
-            member.send(Event::Health(store_fault.or(shard_fault), statuses(&hosts, count, &namespaces)));
+            let mut statuses = statuses(&hosts, count, &namespaces);
+            for (id, status) in &mut statuses {
+                let Some(record) = records.as_ref().and_then(|all| all.get_by_id(*id)) else { continue };
+                status.evacuated = evacuated_clusters(&evacuations.get(), &record.name);
+                status.group = GroupMembership::of(&record.data);
+            }
+            member.send(Event::Health(store_fault.or(shard_fault), statuses));
             sleep(CHECK_INTERVAL).await;
         }
     }));
@@ -171,7 +184,7 @@ fn statuses(
             is_late: all.is_late,
         });
         let caught_up = all.caught_up_clusters.iter().filter(|_| is_complete).map(|name| name.as_str().into());
-        NamespaceStatus { obstacle, sync_replica, nearly_caught_up: caught_up.collect() }
+        NamespaceStatus { obstacle, sync_replica, nearly_caught_up: caught_up.collect(), ..NamespaceStatus::default() }
     };
     namespaces.iter().enumerate().map(|(number, namespace)| (*namespace, status(number))).collect()
 }

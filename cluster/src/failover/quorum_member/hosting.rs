@@ -15,6 +15,7 @@ use hosts::{Hosts, Owner};
 use membership::{Presence, View};
 use metadata::Namespaces;
 use prost::Message as _;
+use proto::meridian::evacuation::v1::Evacuations;
 use proto::meridian::internal::v1::{
     MemberClaim, RenewLeaseRequest, member_host_service_client::MemberHostServiceClient,
 };
@@ -36,12 +37,13 @@ use super::{
     follower::Follower,
     health, host_service, response_of,
 };
-use crate::multi_host::AllShards;
+use crate::{multi_host::AllShards, storage::documents::Document};
 
 /// What the member of a cluster needs beyond that of a witness.
 pub(crate) struct ClusterParts {
     pub(crate) namespaces: Namespaces,
     pub(crate) history: History,
+    pub(crate) evacuations: Document<Evacuations>,
     /// `None` if this process is the whole cluster.
     pub(crate) hosts: Option<Hosts>,
 }
@@ -62,7 +64,8 @@ pub(crate) async fn start_witness(parts: Parts) -> Result<Quorum, Unavailable> {
 /// If the store is unavailable, or the stored state cannot be decoded.
 pub(crate) async fn start(parts: Parts, cluster: ClusterParts) -> Result<Quorum, Unavailable> {
     let shards = AllShards { local: cluster.history, hosts: cluster.hosts.clone(), spawn: parts.spawn.clone() };
-    let runner = Runner { follower: Follower::new(&cluster.namespaces).await, shards };
+    let runner =
+        Runner { follower: Follower::new(&cluster.namespaces).await, shards, evacuations: cluster.evacuations };
     let Some(hosts) = cluster.hosts else {
         return Ok(local_quorum(&parts, runner.start(parts.clone(), None).await?));
     };
@@ -95,13 +98,14 @@ fn local_quorum(parts: &Parts, member: LocalMember) -> Quorum {
 struct Runner {
     follower: Follower,
     shards: AllShards,
+    evacuations: Document<Evacuations>,
 }
 
 impl Runner {
     async fn start(&self, parts: Parts, claim: Option<ClaimExpiry>) -> Result<LocalMember, Unavailable> {
         let member = driver::start(parts.clone(), claim).await?;
         self.follower.attach(&member, &parts.spawn);
-        health::start(member.clone(), &parts, self.shards.clone());
+        health::start(member.clone(), &parts, self.shards.clone(), self.evacuations.clone());
         Ok(member)
     }
 }

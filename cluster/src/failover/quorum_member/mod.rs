@@ -294,7 +294,7 @@ impl Quorum {
     }
 
     /// The decisions and the members, as this cluster's member sees them.
-    async fn describe(&self) -> Result<GetQuorumResponse, Status> {
+    pub(crate) async fn describe(&self) -> Result<GetQuorumResponse, Status> {
         match self.locate().await? {
             Location::Here(member) => service::describe(&member).await,
             Location::Elsewhere(host) => {

@@ -529,7 +529,7 @@ impl Turn {
                     self.reports.push(Report::EventsLost { run: run(), events: lost.events, bytes: lost.bytes });
                 }
                 if let InboundOrigin::Streamed(_) = inbound.origin {
-                    self.reports.push(Report::Applied { from, written: inbound.incoming.written_at });
+                    self.reports.push(applied(&inbound));
                 }
                 if let Some(run) = receive::find_stale_copy(draft, &inbound.incoming) {
                     self.delete_stale_copy(run);
@@ -548,7 +548,7 @@ impl Turn {
                     reason: RemovalReason::Peer(from),
                 });
                 if let InboundOrigin::Streamed(_) = inbound.origin {
-                    self.reports.push(Report::Applied { from, written: inbound.incoming.written_at });
+                    self.reports.push(applied(&inbound));
                 }
                 self.finish_incoming(inbound);
             }
@@ -637,4 +637,8 @@ fn blocking_fetch(fetching: &BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<Run
 
 fn ids_run_low(draft: &Draft<'_>) -> bool {
     draft.task_ids.remaining() < 1 << 15
+}
+
+fn applied(InboundTask { stream, incoming, .. }: &InboundTask) -> Report {
+    Report::Applied { from: stream.cluster, namespace: incoming.run.workflow.namespace, written: incoming.written_at }
 }

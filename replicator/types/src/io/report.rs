@@ -42,6 +42,8 @@ pub enum Report {
     Applied {
         /// The peer.
         from: ClusterId,
+        /// The task's namespace.
+        namespace: NamespaceId,
         /// When the peer wrote the task.
         written: Timestamp,
     },

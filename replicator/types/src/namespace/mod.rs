@@ -4,6 +4,7 @@
 //! record and whether it is replicated ([`Change`]), or a [`Refusal`], in which case nothing has changed.
 
 pub mod closed_runs;
+pub mod group;
 mod snapshot;
 pub mod stamps;
 
@@ -32,6 +33,7 @@ pub mod stored;
 pub use closed_runs::ClosedRuns;
 pub use collision::Collision;
 pub use federation::Federation;
+pub use group::GroupMembership;
 pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
 pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;

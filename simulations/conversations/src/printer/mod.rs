@@ -134,7 +134,7 @@ pub(crate) fn report(report: &Report) -> String {
         Report::OwnershipLost { outcome } => format!("takes its shard again after {outcome:?}"),
         Report::ConditionFailed { .. } => "finds other rows than it expected".into(),
         Report::Promoted { version, unheard, .. } => format!("is active under {version}, {unheard} streams unheard"),
-        Report::Applied { from, written } => format!("applies what {} wrote {}", cluster(*from), time(*written)),
+        Report::Applied { from, written, .. } => format!("applies what {} wrote {}", cluster(*from), time(*written)),
         Report::DigestDiffers { run, from } => format!("has another state of {} than {}", run.run, cluster(*from)),
         Report::Quarantined { run: Some(run), reason, .. } => format!("quarantines a task of {}: {reason}", run.run),
         Report::Quarantined { reason, .. } => format!("quarantines a task: {reason}"),

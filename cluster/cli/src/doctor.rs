@@ -1,0 +1,126 @@
+//! `meridian doctor`: whether a failover would work, and what to do if not.
+
+use std::{fmt, process::ExitCode, time::Duration};
+
+use proto::meridian::doctor::v1::{
+    self as wire, DiagnoseRequest, Severity, doctor_service_client::DoctorServiceClient,
+};
+use replicator_types::time::proto_duration;
+use serde::Serialize;
+
+use crate::{CommandResult, Failed, Output, connection::Address, plural, some_names, text::Text, time};
+
+/// Check whether a failover would work, for every namespace: peers, lag, quarantine, workers, forwarding, quorum, clocks,
+/// certificates, settings and drills. Changes nothing. Exits with 3 if there are warnings, and with 4 if a finding is critical.
+#[derive(Debug, clap::Args)]
+pub struct Doctor {
+    /// Show only the findings that concern this namespace.
+    #[arg(short, long)]
+    namespace: Option<String>,
+    /// How long ago the last passed drill of a namespace may be.
+    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = time::parse)]
+    max_drill_age: Duration,
+    #[command(flatten)]
+    address: Address,
+}
+
+/// Findings, the most severe first.
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+pub(crate) struct Findings(Vec<Finding>);
+
+#[derive(Debug, Serialize)]
+struct Finding {
+    severity: &'static str,
+    check: Text,
+    text: Text,
+    advice: Text,
+    command: Option<Text>,
+    cluster: Option<Text>,
+    namespaces: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Diagnosis {
+    findings: Findings,
+    /// The namespaces that were checked, and those of them that no finding names.
+    namespaces: Vec<String>,
+    ready: Vec<String>,
+}
+
+impl Doctor {
+    /// Print the findings.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`].
+    pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
+        let request = DiagnoseRequest { is_brief: false, max_drill_age: Some(proto_duration(self.max_drill_age)) };
+        let mut client = DoctorServiceClient::new(self.address.connect().await?);
+        let response =
+            client.diagnose(request).await.map_err(|status| self.address.failed("make a diagnosis", &status))?;
+        let wire::Diagnosis { mut findings, replicated_namespaces: mut namespaces } = response.into_inner();
+        if let Some(only) = &self.namespace {
+            namespaces.retain(|name| name == only);
+            if namespaces.is_empty() {
+                return Err(Failed(format!("--namespace: this cluster has no replicated namespace {only}")));
+            }
+            findings.retain(|finding| finding.namespaces.is_empty() || finding.namespaces.contains(only));
+        }
+        let ready =
+            namespaces.iter().filter(|name| findings.iter().all(|it| !it.namespaces.contains(name))).cloned().collect();
+        let diagnosis = Diagnosis { findings: Findings::of(findings), namespaces, ready };
+        diagnosis.write(output)?;
+        Ok(diagnosis.findings.exit_code())
+    }
+}
+
+impl Findings {
+    pub(crate) fn of(findings: Vec<wire::Finding>) -> Self {
+        let optional = |text: String| (!text.is_empty()).then(|| text.into());
+        let finding = |it: wire::Finding| Finding {
+            severity: if it.severity() == Severity::Critical { CRITICAL } else { "warning" },
+            check: it.check.into(),
+            text: it.text.into(),
+            advice: it.advice.into(),
+            command: optional(it.command),
+            cluster: optional(it.cluster),
+            namespaces: it.namespaces,
+        };
+        Self(findings.into_iter().map(finding).collect())
+    }
+
+    pub(crate) fn exit_code(&self) -> ExitCode {
+        ExitCode::from(self.0.iter().map(|it| if it.severity == CRITICAL { 4 } else { 3 }).max().unwrap_or(0))
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Finding { severity, check, text, advice, command, namespaces, .. } in &self.0 {
+            writeln!(f, "{} ({check}): {text}", severity.to_uppercase())?;
+            if !namespaces.is_empty() {
+                writeln!(f, "  Namespaces: {}", some_names(namespaces))?;
+            }
+            writeln!(f, "  {advice}")?;
+            command.iter().try_for_each(|command| writeln!(f, "    {command}"))?;
+            writeln!(f)?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (findings, checked) = (&self.findings, plural(self.namespaces.len(), "replicated namespace"));
+        match findings.0.len() {
+            0 if self.namespaces.is_empty() => write!(f, "No namespace is replicated, so none can fail over."),
+            0 => write!(f, "No findings: a failover would work for {checked}."),
+            count => {
+                write!(f, "{findings}{}. Of {checked}, {} without any.", plural(count, "finding"), self.ready.len())
+            }
+        }
+    }
+}
+
+const CRITICAL: &str = "critical";

@@ -1,0 +1,112 @@
+//! Editing a namespace's failover policy: the form, what the change would mean, and the change.
+
+use askama::Template;
+use cli::{
+    policy,
+    time::{format_duration, format_option},
+};
+use proto::meridian::quorum::v1::{
+    Durability, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
+};
+use replicator_types::time::{duration, proto_duration};
+use tonic::Status;
+
+use super::{
+    PageRequest,
+    channel::UserChannel,
+    deployment::{self, Placement, describe, governed},
+    view::View,
+};
+
+#[derive(Template)]
+#[template(path = "policy.html")]
+struct Form<'a> {
+    name: &'a str,
+    policy: Policy,
+    has_quorum: bool,
+    current: Vec<String>,
+    /// The submitted fields, once there is a change to review.
+    submitted: &'a [(String, String)],
+}
+
+impl Form<'_> {
+    fn minimum_stay(&self) -> String {
+        self.policy.minimum_stay.map_or_else(|| "5m".into(), |stay| format_option(duration(Some(&stay))))
+    }
+}
+
+pub(super) async fn edit(channel: UserChannel, name: &str, page_request: &PageRequest) -> Result<View, Status> {
+    let (placement, quorum) = (Placement::of(&describe(&channel, name).await?), deployment::quorum(&channel).await);
+    let mut current = governed(&quorum, name).and_then(|it| it.policy.clone()).unwrap_or_default();
+    if current.order.is_empty() {
+        current.order = [placement.active].into_iter().chain(placement.standbys).collect();
+    }
+    let is_review = !page_request.field("mode").is_empty();
+    let form = Form {
+        name,
+        current: effects(&current),
+        policy: if is_review { read(page_request)? } else { current },
+        has_quorum: !quorum.members.is_empty(),
+        submitted: if is_review { &page_request.fields } else { &[] },
+    };
+    View::fixed(format!("Failover policy of {name}"), &form)
+}
+
+pub(super) async fn set(channel: UserChannel, name: &str, page_request: &PageRequest) -> Result<(), Status> {
+    page_request.require_confirmation("a change of policy")?;
+    let request = SetPolicyRequest {
+        namespace: name.into(),
+        policy: Some(read(page_request)?),
+        reason: page_request.field("reason").into(),
+        keep: Vec::new(),
+    };
+    QuorumServiceClient::new(channel).set_policy(request).await.map(drop)
+}
+
+fn read(form: &PageRequest) -> Result<Policy, Status> {
+    let unknown =
+        |field: &str| Status::invalid_argument(format!("{field}: {:?} is not one of the choices", form.field(field)));
+    let mode =
+        MODES.into_iter().find(|mode| policy::name(*mode) == form.field("mode")).ok_or_else(|| unknown("mode"))?;
+    let durability = DURABILITIES
+        .into_iter()
+        .find(|(_, name)| *name == form.field("durability"))
+        .ok_or_else(|| unknown("durability"))?;
+    Ok(Policy {
+        mode: mode.into(),
+        order: form.words("order"),
+        is_fast: form.field("fast") == "yes",
+        minimum_stay: Some(proto_duration(form.duration("stay")?)),
+        returns: form.field("returns") == "yes",
+        durability: durability.0.into(),
+    })
+}
+
+/// What a policy does, in sentences. The last says what a failover can lose.
+pub(super) fn effects(policy: &Policy) -> Vec<String> {
+    let (order, detection) = (policy.order.join(", "), if policy.is_fast { "two" } else { "five" });
+    let mode = match policy.mode() {
+        Mode::Unspecified => "Only operators fail over.".to_owned(),
+        Mode::Recommend => format!("Only operators fail over; the quorum recommends it, in the order {order}."),
+        Mode::Automatic => format!(
+            "The quorum fails over after a fault of {detection} seconds, in the order {order}. A cluster that reaches no majority stops serving the namespace."
+        ),
+    };
+    let stay = format_duration(duration(policy.minimum_stay.as_ref()));
+    let returns = (policy.returns && policy.mode() == Mode::Automatic)
+        .then(|| format!("It fails back by itself, after at least {stay}."));
+    let loss = match policy.durability() {
+        Durability::Unspecified => "A forced or automatic failover loses the writes that are not replicated yet.",
+        Durability::Remote => {
+            "Writes wait for a synchronous replica; a failover can lose some only while there is none."
+        }
+        Durability::RemoteOrWait => {
+            "Writes wait for a synchronous replica and stop without one; a failover to it loses none."
+        }
+    };
+    [mode].into_iter().chain(returns).chain([loss.into()]).collect()
+}
+
+const MODES: [Mode; 3] = [Mode::Unspecified, Mode::Recommend, Mode::Automatic];
+const DURABILITIES: [(Durability, &str); 3] =
+    [(Durability::Unspecified, "local"), (Durability::Remote, "remote"), (Durability::RemoteOrWait, "remote-or-wait")];

@@ -1,0 +1,129 @@
+//! Evacuated clusters and groups, in a quorum of the clusters `a` to `c`.
+
+use std::time::Duration;
+
+use replicator_types::{
+    ids::{ClusterId, NamespaceId},
+    namespace::GroupMembership,
+    time::Timestamp,
+    version::FailoverVersion,
+};
+
+use crate::{
+    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Peer, Policy, Report,
+    decisions::{Ownership, Versions},
+    evaluation::Evaluator,
+    reports::Reports,
+};
+
+/// Evaluates the namespaces `n0`, `n1` and so on, which are active in the clusters of these letters. `status` gets a cluster
+/// and a namespace's number.
+fn findings(active: &str, down: &str, status: impl Fn(char, u8) -> NamespaceStatus) -> Vec<String> {
+    findings_after(active, down, status, |_, _| MonotonicTime::default())
+}
+
+/// `change` also returns the time of the evaluation.
+fn findings_after(
+    active: &str,
+    down: &str,
+    status: impl Fn(char, u8) -> NamespaceStatus,
+    change: impl FnOnce(&mut Decisions, &mut Reports) -> MonotonicTime,
+) -> Vec<String> {
+    let (mut decisions, mut reports, now) = (Decisions::default(), Reports::default(), MonotonicTime::default());
+    for (name, number) in ('a'..='c').zip(1..) {
+        let (id, versions) = (MemberId(number as u64), Some(Versions { initial: ClusterId(number), increment: 10 }));
+        decisions
+            .members
+            .insert(id, Peer { id, name: name.to_string().into(), address: String::new(), versions, joined: 0 });
+        let fault = ClusterFault { text: "it is down".into(), lasted: Duration::from_secs(10), is_down: true };
+        let statuses =
+            (0..).take(active.len()).map(|it| (NamespaceId::from_bytes([9 - it; 16]), status(name, it))).collect();
+        reports.record(
+            id,
+            now,
+            Report { applied: 99, fault: down.contains(name).then_some(fault), statuses, ..Report::default() },
+        );
+    }
+    for (cluster, number) in active.chars().zip(0..) {
+        let order = vec!["a".into(), "b".into(), "c".into()];
+        let action = Action::SetPolicy {
+            namespace: NamespaceId::from_bytes([9 - number; 16]),
+            name: format!("n{number}"),
+            policy: Policy { mode: Mode::Automatic, order, fails_back: true, ..Policy::default() },
+            active_cluster: cluster.to_string().into(),
+            version: FailoverVersion(cluster as i64 - 'a' as i64 + 1),
+        };
+        let (requester, reason) = Default::default();
+        decisions.apply(1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).unwrap();
+    }
+    let wall = Timestamp::from_millis(3_600_000);
+    let (leader_since, now) = (now, change(&mut decisions, &mut reports));
+    let evaluator = Evaluator { decisions: &decisions, reports: &reports, voters: &[1, 2, 3], now, wall, leader_since };
+    let line = |it: crate::Finding| match it.to {
+        Ok(to) => format!("{} {} {to}", it.name, if it.is_graceful { "to" } else { "by force to" }),
+        Err(why) => format!("{} stays: {why}", it.name),
+    };
+    evaluator.findings().into_iter().map(line).collect()
+}
+
+fn grouped(number: u8, obstacle: bool) -> NamespaceStatus {
+    let group = Some(GroupMembership { group: "g".into(), position: number.into() });
+    NamespaceStatus { group, obstacle: obstacle.then(|| "it lags".into()), ..NamespaceStatus::default() }
+}
+
+#[test]
+fn an_evacuated_cluster_gets_nothing_even_if_it_does_not_know() {
+    let plain = |_, _| NamespaceStatus::default();
+    let known_in_b = |cluster, _| NamespaceStatus {
+        evacuated: Vec::from_iter((cluster == 'b').then(|| "a".into())),
+        ..Default::default()
+    };
+    assert_eq!(findings("b", "", plain), ["n0 to a"]);
+    assert_eq!(findings("b", "", known_in_b), [""; 0]);
+    assert_eq!(findings("b", "b", plain), ["n0 by force to a"]);
+    assert_eq!(findings("b", "b", known_in_b), ["n0 by force to c"]);
+    assert_eq!(findings("b", "bc", known_in_b), ["n0 stays: a: it is evacuated; c: it is down"]);
+}
+
+#[test]
+fn a_group_moves_in_order_to_a_cluster_that_suits_all_members() {
+    let b_lags_for_the_last = |cluster, number| grouped(number, (cluster, number) == ('b', 2));
+    assert_eq!(findings("aaa", "a", b_lags_for_the_last), ["n0 by force to c"]);
+    assert_eq!(findings("caa", "a", b_lags_for_the_last), ["n1 by force to c"]);
+    assert_eq!(findings("cca", "a", b_lags_for_the_last), ["n2 by force to c"]);
+    assert_eq!(findings("ccc", "a", b_lags_for_the_last), [""; 0]);
+    assert_eq!(
+        findings("aaa", "ac", b_lags_for_the_last),
+        ["n0 stays: b: for n2 of its group, it lags; c: it is down"]
+    );
+}
+
+#[test]
+fn a_group_fails_back_together_and_gathers_its_members_gracefully() {
+    let healthy = |_, number| grouped(number, false);
+    assert_eq!(findings("bbb", "", healthy), ["n0 to a"]);
+    assert_eq!(findings("abb", "", healthy), ["n1 to a"]);
+    assert_eq!(findings("bbb", "", |cluster, number| grouped(number, (cluster, number) == ('a', 1))), [""; 0]);
+}
+
+#[test]
+fn a_member_does_not_stay_in_a_dead_cluster_for_the_sake_of_its_group() {
+    let a_lags_for_the_second = |cluster, number| grouped(number, (cluster, number) == ('a', 1));
+    assert_eq!(findings("abb", "b", a_lags_for_the_second), ["n1 by force to c", "n2 by force to a"]);
+    assert_eq!(findings("acb", "b", a_lags_for_the_second), ["n1 stays: a: it lags", "n2 by force to a"]);
+}
+
+#[test]
+fn a_member_that_cannot_be_fenced_does_not_hold_up_its_group() {
+    let a_falls_silent = |decisions: &mut Decisions, reports: &mut Reports| {
+        let later = MonotonicTime(Duration::from_secs(60));
+        for id in [MemberId(2), MemberId(3)] {
+            let report = reports.latest(id, later).unwrap().0.clone();
+            reports.record(id, later, report);
+        }
+        decisions.namespaces.values_mut().filter(|it| it.name != "n0").for_each(|it| it.ownership = Ownership::Held(1));
+        later
+    };
+    let found = findings_after("aa", "", |_, number| grouped(number, false), a_falls_silent);
+    assert_eq!(found, ["n0 stays: It has not taken a lease yet, and may still be serving", "n1 by force to b"]);
+}

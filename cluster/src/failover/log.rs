@@ -1,0 +1,315 @@
+//! The log of failovers, with what each has cost: the time without service (RTO), and the data that the target lacked (RPO).
+//!
+//! The source of a graceful failover knows its pause. The target of any failover knows when it last heard from the source. What
+//! it lacked is measured when the source is back: it is the tasks that were written before the failover, and arrive after it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use metadata::Metadata;
+use proto::meridian::timeline::v1::{FailoverEntry, FailoverLog};
+use replicator::{
+    ids::{ClusterId, NamespaceId},
+    io::Report,
+    namespace::{Namespace, Outcome},
+    time::{Timestamp, proto_duration},
+    version::ClusterName,
+};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+use tracing::warn;
+
+use crate::{
+    operations::status::Lags,
+    ports::{Clock, Spawner},
+    storage::documents::{Document, Replicated},
+};
+
+impl Replicated for FailoverLog {
+    const NAME: &'static str = "failover log";
+
+    fn merge_copy(&mut self, other: Self) {
+        let mut all = BTreeMap::<_, FailoverEntry>::new();
+        for entry in std::mem::take(&mut self.entries).into_iter().chain(other.entries) {
+            let key = (entry.namespace.clone(), entry.failover_version);
+            let merged = all.remove(&key).map_or_else(|| entry.clone(), |known| merge(known, &entry));
+            all.insert(key, merged);
+        }
+        self.entries = all.into_values().collect();
+        self.entries.sort_by_key(|entry| entry.time.map(Timestamp::from));
+        self.entries.drain(..self.entries.len().saturating_sub(MAX_ENTRIES));
+    }
+}
+
+/// Combines two accounts of a failover. Each field only grows, or is set once.
+fn merge(one: FailoverEntry, other: &FailoverEntry) -> FailoverEntry {
+    let times = |all: [Option<prost_types::Timestamp>; 2]| all.into_iter().flatten().map(Timestamp::from);
+    let longer =
+        |all: [Option<prost_types::Duration>; 2]| all.into_iter().flatten().max_by_key(|it| (it.seconds, it.nanos));
+    FailoverEntry {
+        time: times([one.time, other.time]).min().map(Into::into),
+        writes_paused: longer([one.writes_paused, other.writes_paused]),
+        outage: longer([one.outage, other.outage]),
+        is_settled: one.is_settled || other.is_settled,
+        late_tasks: one.late_tasks.max(other.late_tasks),
+        first_late_write: times([one.first_late_write, other.first_late_write]).min().map(Into::into),
+        last_late_write: times([one.last_late_write, other.last_late_write]).max().map(Into::into),
+        from_cluster: one.from_cluster.clone().max(other.from_cluster.clone()),
+        ..one
+    }
+}
+
+/// Writes the log. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct FailoverRecorder {
+    document: Document<FailoverLog>,
+    metadata: Metadata,
+    clock: Clock,
+    state: Arc<Mutex<State>>,
+    has_news: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The active cluster of each global namespace.
+    active: BTreeMap<NamespaceId, ClusterName>,
+    /// Entries that are not stored yet.
+    unstored: Vec<FailoverEntry>,
+    /// The failovers to this cluster whose source may still send tasks. Each counts those that are not stored yet.
+    unsettled: BTreeMap<NamespaceId, (Option<ClusterId>, FailoverEntry)>,
+}
+
+impl FailoverRecorder {
+    pub(crate) fn new(document: Document<FailoverLog>, metadata: Metadata, clock: Clock) -> Self {
+        let recorder = Self { document, metadata, clock, state: Arc::default(), has_news: Arc::default() };
+        let here = recorder.metadata.clusters().own().name.to_string();
+        for entry in recorder.document.get().entries.iter().filter(|it| it.to_cluster == here && !it.is_settled) {
+            if let Some(namespace) = recorder.metadata.namespaces().get(&entry.namespace) {
+                recorder.await_source(
+                    &mut recorder.lock(),
+                    namespace.id,
+                    FailoverEntry { late_tasks: 0, ..entry.clone() },
+                );
+            }
+        }
+        recorder
+    }
+
+    /// Starts recording the failovers to this cluster.
+    pub(crate) async fn start(&self, lags: Lags, spawn: &Spawner) {
+        let recorder = self.clone();
+        self.metadata.namespaces().listen(Box::new(move |namespace| recorder.on_namespace(namespace))).await;
+        let recorder = self.clone();
+        spawn(Box::pin(async move {
+            loop {
+                let is_idle = recorder.is_idle();
+                let _ =
+                    timeout(if is_idle { Duration::MAX } else { CHECK_INTERVAL }, recorder.has_news.notified()).await;
+                // An evacuation brings hundreds.
+                sleep(BATCH_DELAY).await;
+                recorder.store(&lags).await;
+            }
+        }));
+    }
+
+    /// The stored log.
+    pub(crate) fn get(&self) -> Arc<FailoverLog> {
+        self.document.get()
+    }
+
+    /// Exchanges the log with the peers that respond promptly.
+    pub(crate) async fn synchronize(&self) {
+        self.document.synchronize().await;
+    }
+
+    /// The namespaces whose last failover took them from a cluster while it was unreachable.
+    pub(crate) fn taken_from(&self, cluster: &str) -> Vec<String> {
+        let log = self.get();
+        let last = BTreeMap::from_iter(log.entries.iter().map(|entry| (&entry.namespace, entry)));
+        let is_taken =
+            |it: &&FailoverEntry| it.from_cluster == cluster && it.outage.is_some() && it.writes_paused.is_none();
+        last.into_values().filter(is_taken).map(|entry| entry.namespace.clone()).collect()
+    }
+
+    /// Records a handover from this cluster.
+    pub(crate) fn on_handover(&self, namespace: &Namespace, to: &ClusterName, outcome: &Outcome) {
+        let Outcome::Completed { version, paused } = outcome else { return };
+        self.lock().unstored.push(FailoverEntry {
+            failover_version: version.0,
+            writes_paused: Some(proto_duration(*paused)),
+            is_settled: true,
+            ..self.entry(namespace, &namespace.active, to)
+        });
+        self.has_news.notify_one();
+    }
+
+    /// Counts a task that a shard of this host has applied, if it is late.
+    pub(crate) fn on_report(&self, report: &Report) {
+        let Report::Applied { from, namespace, written } = *report else { return };
+        let mut state = self.lock();
+        let Some((source, entry)) = state.unsettled.get_mut(&namespace) else { return };
+        if *source == Some(from) && Some(written) <= entry.time.map(Timestamp::from) {
+            let (first_late_write, last_late_write) = (Some(written.into()), Some(written.into()));
+            *entry = merge(
+                FailoverEntry { late_tasks: entry.late_tasks + 1, first_late_write, last_late_write, ..entry.clone() },
+                entry,
+            );
+        }
+    }
+
+    fn on_namespace(&self, namespace: &Namespace) {
+        let mut state = self.lock();
+        if !namespace.is_global || namespace.is_removed() {
+            state.active.remove(&namespace.id);
+            return;
+        }
+        let before = state.active.insert(namespace.id, namespace.active.clone());
+        if let Some(from) =
+            before.filter(|it| *it != namespace.active && namespace.active == self.metadata.clusters().own().name)
+        {
+            let entry = self.entry(namespace, &from, &namespace.active);
+            state.unstored.push(entry.clone());
+            self.await_source(&mut state, namespace.id, entry);
+            self.has_news.notify_one();
+        }
+    }
+
+    fn await_source(&self, state: &mut State, namespace: NamespaceId, entry: FailoverEntry) {
+        let source = self.metadata.clusters().view().federation.topology.id_of(&entry.from_cluster.as_str().into());
+        state.unsettled.insert(namespace, (source, entry));
+    }
+
+    fn entry(&self, namespace: &Namespace, from: &ClusterName, to: &ClusterName) -> FailoverEntry {
+        FailoverEntry {
+            namespace: namespace.name.clone(),
+            failover_version: namespace.failover_version.0,
+            time: Some((self.clock)().into()),
+            from_cluster: from.to_string(),
+            to_cluster: to.to_string(),
+            ..FailoverEntry::default()
+        }
+    }
+
+    /// Stores the new entries and counts, and notes which sources have sent everything.
+    async fn store(&self, lags: &Lags) {
+        let peers = lags.by_peer().await;
+        let contact = |entry: &FailoverEntry| peers.get(entry.from_cluster.as_str()).and_then(|lag| lag.contact);
+        let mut entries = std::mem::take(&mut self.lock().unstored);
+        for entry in entries.iter_mut().filter(|entry| entry.writes_paused.is_none()) {
+            // Without any contact since this cluster started, the outage has lasted for an unknown time.
+            let since = |last| entry.time.map_or(Duration::ZERO, |time| Timestamp::from(time).since(last));
+            let outage =
+                contact(entry).map_or(Some(Duration::ZERO), |it| (!it.is_open).then(|| since(it.last_contact)));
+            entry.outage = outage.map(proto_duration);
+        }
+        let (mut late, awaited) = (Vec::new(), self.lock().unsettled.clone());
+        for (id, (_, entry)) in awaited {
+            let is_settled = contact(&entry).is_some_and(|it| it.is_open) && {
+                let lacking = lags.shards.lacking(id).await;
+                lacking.unresponsive.is_empty()
+                    && !lacking.missing_writes_from.contains(&entry.from_cluster.as_str().into())
+            };
+            let mut state = self.lock();
+            let Some((_, counted)) =
+                state.unsettled.get_mut(&id).filter(|(_, it)| it.failover_version == entry.failover_version)
+            else {
+                continue;
+            };
+            let late_tasks = std::mem::take(&mut counted.late_tasks);
+            late.extend((is_settled || 0 < late_tasks).then(|| FailoverEntry {
+                is_settled,
+                late_tasks,
+                ..counted.clone()
+            }));
+            if is_settled
+                || !self
+                    .metadata
+                    .clusters()
+                    .view()
+                    .records
+                    .contains_key(&ClusterName::from(entry.from_cluster.as_str()))
+            {
+                state.unsettled.remove(&id);
+            }
+        }
+        entries.extend(late);
+        if entries.is_empty() {
+            return;
+        }
+        // Each host counts the tasks of its own shards.
+        let add = |log: &mut FailoverLog| {
+            let counts = BTreeMap::from_iter(
+                log.entries.iter().map(|it| ((it.namespace.clone(), it.failover_version), it.late_tasks)),
+            );
+            let stored =
+                |it: &FailoverEntry| counts.get(&(it.namespace.clone(), it.failover_version)).copied().unwrap_or(0);
+            let entries = entries
+                .iter()
+                .map(|it| FailoverEntry { late_tasks: stored(it) + it.late_tasks, ..it.clone() })
+                .collect();
+            log.merge_copy(FailoverLog { entries });
+            Ok(())
+        };
+        if let Err(status) = self.document.change(add).await {
+            warn!(status = status.message(), "cannot store the failover log; retrying");
+            let mut state = self.lock();
+            state.unstored.extend(entries);
+            state.unstored.truncate(2 * MAX_ENTRIES);
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        let state = self.lock();
+        state.unstored.is_empty() && state.unsettled.is_empty()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+const MAX_ENTRIES: usize = 3_000;
+const BATCH_DELAY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(namespace: &str, millis: i64) -> FailoverEntry {
+        FailoverEntry {
+            namespace: namespace.into(),
+            time: Some(Timestamp::from_millis(millis).into()),
+            ..FailoverEntry::default()
+        }
+    }
+
+    #[test]
+    fn the_accounts_of_source_and_target_become_one_entry() {
+        let second = Some(proto_duration(Duration::from_secs(1)));
+        let source = FailoverLog {
+            entries: vec![FailoverEntry { writes_paused: second, is_settled: true, ..entry("shop", 9) }],
+        };
+        let target =
+            FailoverLog { entries: vec![entry("mail", 3), FailoverEntry { late_tasks: 2, ..entry("shop", 7) }] };
+        for (mut ours, theirs) in [(source.clone(), target.clone()), (target, source)] {
+            ours.merge_copy(theirs);
+            let shop = FailoverEntry { writes_paused: second, is_settled: true, late_tasks: 2, ..entry("shop", 7) };
+            assert_eq!(ours.entries, [entry("mail", 3), shop]);
+        }
+    }
+
+    #[test]
+    fn the_oldest_entries_are_dropped() {
+        let mut log = FailoverLog::default();
+        log.merge_copy(FailoverLog {
+            entries: (0..=MAX_ENTRIES as i64).map(|it| entry(&it.to_string(), it)).collect(),
+        });
+        assert_eq!((log.entries.len(), log.entries[0].namespace.as_str()), (MAX_ENTRIES, "1"));
+    }
+}

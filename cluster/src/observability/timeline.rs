@@ -1,0 +1,197 @@
+//! `meridian.timeline.v1.TimelineService`: samples of the last hour and day, and the log of failovers.
+//!
+//! Each process keeps the samples of its own shards and task queues in memory. The one that is asked adds those of the others.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use config::Service;
+use futures_util::future::join_all;
+use hosts::Hosts;
+use matching::Matching;
+use prometheus::{IntCounterVec, core::Collector};
+use proto::meridian::timeline::v1::{
+    FailoverLog, ListFailoversRequest, ListSamplesRequest, Sample, Samples,
+    timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
+};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::metrics::Metrics;
+use crate::{
+    failover::log::FailoverRecorder,
+    operations::status::{Lags, count},
+};
+
+/// Implements the service. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct Timeline {
+    /// Of this host's shards only.
+    lags: Lags,
+    metrics: Metrics,
+    matching: Matching,
+    hosts: Option<Hosts>,
+    log: FailoverRecorder,
+    /// The hour, and the day.
+    series: Arc<Mutex<[Series; 2]>>,
+}
+
+impl Timeline {
+    pub(crate) fn new(
+        lags: Lags,
+        metrics: Metrics,
+        matching: Matching,
+        hosts: Option<Hosts>,
+        log: FailoverRecorder,
+    ) -> Self {
+        let series = [Series::new(SAMPLE_SECONDS, 3_600), Series::new(300, 86_400)];
+        Self { lags, metrics, matching, hosts, log, series: Arc::new(Mutex::new(series)) }
+    }
+
+    /// The service for the other hosts of the cluster.
+    pub(crate) fn of_this_host(&self) -> Self {
+        Self { hosts: None, ..self.clone() }
+    }
+
+    /// Takes samples for as long as the process runs.
+    pub(crate) async fn sample(self) {
+        let families = self.metrics.families();
+        let totals = || [total(&families.service_requests), total(&families.replication_tasks_applied)];
+        let (mut before, mut since) = (totals(), Instant::now());
+        loop {
+            // In the middle of each interval, so that none is skipped.
+            let millis = (self.lags.now)().0 / 1_000_000 + SAMPLE_SECONDS * 500;
+            sleep(Duration::from_millis(
+                (SAMPLE_SECONDS * 1_000 - millis.rem_euclid(SAMPLE_SECONDS * 1_000)).unsigned_abs(),
+            ))
+            .await;
+            let (after, seconds) = (totals(), since.elapsed().as_secs_f64().max(1.0));
+            let mut sample = Sample {
+                time: (self.lags.now)().seconds(),
+                requests_per_second: (after[0] - before[0]) / seconds,
+                applied_per_second: (after[1] - before[1]) / seconds,
+                task_backlog: count(self.matching.counts().2 as u64),
+                ..Sample::default()
+            };
+            (before, since) = (after, Instant::now());
+            for (peer, lag) in self.lags.by_peer().await {
+                let unreplicated = lag.total();
+                sample.replication_backlog += count(unreplicated.tasks);
+                sample.lag_seconds.insert(peer.to_string(), self.lags.age(unreplicated.since).as_secs_f64());
+            }
+            self.series
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter_mut()
+                .for_each(|series| series.add(&sample));
+        }
+    }
+}
+
+#[async_trait]
+impl TimelineService for Timeline {
+    async fn list_samples(&self, request: Request<ListSamplesRequest>) -> Result<Response<Samples>, Status> {
+        let request = request.into_inner();
+        let own = self.series.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(request.is_day)].list();
+        let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
+            timeout(CALL_TIMEOUT, TimelineServiceClient::new(host.channel()).list_samples(request)).await.ok()?.ok()
+        });
+        let others = join_all(others).await.into_iter().flatten().flat_map(|response| response.into_inner().samples);
+        let mut all = BTreeMap::<i64, Sample>::new();
+        for sample in own.samples.into_iter().chain(others) {
+            let sum = all.entry(sample.time).or_insert_with(|| Sample { time: sample.time, ..Sample::default() });
+            sum.requests_per_second += sample.requests_per_second;
+            sum.applied_per_second += sample.applied_per_second;
+            sum.replication_backlog += sample.replication_backlog;
+            sum.task_backlog += sample.task_backlog;
+            raise_lags(sum, &sample);
+        }
+        Ok(Response::new(Samples { samples: all.into_values().collect(), interval_seconds: own.interval_seconds }))
+    }
+
+    async fn list_failovers(&self, _: Request<ListFailoversRequest>) -> Result<Response<FailoverLog>, Status> {
+        Ok(Response::new(FailoverLog::clone(&self.log.get())))
+    }
+}
+
+/// Samples of equal intervals over a period, in seconds.
+struct Series {
+    interval: i64,
+    period: i64,
+    /// Each with the number of measurements that it stands for.
+    samples: VecDeque<(Sample, f64)>,
+}
+
+impl Series {
+    fn new(interval: i64, period: i64) -> Self {
+        Self { interval, period, samples: VecDeque::new() }
+    }
+
+    fn add(&mut self, measured: &Sample) {
+        let time = measured.time - measured.time.rem_euclid(self.interval);
+        // The clock may have been set back.
+        self.samples.retain(|(sample, _)| (0..self.period).contains(&(time - sample.time)));
+        let Some((last, weight)) = self.samples.back_mut().filter(|(last, _)| last.time == time) else {
+            return self.samples.push_back((Sample { time, ..measured.clone() }, 1.0));
+        };
+        *weight += 1.0;
+        last.requests_per_second += (measured.requests_per_second - last.requests_per_second) / *weight;
+        last.applied_per_second += (measured.applied_per_second - last.applied_per_second) / *weight;
+        last.replication_backlog = last.replication_backlog.max(measured.replication_backlog);
+        last.task_backlog = last.task_backlog.max(measured.task_backlog);
+        raise_lags(last, measured);
+    }
+
+    fn list(&self) -> Samples {
+        Samples {
+            samples: self.samples.iter().map(|(sample, _)| sample.clone()).collect(),
+            interval_seconds: self.interval,
+        }
+    }
+}
+
+fn raise_lags(sample: &mut Sample, other: &Sample) {
+    for (peer, lag) in &other.lag_seconds {
+        let known = sample.lag_seconds.entry(peer.clone()).or_default();
+        *known = known.max(*lag);
+    }
+}
+
+/// The sum of a counter's series. A request that passes through several services counts in the frontend.
+fn total(counter: &IntCounterVec) -> f64 {
+    let is_internal = |name: &str, value: &str| name == "service_name" && value != Service::Frontend.as_str();
+    let families = counter.collect();
+    let series = families.iter().flat_map(|family| family.get_metric());
+    series
+        .filter(|it| !it.get_label().iter().any(|label| is_internal(label.name(), label.value())))
+        .map(|it| it.get_counter().get_value())
+        .sum()
+}
+
+const SAMPLE_SECONDS: i64 = 5;
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_has_the_mean_rate_and_the_highest_lag_and_old_ones_are_dropped() {
+        let sample = |time, requests_per_second, lag| Sample {
+            time,
+            requests_per_second,
+            lag_seconds: [("b".into(), lag)].into(),
+            ..Sample::default()
+        };
+        let mut series = Series::new(10, 20);
+        [sample(1, 9.0, 9.0), sample(12, 1.0, 5.0), sample(17, 3.0, 2.0), sample(21, 7.0, 0.0)]
+            .iter()
+            .for_each(|it| series.add(it));
+        assert_eq!(series.list().samples, [sample(10, 2.0, 5.0), sample(20, 7.0, 0.0)]);
+        series.add(&sample(3, 1.0, 1.0));
+        assert_eq!(series.list().samples, [sample(0, 1.0, 1.0)]);
+    }
+}

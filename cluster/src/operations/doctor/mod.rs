@@ -1,0 +1,204 @@
+//! `meridian.doctor.v1.DoctorService`: collects what the clusters know about themselves, and draws findings from it.
+//!
+//! The checks are pure functions: `health` finds what is wrong now, and `preparedness` what would spoil a failover.
+
+mod health;
+mod observations;
+mod preparedness;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use config::{Config, Redirection};
+use frontend::Frontend;
+use futures_util::{StreamExt, future::join_all, stream};
+use hosts::Hosts;
+use metadata::Peer;
+use proto::meridian::{
+    doctor::v1::{
+        DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, doctor_service_client::DoctorServiceClient,
+        doctor_service_server::DoctorService,
+    },
+    evacuation::v1::Evacuations,
+    failover::v1::UnmetRequirement,
+    status::v1::{GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_server::StatusService},
+};
+use replicator::{
+    namespace::{Namespace, NamespaceState},
+    time::{Timestamp, duration},
+    version::ClusterName,
+};
+use tokio::time::timeout;
+use tonic::{Request, Response, Status, async_trait};
+
+use self::observations::{FORWARDING_KEY, Observations, Skew};
+use super::{drills::Drills, status::Lags};
+use crate::{
+    failover::{quorum_member::Quorum, readiness::Inspector},
+    ports::Ports,
+    storage::documents::Document,
+};
+
+/// Implements the service. Clones share all state.
+#[derive(Clone)]
+pub(crate) struct Doctor {
+    pub(crate) lags: Lags,
+    pub(crate) hosts: Option<Hosts>,
+    pub(crate) frontend: Frontend,
+    pub(crate) quorum: Quorum,
+    pub(crate) evacuations: Document<Evacuations>,
+    pub(crate) drills: Drills,
+    /// See [`static_settings`].
+    pub(crate) settings: BTreeMap<String, String>,
+    pub(crate) ports: Ports,
+}
+
+/// The static configuration that should be the same in all clusters.
+pub(crate) fn static_settings(config: &Config) -> BTreeMap<String, String> {
+    let forwarding = match config.redirection {
+        Redirection::Noop => "noop",
+        Redirection::SelectedApis => "selected-apis-forwarding",
+        Redirection::AllApis => "all-apis-forwarding",
+    };
+    let authorization = if config.authorization.is_some() { "enabled" } else { "disabled" };
+    let all = [
+        (FORWARDING_KEY, forwarding),
+        ("global.authorization", authorization),
+        ("the release", env!("CARGO_PKG_VERSION")),
+    ];
+    all.into_iter().map(|(key, value)| (key.into(), value.into())).collect()
+}
+
+impl Doctor {
+    /// The service for the other hosts of the cluster.
+    pub(crate) fn of_this_host(&self) -> Self {
+        let mut here = Self { hosts: None, ..self.clone() };
+        here.lags.shards.hosts = None;
+        here
+    }
+
+    async fn replication(&self) -> Result<GetReplicationStatusResponse, Status> {
+        Ok(self.lags.get_replication_status(Request::new(GetReplicationStatusRequest {})).await?.into_inner())
+    }
+
+    /// The facts of all hosts.
+    async fn facts(&self) -> Result<Facts, Status> {
+        let mut facts = Facts {
+            replication: Some(self.replication().await?),
+            certificates: (self.ports.certificates)().into_iter().map(|(key, expiry)| (key, expiry.into())).collect(),
+            settings: self.settings.clone().into_iter().chain((self.ports.settings)()).collect(),
+            ..Facts::default()
+        };
+        for (namespace, queue) in self.frontend.polled_queues() {
+            if let Some(namespace) = self.lags.metadata.namespaces().get_by_id(namespace) {
+                facts.polled.entry(namespace.name.clone()).or_default().names.push(queue);
+            }
+        }
+        let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
+            timeout(HOST_TIMEOUT, DoctorServiceClient::new(host.channel()).get_facts(GetFactsRequest {}))
+                .await
+                .ok()?
+                .ok()
+        });
+        for theirs in join_all(others).await.into_iter().flatten().map(Response::into_inner) {
+            for (key, expiry) in theirs.certificates {
+                let known = facts.certificates.entry(key).or_insert(expiry);
+                known.seconds = known.seconds.min(expiry.seconds);
+            }
+            theirs
+                .polled
+                .into_iter()
+                .for_each(|(name, queues)| facts.polled.entry(name).or_default().names.extend(queues.names));
+        }
+        Ok(Facts { time: Some((self.ports.now)().into()), ..facts })
+    }
+
+    async fn facts_of(&self, peer: &Peer) -> Option<(String, Facts, Skew)> {
+        let (sent, mut client) = ((self.ports.now)(), DoctorServiceClient::new(peer.channel.clone()));
+        let facts = timeout(PEER_TIMEOUT, client.get_facts(GetFactsRequest {})).await.ok()?.ok()?.into_inner();
+        let theirs = facts.time.map_or(sent, Timestamp::from);
+        Some((
+            peer.name.to_string(),
+            facts,
+            Skew { ahead: theirs.since((self.ports.now)()), behind: sent.since(theirs) },
+        ))
+    }
+
+    /// What this cluster knows without calling another.
+    async fn observe_locally(&self) -> Result<Observations, Status> {
+        let metadata = &self.lags.metadata;
+        let (mut namespaces, here) = (metadata.namespaces().list(), metadata.clusters().own().name.to_string());
+        namespaces
+            .retain(|it| it.is_replicated() && it.state != NamespaceState::Deleted && it.is_on(&here.as_str().into()));
+        namespaces.sort_by(|one, other| one.name.cmp(&other.name));
+        let mut quarantined = BTreeMap::new();
+        for task in self.lags.shards.quarantined().await.into_values().flatten() {
+            *quarantined.entry(task.run.workflow.namespace).or_default() += 1;
+        }
+        Ok(Observations {
+            now: (self.ports.now)(),
+            facts: [(here.clone(), Facts { replication: Some(self.replication().await?), ..Facts::default() })].into(),
+            quorum: self.quorum.describe().await.unwrap_or_default(),
+            evacuations: self.evacuations.get(),
+            here,
+            namespaces,
+            quarantined,
+            ..Observations::default()
+        })
+    }
+
+    async fn observe_all(&self, seen: &mut Observations, max_drill_age: Duration) -> Result<(), Status> {
+        let view = self.lags.metadata.clusters().view();
+        let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
+        for (name, facts, skew) in join_all(peers.map(|peer| self.facts_of(peer))).await.into_iter().flatten() {
+            seen.facts.insert(name.clone(), facts);
+            seen.skews.insert(name, skew);
+        }
+        seen.facts.insert(seen.here.clone(), self.facts().await?);
+        let members =
+            seen.namespaces.iter().flat_map(|namespace| namespace.members().map(move |cluster| (namespace, cluster)));
+        let members = members
+            .filter(|(it, cluster)| [&it.active, cluster].iter().all(|name| seen.facts.contains_key(name.as_str())));
+        let reports = Vec::from_iter(members.map(|(namespace, cluster)| self.unmet(namespace, cluster)));
+        let unmet = stream::iter(reports).buffered(CONCURRENCY).concat().await;
+        seen.unmet = unmet;
+        seen.drilled = self.drills.passed_within(seen.now, max_drill_age).await?;
+        seen.max_drill_age = max_drill_age;
+        Ok(())
+    }
+
+    async fn unmet(&self, namespace: &Namespace, cluster: &ClusterName) -> Vec<(String, UnmetRequirement)> {
+        let inspector = Inspector { metadata: &self.lags.metadata, shards: &self.lags.shards };
+        inspector.report(namespace, cluster).await.into_iter().map(|unmet| (namespace.name.clone(), unmet)).collect()
+    }
+}
+
+#[async_trait]
+impl DoctorService for Doctor {
+    async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<Diagnosis>, Status> {
+        let (request, mut seen) = (request.into_inner(), self.observe_locally().await?);
+        let mut findings = Vec::new();
+        if !request.is_brief {
+            let max_drill_age = request.max_drill_age.map_or(DEFAULT_DRILL_AGE, |age| duration(Some(&age)));
+            self.observe_all(&mut seen, max_drill_age).await?;
+            findings = preparedness::check(&seen);
+        }
+        findings.splice(..0, health::check(&seen));
+        findings.sort_by_key(|finding| -finding.severity);
+        Ok(Response::new(Diagnosis {
+            findings,
+            replicated_namespaces: seen.namespaces.iter().map(|it| it.name.clone()).collect(),
+        }))
+    }
+
+    async fn get_facts(&self, _: Request<GetFactsRequest>) -> Result<Response<Facts>, Status> {
+        self.facts().await.map(Response::new)
+    }
+}
+
+const DEFAULT_DRILL_AGE: Duration = Duration::from_secs(90 * 86_400);
+const HOST_TIMEOUT: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A check takes up to two round trips between regions, and there may be thousands.
+const CONCURRENCY: usize = 128;

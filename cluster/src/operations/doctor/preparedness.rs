@@ -1,0 +1,180 @@
+//! The checks of what does no harm now, but would spoil a failover.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use cli::{
+    plural, shell_word,
+    time::{format_duration, format_timestamp},
+};
+use proto::meridian::doctor::v1::Finding;
+use replicator::time::Timestamp;
+
+use super::observations::{FORWARDING_KEY, Observations, critical, warning};
+
+pub(super) fn check(seen: &Observations) -> Vec<Finding> {
+    [unchecked, requirements, workers, forwarding, clocks, certificates, settings, drills]
+        .iter()
+        .flat_map(|check| check(seen))
+        .collect()
+}
+
+fn unchecked(seen: &Observations) -> Vec<Finding> {
+    let connected =
+        seen.links().filter(|(from, peer)| **from == seen.here && peer.connected && peer.temporal.is_none());
+    let silent = connected.map(|(_, peer)| &peer.cluster_name).filter(|name| !seen.facts.contains_key(*name));
+    let advice = "It runs an earlier release, or is overloaded.";
+    silent
+        .map(|name| {
+            warning("peers", name, seen.shared_by(&[name]), format!("Cluster {name} could not be checked."), advice)
+        })
+        .collect()
+}
+
+/// One finding for each requirement of a handover that a cluster does not meet.
+fn requirements(seen: &Observations) -> Vec<Finding> {
+    let mut findings = BTreeMap::new();
+    // The cluster's own quarantine is known without asking.
+    for (namespace, unmet) in
+        seen.unmet.iter().filter(|(_, it)| it.requirement != "quarantine" || it.cluster != seen.here)
+    {
+        let finding = findings.entry((&unmet.cluster, &unmet.requirement)).or_insert_with(|| {
+            let (check, advice) = match unmet.requirement.as_str() {
+                "quarantine" => {
+                    ("quarantine", "In that cluster, retry or skip the tasks with `meridian replication quarantine`.")
+                }
+                _ => ("readiness", "If it lasts, check that cluster's configuration and log."),
+            };
+            let command =
+                format!("meridian failover {} --to {} --plan", shell_word(namespace), shell_word(&unmet.cluster));
+            Finding {
+                command,
+                ..warning(check, &unmet.cluster, Vec::new(), format!("Namespace {namespace}: {}.", unmet.text), advice)
+            }
+        });
+        finding.namespaces.push(namespace.clone());
+    }
+    findings.into_values().collect()
+}
+
+/// Task queues whose workers are all connected to the active cluster.
+fn workers(seen: &Observations) -> Vec<Finding> {
+    let mut stranded = BTreeMap::<&str, Vec<(&String, &String)>>::new();
+    for namespace in
+        seen.namespaces.iter().filter(|it| it.members().all(|cluster| seen.facts.contains_key(cluster.as_str())))
+    {
+        let polled =
+            |cluster: &str| seen.facts[cluster].polled.get(&namespace.name).into_iter().flat_map(|it| &it.names);
+        let standbys = namespace.members().filter(|cluster| **cluster != namespace.active);
+        let elsewhere = BTreeSet::from_iter(standbys.flat_map(|cluster| polled(cluster.as_str())));
+        for queue in &BTreeSet::from_iter(polled(namespace.active.as_str())) - &elsewhere {
+            stranded.entry(namespace.active.as_str()).or_default().push((&namespace.name, queue));
+        }
+    }
+    let finding = |(cluster, queues): (&str, Vec<(&String, &String)>)| {
+        let listed =
+            Vec::from_iter(queues.iter().take(MAX_LISTED).map(|(namespace, queue)| format!("{queue} of {namespace}")))
+                .join(", ");
+        let more = if MAX_LISTED < queues.len() { " and more" } else { "" };
+        let text = format!(
+            "Only workers that are connected to {cluster} poll {}: {listed}{more}.",
+            plural(queues.len(), "task queue")
+        );
+        let namespaces =
+            BTreeSet::from_iter(queues.iter().map(|(namespace, _)| (*namespace).clone())).into_iter().collect();
+        warning(
+            "workers",
+            cluster,
+            namespaces,
+            text,
+            "Run workers against a standby too, so that some survive the loss of the region.",
+        )
+    };
+    stranded.into_iter().map(finding).collect()
+}
+
+fn forwarding(seen: &Observations) -> Vec<Finding> {
+    let refusing =
+        seen.facts.iter().filter(|(_, facts)| facts.settings.get(FORWARDING_KEY).is_some_and(|it| it == "noop"));
+    let finding = |cluster: &String| {
+        let text = format!("Cluster {cluster} forwards no calls, so as a standby it refuses its callers.");
+        warning(
+            "forwarding",
+            cluster,
+            seen.shared_by(&[cluster]),
+            text,
+            &format!("Set {FORWARDING_KEY} to all-apis-forwarding."),
+        )
+    };
+    refusing.map(|(cluster, _)| finding(cluster)).filter(|finding| !finding.namespaces.is_empty()).collect()
+}
+
+fn clocks(seen: &Observations) -> Vec<Finding> {
+    let findings = seen.skews.iter().filter_map(|(cluster, skew)| {
+        let (by, direction) =
+            [(skew.ahead, "ahead of"), (skew.behind, "behind")].into_iter().find(|(by, _)| MAX_SKEW < *by)?;
+        let text = format!(
+            "The clock of {cluster} is {} {direction} that of {}, so timers would shift at a failover.",
+            format_duration(by),
+            seen.here
+        );
+        Some(warning("clocks", cluster, seen.shared_by(&[cluster]), text, "Synchronize the clocks with NTP."))
+    });
+    findings.collect()
+}
+
+fn certificates(seen: &Observations) -> Vec<Finding> {
+    let all = seen.facts.iter().flat_map(|(cluster, facts)| {
+        facts.certificates.iter().map(move |(key, it)| (cluster, key, Timestamp::from(it)))
+    });
+    let finding = |(cluster, key, expiry): (&String, &String, Timestamp)| {
+        let (namespaces, advice) =
+            (seen.shared_by(&[cluster]), "Replace its files; they are reloaded without a restart.");
+        let text = |verb| format!("The certificate {key} of cluster {cluster} {verb} at {}.", format_timestamp(expiry));
+        match expiry <= seen.now {
+            true => critical("certificates", cluster, namespaces, text("has expired"), advice),
+            false => warning("certificates", cluster, namespaces, text("expires"), advice),
+        }
+    };
+    all.filter(|(_, _, expiry)| expiry.since(seen.now) < MIN_VALIDITY).map(finding).collect()
+}
+
+fn settings(seen: &Observations) -> Vec<Finding> {
+    let keys = BTreeSet::from_iter(seen.facts.values().flat_map(|facts| facts.settings.keys()));
+    let differences = keys.into_iter().filter_map(|key| {
+        let values = Vec::from_iter(
+            seen.facts
+                .iter()
+                .map(|(cluster, facts)| (cluster, facts.settings.get(key).map_or("unset", String::as_str))),
+        );
+        let listed = Vec::from_iter(values.iter().map(|(cluster, value)| format!("{value} in {cluster}"))).join(", ");
+        values
+            .iter()
+            .any(|(_, value)| *value != values[0].1)
+            .then(|| format!("The clusters differ in {key}: {listed}."))
+    });
+    let advice = "Make them the same, or workflows and callers may be treated differently after a failover.";
+    differences.take(MAX_SETTINGS).map(|text| warning("settings", "", seen.names(|_| true), text, advice)).collect()
+}
+
+fn drills(seen: &Observations) -> Vec<Finding> {
+    let untested = seen.names(|it| !seen.drilled.contains(&it.name));
+    let Some(first) = seen.namespaces.iter().find(|it| untested.first() == Some(&it.name)) else { return Vec::new() };
+    let text = format!(
+        "No drill has passed for {} in the last {}.",
+        plural(untested.len(), "namespace"),
+        format_duration(seen.max_drill_age)
+    );
+    let command = format!("meridian drill run --evacuate {}", shell_word(first.active.as_str()));
+    vec![Finding {
+        command,
+        ..warning("drills", "", untested, text, "Run one, or have the servers run them with `meridian drill schedule`.")
+    }]
+}
+
+const MAX_SKEW: Duration = Duration::from_secs(1);
+const MIN_VALIDITY: Duration = Duration::from_secs(30 * 86_400);
+const MAX_LISTED: usize = 10;
+const MAX_SETTINGS: usize = 20;

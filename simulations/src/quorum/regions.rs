@@ -1,0 +1,54 @@
+//! Checks what the quorum does about evacuated clusters and groups of namespaces.
+
+use quorum::{Decisions, Durability, Governed, Kind};
+use replicator::version::ClusterName;
+
+use super::{QuorumWorld, namespace};
+
+impl QuorumWorld {
+    /// Checks the failovers that the quorum has decided by itself after a log index.
+    pub(super) fn check_automatic_failovers(&mut self, after: u64, decisions: &Decisions) {
+        for entry in decisions.journal.iter().filter(|entry| after < entry.index && entry.requester == "the quorum") {
+            if let Kind::FailedOver { to, .. } = &entry.kind {
+                self.check_target(to);
+                if entry.reason.starts_with("its group") {
+                    self.coverage.hit("path: quorum moves a group");
+                }
+            }
+        }
+    }
+
+    /// Checks a cluster to which the quorum moves a namespace, or has it handed over.
+    pub(super) fn check_target(&mut self, to: &ClusterName) {
+        if self.plan.evacuated.is_some_and(|cluster| self.hosts[cluster].name == *to) {
+            self.fail(EVACUATED_GETS_NOTHING, format!("the quorum moves a namespace to {to}"));
+        }
+    }
+
+    /// Whether the cluster of a namespace is lost, and only the evacuated one could take it over, or what its group needs.
+    pub(super) fn needs_evacuated(&self, governed: &Governed) -> bool {
+        let Some(evacuated) = self.plan.evacuated.map(|cluster| &self.hosts[cluster].name) else { return false };
+        let is_up = |name: &ClusterName| self.hosts.iter().any(|host| host.name == *name && host.can_write());
+        let mut targets =
+            governed.policy.order.iter().filter(|it| *it != evacuated && is_up(it) && governed.is_safe_in(it));
+        !is_up(&governed.active_cluster) && targets.next().is_none()
+    }
+
+    /// Whether a namespace is in another cluster than its group, although nothing keeps it from there.
+    pub(super) fn is_apart_from_group(&self, decisions: &Decisions, governed: &Governed) -> bool {
+        let Some(first) = decisions.namespaces.get(&namespace(0)).filter(|_| self.plan.is_grouped) else {
+            return false;
+        };
+        let to = &first.active_cluster;
+        let is_open = self
+            .hosts
+            .iter()
+            .enumerate()
+            .any(|(number, host)| host.name == *to && host.can_write() && Some(number) != self.plan.evacuated);
+        let may_follow = decisions.is_leased(first) && is_open && governed.policy.order.contains(to);
+        may_follow && governed.policy.durability == Durability::Local && governed.active_cluster != *to
+    }
+}
+
+pub(super) const GROUP_MOVES_AS_ONE: &str = "the namespaces of a group end up in one cluster";
+const EVACUATED_GETS_NOTHING: &str = "the quorum gives an evacuated cluster no namespace";
