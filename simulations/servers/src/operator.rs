@@ -1,9 +1,13 @@
 //! An operator: connects the clusters, registers the namespace, and fails it over with the calls that
-//! `meridian failover` makes.
+//! `meridian failover`, `evacuate` and `failback` make.
 
 use std::time::Duration;
 
 use proto::{
+    meridian::evacuation::v1::{
+        EvacuationRequest, Evacuations, ListEvacuationsRequest, MoveState,
+        evacuation_service_client::EvacuationServiceClient,
+    },
     meridian::failover::v1::{
         HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient, handover_progress::Stage,
     },
@@ -94,7 +98,50 @@ where
 /// Fails the namespace over. A refusal is accepted and not retried: a real operator would check and try again later.
 pub(crate) async fn fail_over(callers: Callers, failover: Failover) {
     let Failover { to, is_forced, via, .. } = failover;
-    if is_forced { force(&callers, to).await } else { hand_over(&callers, via, to).await }
+    match (failover.is_evacuation, is_forced) {
+        (true, _) => evacuate(&callers, failover).await,
+        (false, true) => force(&callers, to).await,
+        (false, false) => hand_over(&callers, via, to).await,
+    }
+}
+
+/// Starts a failback to the target if it is evacuated, and otherwise an evacuation of the other cluster.
+async fn evacuate(callers: &Callers, Failover { to, is_forced, via, .. }: Failover) {
+    let is_failback = evacuations(callers, via)
+        .await
+        .is_some_and(|all| all.by_cluster.get(name(to)).is_some_and(|it| it.is_cluster_evacuated));
+    let (cluster, to_cluster) = if is_failback { (name(to), "") } else { (name(1 - to), name(to)) };
+    let request = EvacuationRequest {
+        cluster: cluster.into(),
+        to_cluster: to_cluster.into(),
+        is_failback,
+        is_forced,
+        max_pause: Some(proto_duration(Duration::from_secs(3))),
+        catch_up: Some(proto_duration(Duration::from_secs(10))),
+        ..Default::default()
+    };
+    callers.ledger.note(format!("the operator asks {} for {request:?}", name(via)));
+    match timeout(CALL_TIMEOUT, EvacuationServiceClient::new(callers.channel(via, via)).start_evacuation(request)).await
+    {
+        Ok(Ok(_)) => callers.ledger.count(if is_failback { "operator: failback" } else { "operator: evacuation" }),
+        Ok(Err(status)) => record_refusal(callers, "StartEvacuation", &status),
+        Err(_) => callers.ledger.count("operator: no answer"),
+    }
+}
+
+async fn evacuations(callers: &Callers, cluster: usize) -> Option<Evacuations> {
+    let mut client = EvacuationServiceClient::new(callers.channel(cluster, cluster));
+    callers
+        .once("ListEvacuations", Tolerance::UntilReplicated, client.list_evacuations(ListEvacuationsRequest {}))
+        .await
+}
+
+/// Why the evacuations are not over: a move has not ended, or the clusters have different records.
+pub(crate) async fn pending_evacuation(callers: &Callers) -> Option<String> {
+    let (one, other) = (evacuations(callers, 0).await, evacuations(callers, 1).await);
+    let mut moves = one.iter().flat_map(|all| all.by_cluster.values()).flat_map(|it| &it.moves);
+    let has_ended = one.is_some() && one == other && moves.all(|it| MoveState::Moving < it.state());
+    (!has_ended).then(|| format!("the evacuations are {one:?} in a, and {other:?} in b"))
 }
 
 async fn force(callers: &Callers, to: usize) {

@@ -68,6 +68,8 @@ pub struct Failover {
     pub is_forced: bool,
     /// The cluster that gets the request, if it is not forced.
     pub via: usize,
+    /// Whether the servers carry it out, as an evacuation of the other cluster or a failback to this one.
+    pub is_evacuation: bool,
 }
 
 /// An injected fault.
@@ -221,8 +223,11 @@ fn failovers(random: &mut Random, duration: Duration) -> Vec<Failover> {
             to: random.index(CLUSTERS),
             is_forced: random.chance(forced),
             via: random.index(CLUSTERS),
+            is_evacuation: false,
         })
         .collect();
+    let evacuations = *random.pick(&[0, 0, 700_000]);
+    failovers.iter_mut().for_each(|failover| failover.is_evacuation = random.chance(evacuations));
     failovers.sort_by_key(|failover| failover.at);
     failovers
 }

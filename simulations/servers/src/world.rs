@@ -96,7 +96,11 @@ impl World {
                 );
             }
         }
-        while let Some(reason) = quiescence::pending_work(&self.callers, &self.disks).await {
+        let pending = async || match operator::pending_evacuation(&self.callers).await {
+            None => quiescence::pending_work(&self.callers, &self.disks).await,
+            evacuation => evacuation,
+        };
+        while let Some(reason) = pending().await {
             if healed.elapsed() > QUIESCENCE_TIMEOUT {
                 return self.ledger.report_violation(
                     QUIESCENCE_INVARIANT,
