@@ -33,7 +33,9 @@ async def steer(pair):
 
     async with Worker(client, task_queue="steered", workflows=[Retrying], activities=[resume], workflow_runner=runner):
         await until("the second attempt", has_failed)
-    options = ActivityOptions(start_to_close_timeout=timedelta(minutes=7), retry_policy=RetryPolicy(maximum_attempts=77))
+    options = ActivityOptions(
+        start_to_close_timeout=timedelta(minutes=7), retry_policy=RetryPolicy(maximum_attempts=77)
+    )
     mask = FieldMask(paths=["start_to_close_timeout", "retry_policy.maximum_attempts"])
     await client.workflow_service.update_activity_options(
         api.UpdateActivityOptionsRequest(**TARGET, activity_options=options, update_mask=mask)

@@ -128,10 +128,40 @@ impl Browser {
     pub fn picture(&mut self, width: u32, file: &Path) {
         let screen = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", screen);
+        // Scripts adapt to the new size in the next frame.
+        let frames = "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))";
+        self.call("Runtime.evaluate", json!({"expression": frames, "awaitPromise": true}));
         let picture = self.call("Page.captureScreenshot", json!({"captureBeyondViewport": true}));
         let picture = picture["data"].as_str().expect("a picture");
         let bytes = STANDARD.decode(picture).expect("base64");
         std::fs::write(file, bytes).expect("write the picture");
+    }
+
+    /// Sets the value of the field with this id, as soon as it exists.
+    ///
+    /// # Panics
+    ///
+    /// When it does not appear.
+    pub fn fill(&mut self, id: &str, value: &str) {
+        self.click_on(&format!(
+            "((it) => it && Object.assign(it, {{value: {value:?}}}))(document.getElementById({id:?}))"
+        ));
+    }
+
+    /// Waits until the page has this many elements that match a selector.
+    ///
+    /// # Panics
+    ///
+    /// When it does not.
+    pub fn shows(&mut self, selector: &str, count: usize) {
+        let what = json!({"expression": format!("document.querySelectorAll({selector:?}).length")});
+        wait::until_eq(&json!(count), || self.call("Runtime.evaluate", what.clone())["result"]["value"].take());
+    }
+
+    /// Switches between the dark and the light colour scheme.
+    pub fn set_dark(&mut self, is_dark: bool) {
+        let scheme = json!({"name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" }});
+        self.call("Emulation.setEmulatedMedia", json!({"features": [scheme]}));
     }
 
     /// Whether the page is wider than the screen and needs horizontal scrolling.

@@ -67,6 +67,16 @@ impl Authority {
         self.write(file, name, |params| params.not_after = date_time_ymd(2020, 1, 1));
     }
 
+    /// Issues a certificate that expires in a week.
+    ///
+    /// # Panics
+    ///
+    /// When the system clock is before 1970.
+    pub fn issue_expiring(&self, file: &str, name: &str) {
+        let left = std::time::UNIX_EPOCH.elapsed().expect("after 1970") + std::time::Duration::from_secs(7 * 86_400);
+        self.write(file, name, |params| params.not_after = date_time_ymd(1970, 1, 1) + left);
+    }
+
     fn write(&self, file: &str, name: &str, change: impl FnOnce(&mut CertificateParams)) {
         let mut params = CertificateParams::new([name.to_owned(), "localhost".to_owned()]).expect("names");
         params.subject_alt_names.push(SanType::IpAddress([127, 0, 0, 1].into()));

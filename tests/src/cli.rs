@@ -31,7 +31,13 @@ pub fn temporal_with(environment: &Environment, arguments: &[&str]) -> Outcome {
     run(&provision::temporal(), arguments, environment)
 }
 
-/// Run our own command line.
+/// Runs `meridian` against a server, with the words of a line as its arguments.
+#[must_use]
+pub fn meridian_at(address: &str, line: &str) -> Outcome {
+    meridian(&Vec::from_iter(line.split(' ').chain(["--address", address])))
+}
+
+/// Runs `meridian` with these arguments.
 #[must_use]
 pub fn meridian(arguments: &[&str]) -> Outcome {
     run(&provision::meridian(), arguments, &Environment::default())

@@ -2,6 +2,7 @@
 
 mod batches;
 mod cli;
+mod dev_server;
 mod differential;
 mod dynamic;
 mod http_api;

@@ -255,3 +255,29 @@ fn ask(server: &Secured, who: &Environment, command: &str) -> Outcome {
     let words: Vec<_> = command.split(' ').chain(["--address", server.address()]).collect();
     cli::temporal_with(who, &words)
 }
+
+#[test]
+fn the_servers_run_an_administrators_drills_without_a_token() {
+    let issuer = Issuer::new("scheduled-keys");
+    let [a, b] = secured::pair_with("scheduled", None, &issuer.configuration());
+    let bearer = |permissions: &[&str]| a.environment().and("TEMPORAL_API_KEY", &issuer.token(permissions));
+    let (admin, reader) = (bearer(&["temporal-system:admin"]), bearer(&["temporal-system:read"]));
+    secured::join(&a, &b, &admin);
+    secured::register(&a, &b, &admin);
+    let run = |who: &Environment, line: &str| {
+        cli::meridian_with(who, &Vec::from_iter(line.split(' ').chain(["--address", b.address()])))
+    };
+    wait::until("b to be ready", || Some(run(&reader, "evacuate a --plan")).filter(|it| it.success).ok_or("not yet"));
+    for line in ["evacuate a", "failback a", "drill schedule s default --to b", "drill unschedule s"] {
+        assert!(run(&reader, line).refused().contains("requires the role admin"), "{line}");
+    }
+    for drill in ["default --to b --forced", "--evacuate a"] {
+        let _ = run(&admin, &format!("drill schedule s {drill} --stay 0")).ok();
+        let ended = wait::until("the drill to end", || {
+            let schedule = run(&reader, "drill schedules -o json").json()["schedules"][0].take();
+            if schedule["ended"] == 1 { Ok(schedule) } else { Err(schedule) }
+        });
+        assert_eq!(ended["last_result"], "passed", "{drill}");
+    }
+    assert!(run(&reader, "doctor").ok().starts_with("No findings"));
+}

@@ -87,7 +87,7 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     ] {
         browser.open(&format!("{at_a}{page}"));
         browser.reads(&["Meridian"]);
-        for width in [1280, 390] {
+        for width in [1280, 375] {
             browser.picture(width, &provision::scratch(&format!("console-{name}-{width}")).join("page.png"));
             assert!(!browser.overflows(), "{name} on a screen that is {width} wide");
         }

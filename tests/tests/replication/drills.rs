@@ -135,3 +135,34 @@ fn failovers_and_failed_drills_send_notifications() {
     assert!(message["why"].as_str().expect("a reason").contains("workers of nobody: 0 at b, 0 at a"), "{message}");
     wait::until_eq(&2, || fs::read_to_string(&file).unwrap_or_default().matches("\"event\"").count());
 }
+
+#[test]
+fn the_servers_run_scheduled_drills_and_end_one_whose_process_was_lost() {
+    let [a, mut b] = pair::start("scheduled-drills", Keep::OnDisk);
+    pair::join(&a, &b);
+    ["shop", "bank"].iter().for_each(|name| pair::register(&a, name));
+    wait::until("b to be ready", || {
+        Some(ask(&b, "evacuate a --plan -n bank")).filter(|it| it.success).ok_or("not yet")
+    });
+    assert!(ask(&b, "drill schedule bad shop --to c").refused().contains("plan.to_cluster: there is no cluster \"c\""));
+    let _ = ask(&b, "drill schedule twice --evacuate a --stay 0 --every 1s --times 2").ok();
+    let schedule = |server: &Server| ask(server, "drill schedules -o json").json()["schedules"][0].clone();
+    wait::until_eq(&json!(2), || schedule(&a)["ended"].clone());
+    let twice = schedule(&a);
+    assert_eq!(
+        [&twice["last_result"], &twice["next"], &twice["cluster"]],
+        [&json!("passed"), &Value::Null, &json!("b")]
+    );
+    let evidence = ask(&a, &format!("drill show {} -o json", twice["last_drill"].as_str().expect("an id"))).json();
+    assert_eq!([&evidence["evacuated"], &evidence["namespaces"][1]["there"]["to"]], ["a", "b"], "{evidence}");
+    let _ = ask(&a, "drill unschedule twice").ok();
+    wait::until_eq(&Value::Null, || schedule(&b));
+
+    let _ = ask(&b, "drill schedule long --evacuate a -n shop --stay 1h").ok();
+    wait::until_eq(&json!("b"), || active(&a, "shop"));
+    b.kill();
+    b.restart();
+    wait::until_eq(&json!("the process that ran it was lost"), || schedule(&b)["last_result"].clone());
+    assert_eq!([active(&a, "shop"), active(&a, "bank")], [json!("a"), json!("a")]);
+    wait::until_eq(&Some(0), || ask(&b, "status --exit-code").code);
+}

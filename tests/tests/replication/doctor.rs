@@ -1,0 +1,122 @@
+//! `meridian doctor` finds nothing in a healthy deployment, and each fault that is then set up.
+
+#![allow(clippy::print_stdout, reason = "--nocapture shows what was measured")]
+
+use std::{collections::BTreeSet, fs, process::Command, time::Duration};
+
+use serde_json::Value;
+use tests::{
+    certificates::Authority,
+    cli::{self, meridian_at},
+    pair,
+    quorum::Quorum,
+    sdk::{Language, Sdk},
+    secured, wait,
+};
+
+fn findings(address: &str, options: &str) -> Vec<Value> {
+    let outcome = meridian_at(address, &format!("doctor -o json{options}"));
+    let diagnosis: Value = serde_json::from_str(&outcome.out).unwrap_or_else(|_| panic!("{outcome:?}"));
+    let findings = diagnosis["findings"].as_array().expect("findings").clone();
+    assert_eq!(outcome.success, findings.is_empty(), "{outcome:?}");
+    assert!(findings.iter().all(|it| it["advice"] != ""), "{outcome:?}");
+    findings
+}
+
+/// Waits for a finding of a check that has this text.
+fn finds(address: &str, check: &str, text: &str) {
+    let found = wait::until(check, || {
+        let all = findings(address, "");
+        all.iter()
+            .find(|it| it["check"] == check && it["text"].as_str().is_some_and(|it| it.contains(text)))
+            .cloned()
+            .ok_or(all)
+    });
+    println!("{check}: {}", found["text"]);
+}
+
+fn until_healthy(address: &str) {
+    wait::until_eq(&Vec::new(), || findings(address, ""));
+}
+
+#[test]
+fn each_fault_is_found_and_nothing_in_a_healthy_deployment() {
+    let (mut quorum, links) = Quorum::with_links("doctor");
+    let (at_a, at_b) = (quorum.a.address(0).to_owned(), quorum.b.address(0).to_owned());
+    pair::register(&quorum.a, "default");
+    let _ = meridian_at(&at_a, "policy shop --mode automatic").ok();
+    finds(&at_a, "drills", "No drill has passed for 2 namespaces in the last 90 days");
+    wait::until("a drill to pass", || {
+        Some(meridian_at(&at_a, "drill run --evacuate a --stay 0")).filter(|it| it.success).ok_or("not yet")
+    });
+    until_healthy(&at_a);
+    assert_eq!(findings(&at_a, " --max-drill-age 1ms")[0]["check"], "drills");
+
+    let sdk = Sdk::start(Language::Python);
+    sdk.work("near", &at_a, "orders");
+    finds(&at_b, "workers", "connected to a poll 1 task queue: orders of default");
+    sdk.work("far", &at_b, "orders");
+    until_healthy(&at_b);
+    println!("healthy: {}", meridian_at(&at_b, "doctor").ok());
+
+    quorum.witness.kill();
+    finds(&at_a, "quorum", "does not hear from w");
+    quorum.witness.restart();
+    until_healthy(&at_a);
+    let _ = meridian_at(&at_a, "quorum pause").ok();
+    finds(&at_a, "quorum", "Automatic failover is paused");
+
+    // One change of configuration and a shifted clock.
+    let _ = cli::temporal(
+        &at_a,
+        &["workflow", "start", "-n", "shop", "--type=T", "--task-queue=q", "--workflow-id", "order"],
+    )
+    .ok();
+    let _ = meridian_at(&at_a, "replication verify shop").ok();
+    let _ = quorum.b.stop();
+    finds(&at_a, "peers", "Cluster b is unreachable");
+    fs::write(quorum.b.folder().join("dynamic.yaml"), "limit.blobSize.error: [{value: 1000000}]").expect("write");
+    quorum.b.configure(|text| {
+        text.replace("all-apis-forwarding", "noop") + "dynamicConfigClient: {filepath: dynamic.yaml}\n"
+    });
+    let script = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); \
+                  c.execute(\"UPDATE run SET state = x'ff' WHERE row IN (SELECT row FROM name WHERE workflow = 'order' \
+                  AND length(run) = 16)\"); assert c.total_changes == 1; c.commit()";
+    let damaged = Command::new("python3").args(["-c", script]).arg(quorum.b.folder().join("cluster-b.db")).status();
+    assert!(damaged.expect("run python3").success());
+    quorum.b.restart_after(1);
+    finds(&at_a, "forwarding", "Cluster b forwards no calls");
+    finds(&at_a, "settings", "limit.blobSize.error: unset in a, 1000000 in b");
+    finds(&at_a, "clocks", "ahead of that of a");
+    let _ = cli::temporal(&at_a, &["workflow", "signal", "-n", "shop", "-w", "order", "--name", "s"]).ok();
+    finds(&at_a, "quarantine", "cluster b has 1 quarantined tasks");
+    finds(&at_b, "quarantine", "Cluster b has 1 replication task in quarantine");
+    let checks = BTreeSet::from_iter(findings(&at_a, " -n default").iter().map(|it| it["check"].to_string()));
+    assert!(!checks.contains("\"quarantine\"") && checks.contains("\"clocks\""), "{checks:?}");
+
+    // The standby dials the streams.
+    links[0].set_latency(Duration::from_secs(7));
+    let lag = wait::until("lag", || {
+        let _ = cli::temporal(&at_a, &["workflow", "start", "-n", "default", "--type=T", "--task-queue=q"]).ok();
+        let all = findings(&at_a, "");
+        all.iter().find(|it| it["check"] == "lag").cloned().ok_or(all)
+    });
+    println!("lag: {}", lag["text"]);
+}
+
+#[test]
+fn a_certificate_that_expires_soon_is_found_from_the_other_cluster() {
+    let authority = Authority::new("doctor-authority");
+    authority.issue("client", "client");
+    let [a, b] = secured::pair("doctor-tls", Some(&authority));
+    let operator = a.environment();
+    secured::join(&a, &b, &operator);
+    secured::register(&a, &b, &operator);
+    let doctor = || cli::meridian_with(&operator, &["doctor", "--address", a.address()]).out;
+    assert!(doctor().contains("(drills)") && !doctor().contains("certificate"), "{}", doctor());
+    authority.issue_expiring("b", "b");
+    let found =
+        wait::until("the finding", || Some(doctor()).filter(|it| it.contains("WARNING (certificates)")).ok_or("none"));
+    assert!(found.contains("of cluster b expires at") && !found.contains("of cluster a"), "{found}");
+    println!("{found}");
+}
