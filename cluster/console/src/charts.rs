@@ -137,7 +137,7 @@ impl Failovers {
 
     fn rto(&self) -> String {
         match self.entries.iter().filter_map(|it| it.writes_paused.or(it.outage)).map(|it| duration(Some(&it))).max() {
-            None => "no outage".into(),
+            None => "not measured".into(),
             Some(Duration::ZERO) if !self.is_graceful() => "unknown".into(),
             Some(time) => format_duration(time),
         }

@@ -61,7 +61,8 @@ impl Timeline {
         let families = self.metrics.families();
         let totals = || [total(&families.service_requests), total(&families.replication_tasks_applied)];
         let (mut before, mut since) = (totals(), Instant::now());
-        loop {
+        let mut last = Sample::default();
+        for number in (0..IDLE_SAMPLES).cycle() {
             // In the middle of each interval, so that none is skipped.
             let millis = (self.lags.now)().0 / 1_000_000 + SAMPLE_SECONDS * 500;
             sleep(Duration::from_millis(
@@ -77,11 +78,17 @@ impl Timeline {
                 ..Sample::default()
             };
             (before, since) = (after, Instant::now());
-            for (peer, lag) in self.lags.by_peer().await {
-                let unreplicated = lag.total();
-                sample.replication_backlog += count(unreplicated.tasks);
-                sample.lag_seconds.insert(peer.to_string(), self.lags.age(unreplicated.since).as_secs_f64());
+            // Measuring the lag wakes every shard, and there may be thousands.
+            if number != 0 && sample.requests_per_second <= 0.0 && last.replication_backlog == 0 {
+                sample.lag_seconds = last.lag_seconds;
+            } else {
+                for (peer, lag) in self.lags.by_peer().await {
+                    let unreplicated = lag.total();
+                    sample.replication_backlog += count(unreplicated.tasks);
+                    sample.lag_seconds.insert(peer.to_string(), self.lags.age(unreplicated.since).as_secs_f64());
+                }
             }
+            last = sample.clone();
             self.series
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
@@ -172,6 +179,8 @@ fn total(counter: &IntCounterVec) -> f64 {
 }
 
 const SAMPLE_SECONDS: i64 = 5;
+/// Without requests or a backlog, the lag is measured for one of so many samples.
+const IDLE_SAMPLES: u8 = 24;
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
