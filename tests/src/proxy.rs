@@ -26,6 +26,8 @@ struct Link {
     is_clogged: AtomicBool,
     /// The one-way latency, in microseconds.
     latency: AtomicU64,
+    /// The bytes forwarded in both directions.
+    bytes: AtomicU64,
     /// Both ends of every accepted connection.
     open: Mutex<Vec<TcpStream>>,
 }
@@ -54,6 +56,7 @@ impl Proxy {
             is_cut: AtomicBool::new(false),
             is_clogged: AtomicBool::new(false),
             latency: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
             open: Mutex::new(Vec::new()),
         });
         let (mut targets, passes) = (addresses.to_vec(), Arc::clone(&link));
@@ -100,6 +103,12 @@ impl Proxy {
         self.link.latency.store(latency.as_micros().try_into().expect("a short time"), Ordering::SeqCst);
     }
 
+    /// The bytes that it has forwarded, in both directions.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.link.bytes.load(Ordering::SeqCst)
+    }
+
     /// Accepts new connections again, and forwards the bytes that were held back.
     pub fn heal(&self) {
         self.link.is_cut.store(false, Ordering::SeqCst);
@@ -144,6 +153,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, link: &Link) {
         while link.is_clogged.load(Ordering::SeqCst) {
             thread::sleep(Duration::from_millis(5));
         }
+        link.bytes.fetch_add(count as u64, Ordering::SeqCst);
         let latency = Duration::from_micros(link.latency.load(Ordering::SeqCst));
         // Without latency, a second thread would only add overhead.
         let is_sent = match latency.is_zero() {

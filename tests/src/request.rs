@@ -1,5 +1,7 @@
 //! Common public API requests, for [`crate::raw::Client`].
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
 use crate::raw::payloads;
 use serde_json::{Value, json};
 
@@ -15,6 +17,25 @@ pub fn start(id: &str, queue: &str) -> Value {
         "identity": "client",
         "requestId": format!("start {id}"),
     })
+}
+
+/// About 20 KB of JSON, as an application might pass it: records with the same keys, and values that differ for each seed.
+#[must_use]
+pub fn document(seed: u64) -> Value {
+    let record = |line: u64| {
+        let random = |field: u8| BuildHasherDefault::<DefaultHasher>::default().hash_one((seed, line, field));
+        let status = ["reserved", "packed", "shipped", "delivered"][usize::from(random(0).to_le_bytes()[0] % 4)];
+        json!({
+            "id": format!("{:016x}", random(1)),
+            "sku": format!("SKU-{:06}", random(2) % 1_000_000),
+            "quantity": random(3) % 20 + 1,
+            "price": {"amount": random(4) % 50_000, "currency": "EUR"},
+            "status": status,
+            "warehouse": format!("warehouse-{}", random(5) % 12),
+            "updated_at": format!("2026-03-{:02}T{:02}:{:02}:00Z", random(6) % 28 + 1, random(7) % 24, random(8) % 60),
+        })
+    };
+    json!({"order": seed, "lines": Vec::from_iter((0..112).map(record))})
 }
 
 /// A plain signal.

@@ -94,7 +94,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
 }
 
 /// The number of completed workflows in a cluster.
-async fn closed(client: &Raw) -> anyhow::Result<usize> {
+pub(crate) async fn closed(client: &Raw) -> anyhow::Result<usize> {
     let request = json!({"namespace": NAMESPACE, "query": "ExecutionStatus = 'Completed'"});
     let response = client.call("CountWorkflowExecutions", request).await;
     match response {

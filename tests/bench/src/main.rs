@@ -11,6 +11,7 @@ mod catch_up;
 mod checkpoint;
 mod confirmed;
 mod conflict;
+mod distance;
 mod drills;
 mod fairness;
 mod handover;
@@ -91,6 +92,8 @@ enum Benchmark {
     Verification(verification::Options),
     /// How fast a standby catches up on what it missed, and what that costs, as JSON.
     CatchUp(catch_up::Options),
+    /// Bytes on the link, and how distance slows a standby that catches up, as JSON.
+    Distance(distance::Options),
     /// How a quarantined workflow, a noisy neighbour and a dead peer affect a namespace, as JSON.
     Isolation(isolation::Options),
     /// What a workflow costs the databases of two clusters on PostgreSQL, by their own counters, as JSON.
@@ -146,6 +149,7 @@ impl Benchmark {
             Self::Stores(options) => stores::measure(options).await?,
             Self::Archival(options) => archival::measure(options).await?,
             Self::Conflict(options) => serde_json::to_value(conflict::measure(options).await?)?,
+            Self::Distance(options) => serde_json::to_value(distance::measure(options).await?)?,
             Self::CatchUp(options) => serde_json::to_value(catch_up::measure(options).await?)?,
             Self::Isolation(options) => serde_json::to_value(isolation::measure(options).await?)?,
             Self::Postgres(options) => serde_json::to_value(postgres::measure(options).await?)?,
