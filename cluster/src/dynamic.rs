@@ -223,6 +223,7 @@ fn apply_limits(history: &History, dynamic: &Dynamic) {
     let bytes = dynamic.get(Setting::HistoryCacheBytes, "");
     history.limit_cache(bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX)));
     history.limit_tasks(dynamic.get(Setting::HistoryTasks, "").and_then(|tasks| tasks.try_into().ok()));
+    history.limit_bandwidth(dynamic.get(Setting::ReplicationBandwidth, ""));
     history.limit_scans(dynamic.get(Setting::ScanRps, "").and_then(|runs| runs.try_into().ok()));
 }
 

@@ -280,6 +280,7 @@ impl Engine {
                 metadata: Arc::new(metadata.clone()),
                 clusters: metadata.clusters().watch(),
                 report: base.reporter(ports),
+                count_sent_bytes: base.metrics.sent_bytes(),
                 handover: {
                     let (running, hosts, spawn) = (running.clone(), hosts.clone(), ports.spawn.clone());
                     Arc::new(move |shard, namespace, progress| {

@@ -82,6 +82,8 @@ pub enum Setting {
     HistoryTasks,
     /// Runs per second that a host scans for resyncs and verifications.
     ScanRps,
+    /// Bytes per second that the replication streams of a host send to each peer.
+    ReplicationBandwidth,
     /// Bytes of history beyond which a run is terminated.
     HistorySize,
     /// Bytes of history beyond which operators get a warning.
@@ -168,6 +170,7 @@ impl Setting {
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
             Self::Forwarding | Self::LongPollTimeout => true,
             Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps => false,
+            Self::ReplicationBandwidth => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::InFlightUpdates | Self::Updates => true,
@@ -184,6 +187,7 @@ impl Setting {
     fn range(self) -> RangeInclusive<i64> {
         match self {
             Self::HistoryCacheBytes => 0..=1 << 40,
+            Self::ReplicationBandwidth => 100_000..=1 << 40,
             Self::HistoryTasks | Self::ScanRps => 1..=1_000_000_000,
             Self::PendingActivities | Self::PendingChildren | Self::PendingSignals | Self::PendingCancels => {
                 0..=1_000_000_000
@@ -427,7 +431,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 49] = [
+const SETTINGS: [(&str, Setting); 50] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -440,6 +444,7 @@ const SETTINGS: [(&str, Setting); 49] = [
     ("history.hostLevelCacheMaxSizeBytes", Setting::HistoryCacheBytes),
     ("history.hostLevelTaskWindowSize", Setting::HistoryTasks),
     ("history.scanRunsPerSecond", Setting::ScanRps),
+    ("history.replicationBytesPerSecond", Setting::ReplicationBandwidth),
     ("limit.historySize.error", Setting::HistorySize),
     ("limit.historySize.warn", Setting::HistorySizeWarning),
     ("limit.historySize.suggestContinueAsNew", Setting::HistorySizeSuggestion),

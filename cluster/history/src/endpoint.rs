@@ -31,7 +31,7 @@ use crate::{
     history::History,
     ports::Ports,
     stream_wire::ShardSet,
-    streams::{self, Sources},
+    streams::{self, Bandwidth, Sources},
     temporal::Edge,
 };
 
@@ -217,6 +217,10 @@ impl Sources for History {
 
     fn owned(&self) -> ShardSet {
         ShardSet::new(&self.held())
+    }
+
+    fn bandwidth(&self) -> Arc<Bandwidth> {
+        Arc::clone(&self.bandwidth)
     }
 
     fn events(&self, shard: ShardId) -> Option<mpsc::UnboundedSender<Event>> {

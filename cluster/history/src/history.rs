@@ -26,6 +26,7 @@ use crate::{
     ports::Ports,
     recent::RecentBatches,
     shards::{Handle, Shards},
+    streams::Bandwidth,
     watches::{RunWatch, Watches},
 };
 
@@ -35,6 +36,7 @@ pub struct History {
     shards: Arc<Shards>,
     ports: Ports,
     watches: Arc<Watches>,
+    pub(crate) bandwidth: Arc<Bandwidth>,
 }
 
 impl History {
@@ -42,7 +44,12 @@ impl History {
     #[must_use]
     pub fn new(count: u32, ports: Ports) -> Self {
         let watches = Arc::new(Watches::default());
-        Self { shards: Shards::new(count, ports.clone(), Arc::clone(&watches)), ports, watches }
+        Self {
+            shards: Shards::new(count, ports.clone(), Arc::clone(&watches)),
+            ports,
+            watches,
+            bandwidth: Arc::default(),
+        }
     }
 
     /// Sets the shards that this host owns. New ones are acquired, and serve requests as soon as they can. Removed ones
@@ -294,6 +301,11 @@ impl History {
     /// Limits the tasks of each kind that all shards together hold in memory; `None`: the default.
     pub fn limit_tasks(&self, tasks: Option<usize>) {
         self.shards.budget().limit_tasks(tasks);
+    }
+
+    /// Limits the bytes per second that the streams of this host send to each peer; `None`: no limit.
+    pub fn limit_bandwidth(&self, bytes_per_second: Option<u64>) {
+        self.bandwidth.limit(bytes_per_second);
     }
 
     /// Limits the runs per second that the scans of this host pass over; `None`: the default.

@@ -36,6 +36,9 @@ pub type RemoteCall = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<CallOutco
 /// Ensures that a closed run of a shard is in the archives of its namespace. `false`: it must be retried.
 pub type Archiver = Arc<dyn Fn(ShardId, RunKey) -> BoxFuture<'static, bool> + Send + Sync>;
 
+/// Counts bytes that are sent to a peer: before compression, and after it.
+pub type ByteCounter = Box<dyn Fn(usize, usize) + Send + Sync>;
+
 /// Why a shard is being acquired.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum AcquireReason {
@@ -79,6 +82,8 @@ pub struct Ports {
     pub clusters: watch::Receiver<Arc<View>>,
     /// Receives the shards' reports for operators.
     pub report: Arc<dyn Fn(ShardId, Report) + Send + Sync>,
+    /// Returns the counter for the streams to a peer.
+    pub count_sent_bytes: Arc<dyn Fn(&ClusterName) -> ByteCounter + Send + Sync>,
     /// Receives a shard's progress in the handover of a namespace.
     pub handover: Arc<dyn Fn(ShardId, NamespaceId, HandoverProgress) + Send + Sync>,
     /// Fetches a namespace from a peer that has a newer record.

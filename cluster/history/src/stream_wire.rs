@@ -88,7 +88,7 @@ fn split(stream: StreamId, message: Message) -> (Option<Frame>, Option<Multiplex
 }
 
 fn join(frame: Option<Frame>, multiplexing: Option<Multiplexing>) -> Option<(StreamId, Message)> {
-    let Multiplexing { stream, reader_shard_id, source_shard_id, is_closed } = multiplexing.unwrap_or_default();
+    let Multiplexing { stream, reader_shard_id, source_shard_id, is_closed, .. } = multiplexing.unwrap_or_default();
     let message = match frame {
         Some(frame) => Message::Frame(Box::new(frame)),
         None if is_closed => Message::Close,
@@ -98,12 +98,14 @@ fn join(frame: Option<Frame>, multiplexing: Option<Multiplexing>) -> Option<(Str
     Some((stream, message))
 }
 
-/// Names the ends of the first stream (client cluster and shard, server cluster and shard), and offers to multiplex.
+/// Names the ends of the first stream (client cluster and shard, server cluster and shard), and offers to multiplex and to
+/// decompress.
 pub(crate) fn write_ends(metadata: &mut MetadataMap, ends: [i64; 4]) {
     for (name, number) in ENDS.into_iter().zip(ends) {
         metadata.insert(name, number.into());
     }
     metadata.insert(MULTIPLEX, 1.into());
+    metadata.insert(COMPRESSION, MetadataValue::from_static(ZSTD));
 }
 
 pub(crate) fn read_ends(metadata: &MetadataMap) -> Result<[i32; 4], Status> {
@@ -118,6 +120,10 @@ pub(crate) fn read_ends(metadata: &MetadataMap) -> Result<[i32; 4], Status> {
 
 pub(crate) fn offers_multiplexing(metadata: &MetadataMap) -> bool {
     metadata.contains_key(MULTIPLEX)
+}
+
+pub(crate) fn offers_compression(metadata: &MetadataMap) -> bool {
+    metadata.get_all(COMPRESSION).iter().any(|offer| offer == ZSTD)
 }
 
 /// The shards whose streams a call can carry: those of the host that serves it. One bit for each.
@@ -162,6 +168,8 @@ const ENDS: [&str; 4] = [
     "temporal-server-shard-id",
 ];
 const MULTIPLEX: &str = "meridian-multiplex";
+const COMPRESSION: &str = "meridian-compression";
+const ZSTD: &str = "zstd";
 const SHARDS: &str = "meridian-shards-bin";
 
 #[cfg(test)]

@@ -231,6 +231,7 @@ impl World {
             metadata: Arc::new(self.metadata.clone()),
             clusters: self.metadata.clusters().watch(),
             report: Arc::new(|_, _| {}),
+            count_sent_bytes: Arc::new(|_| Box::new(|_, _| {})),
             handover: Arc::new(|_, _, _| {}),
             refresh_namespace: Arc::new(|_, _| {}),
             lists_runs_by_shard: false,

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use config::Service;
 use frontend::metrics::Meter;
-use history::Memory;
+use history::{ByteCounter, Memory};
 use metadata::Metadata;
 use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
@@ -112,6 +112,10 @@ pub struct Families {
     pub task_queue_without_workers: IntGaugeVec,
     /// Tasks of peers that became durable here.
     pub replication_tasks_applied: IntCounterVec,
+    /// Bytes that replication streams have sent to a peer.
+    pub replication_sent_bytes: IntCounterVec,
+    /// The same before compression.
+    pub replication_uncompressed_bytes: IntCounterVec,
     /// Tasks of peers that cannot be applied.
     pub replication_tasks_failed: IntCounterVec,
     /// From a peer's write of a task until it is durable here.
@@ -273,6 +277,19 @@ impl Metrics {
 }
 
 impl Metrics {
+    /// Returns the callback that gives the counter of the bytes sent to a peer.
+    pub(crate) fn sent_bytes(&self) -> Arc<dyn Fn(&ClusterName) -> ByteCounter + Send + Sync> {
+        let families = Arc::clone(&self.families);
+        Arc::new(move |peer| {
+            let all = [&families.replication_uncompressed_bytes, &families.replication_sent_bytes];
+            let [before, after] = all.map(|family| family.with_label_values(&[peer.as_str()]));
+            Box::new(move |plain, sent| {
+                before.inc_by(plain as u64);
+                after.inc_by(sent as u64);
+            })
+        })
+    }
+
     /// Records a finished handover.
     pub fn handover(&self, namespace: &str, to: &ClusterName, outcome: &Outcome) {
         let (name, paused) = match outcome {
@@ -512,6 +529,18 @@ impl Families {
                 "replication_tasks_applied",
                 "Tasks of peers that became durable here",
                 &["from_cluster"],
+            ),
+            replication_sent_bytes: counter(
+                registry,
+                "replication_sent_bytes",
+                "Bytes that replication streams have sent",
+                &["to_cluster"],
+            ),
+            replication_uncompressed_bytes: counter(
+                registry,
+                "replication_uncompressed_bytes",
+                "Bytes that replication streams have sent, before compression",
+                &["to_cluster"],
             ),
             replication_tasks_failed: counter(
                 registry,

@@ -13,6 +13,7 @@ mod evacuations;
 mod failover;
 mod handover;
 mod in_flight;
+mod link;
 mod namespace_settings;
 mod partition;
 mod promotion;

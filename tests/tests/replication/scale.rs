@@ -134,7 +134,7 @@ async fn a_call_carries_further_streams_and_closes_those_that_cannot_exist() {
     b.kill();
     let open = |stream, reader_shard_id, source_shard_id| StreamWorkflowReplicationMessagesRequest {
         attributes: None,
-        meridian: Some(Multiplexing { stream, reader_shard_id, source_shard_id, is_closed: false }),
+        meridian: Some(Multiplexing { stream, reader_shard_id, source_shard_id, ..Multiplexing::default() }),
     };
     let requests = tokio_stream::iter([open(1, 2, 2), open(2, 3, 4), open(3, 5, 5), open(4, 0, 0), open(5, 4, 4)]);
     let mut request = tonic::Request::new(requests.chain(tokio_stream::pending()));

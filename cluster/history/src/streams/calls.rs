@@ -28,6 +28,7 @@ use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Status, Streaming};
 
 use super::{
+    compression,
     ends::{Events, OpenStream},
     from_temporal::Reader,
 };
@@ -124,6 +125,25 @@ struct State {
     next_id: StreamId,
 }
 
+impl State {
+    fn receive(&mut self, response: Response) {
+        match wire::from_response(response) {
+            Some((id, Message::Frame(frame))) => {
+                if let Some(open) = self.streams.get_mut(&id).and_then(Stream::open) {
+                    open.deliver(frame);
+                }
+            }
+            // The shard may have moved to another host.
+            Some((id, Message::Close)) => {
+                if let Some(stream) = self.streams.remove(&id) {
+                    self.shards.remove(stream.key.shard);
+                }
+            }
+            Some((_, Message::Open { .. })) | None => {}
+        }
+    }
+}
+
 struct Stream {
     key: StreamKey,
     /// Until the source has responded.
@@ -206,7 +226,7 @@ impl Call {
                 {
                     Box::pin(reader.prepare(&mut messages.replication_tasks)).await?;
                 }
-                Ok::<_, Status>(response)
+                response.map(compression::unpack).transpose()
             };
             let response = tokio::select! {
                 biased;
@@ -216,24 +236,11 @@ impl Call {
             let Some(call) = call.upgrade() else { return };
             let mut state = lock(&call.state);
             let response = response.inspect_err(|status| tracing::debug!(reason = status.message(), "a stream broke"));
-            let Ok(Some(response)) = response else {
+            let Ok(Some(unpacked)) = response else {
                 *state = State::default();
                 return;
             };
-            match wire::from_response(response) {
-                Some((id, Message::Frame(frame))) => {
-                    if let Some(open) = state.streams.get_mut(&id).and_then(Stream::open) {
-                        open.deliver(frame);
-                    }
-                }
-                // The shard may have moved to another host.
-                Some((id, Message::Close)) => {
-                    if let Some(stream) = state.streams.remove(&id) {
-                        state.shards.remove(stream.key.shard);
-                    }
-                }
-                Some((_, Message::Open { .. })) | None => {}
-            }
+            unpacked.into_iter().for_each(|response| state.receive(response));
         }
     }
 }

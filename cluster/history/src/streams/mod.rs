@@ -3,8 +3,11 @@
 //! A gRPC *call* carries the stream that its headers name. Between Meridian clusters it carries others as well, because
 //! every call costs tasks, and buffers as large as its largest message.
 
+mod bandwidth;
+mod compression;
 mod ends;
 mod from_temporal;
+mod link;
 
 mod calls;
 mod serving;
@@ -12,6 +15,7 @@ mod serving;
 mod dialing;
 
 pub(crate) use self::{
+    bandwidth::Bandwidth,
     calls::Calls,
     dialing::follow_clusters,
     serving::{Sources, serve},

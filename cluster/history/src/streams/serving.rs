@@ -15,7 +15,11 @@ use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Response, Status};
 
-use super::ends::{Events, OpenStream};
+use super::{
+    bandwidth::Bandwidth,
+    ends::{Events, OpenStream},
+    link::Link,
+};
 use crate::{
     ports::Ports,
     stream_wire::{self as wire, FIRST, FrameSink, Message, Outbox, ShardSet, StreamId},
@@ -28,6 +32,7 @@ pub(crate) trait Sources: Send + Sync + 'static {
     /// The number of shards in the cluster.
     fn count(&self) -> u32;
     fn owned(&self) -> ShardSet;
+    fn bandwidth(&self) -> Arc<Bandwidth>;
     /// Where a shard receives events, if this host owns it.
     fn events(&self, shard: ShardId) -> Option<Events>;
 }
@@ -69,9 +74,9 @@ pub(crate) fn serve(
         {
             messages.replication_tasks.iter_mut().for_each(|task| edge.export_task(task));
         }
-        (is_multiplexed || message != Message::Close).then(|| Ok(wire::to_response(stream, message)))
+        (is_multiplexed || message != Message::Close).then(|| wire::to_response(stream, message))
     });
-    let mut response = Response::new(Box::pin(responses) as _);
+    let mut response = Response::new(call.link(wire::offers_compression(request.metadata())).carry(responses));
     if is_multiplexed {
         call.sources.owned().write(response.metadata_mut());
     }
@@ -97,6 +102,11 @@ struct ServedCall<S> {
 }
 
 impl<S: Sources> ServedCall<S> {
+    fn link(&self, is_compressed: bool) -> Link {
+        let count = (self.sources.ports().count_sent_bytes)(&self.peer.name);
+        Link { peer: self.peer.id, is_compressed, bandwidth: self.sources.bandwidth(), count }
+    }
+
     /// Checks that two shards have a stream between them.
     fn validate(&self, reader: i64, source: i64) -> Result<(ShardId, ShardId), Status> {
         let within = |shard: i64, count: u32| u32::try_from(shard).ok().filter(|shard| (1..=count).contains(shard));
