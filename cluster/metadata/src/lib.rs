@@ -48,6 +48,8 @@ pub use pull::SkippedMessage;
 pub use restore::{Arbiter, Ruling};
 pub use routings::Routings;
 
+use std::sync::Arc;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -67,7 +69,19 @@ use crate::{feed::Feed, named_peers::NamedPeers, pull::Pullers, refresh::Refresh
 
 /// Namespaces and clusters. Clones share them.
 #[derive(Clone)]
-pub struct Metadata {
+pub struct Metadata(Arc<Components>);
+
+impl std::ops::Deref for Metadata {
+    type Target = Components;
+
+    fn deref(&self) -> &Components {
+        &self.0
+    }
+}
+
+/// The state behind [`Metadata`]. It is large, and many services hold several handles to it.
+#[doc(hidden)]
+pub struct Components {
     ports: Ports,
     clusters: Clusters,
     namespaces: Namespaces,
@@ -112,7 +126,18 @@ impl Metadata {
         let refresher = Refresher::new(clusters.clone(), namespaces.clone());
         let nexus_endpoints = NexusEndpoints::new(ports.clone(), clusters.clone());
         nexus_endpoints.read().await.map_err(OpenError::Unavailable)?;
-        Ok(Self { ports, clusters, namespaces, nexus_endpoints, routings, feed, pullers, recovery, refresher, stop })
+        Ok(Self(Arc::new(Components {
+            ports,
+            clusters,
+            namespaces,
+            nexus_endpoints,
+            routings,
+            feed,
+            pullers,
+            recovery,
+            refresher,
+            stop,
+        })))
     }
 
     /// After a restore, no namespace resumes without this arbiter's ruling. Called once, before [`Self::start`].
