@@ -288,9 +288,19 @@ impl Client {
             ..Default::default()
         };
         let get = async |request| {
-            let got =
-                self.call(request, async |mut client, request| client.get_workflow_execution_history(request).await);
-            got.await.expect("it has a history")
+            loop {
+                let request = api::GetWorkflowExecutionHistoryRequest::clone(&request);
+                match self
+                    .call(request, async |mut client, request| client.get_workflow_execution_history(request).await)
+                    .await
+                {
+                    // A standby gets the workflow later, after a stream has been dialled again if its shard has moved.
+                    Err(status) if self.is_here && status.code() == Code::NotFound => {
+                        sleep(Duration::from_millis(50)).await
+                    }
+                    got => return got.expect("it has a history"),
+                }
+            }
         };
         let mut request = wait;
         loop {
