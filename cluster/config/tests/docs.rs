@@ -53,7 +53,7 @@ fn dynamic_keys_are_known() {
     for key in keys {
         // Most values are numbers; the others are booleans, durations, string lists and retry policies.
         let read = |value: &str| Dynamic::parse(&format!("{key}: [{{value: {value}}}]"));
-        let values = ["1", "true", "1s", "['a']", "{MaximumAttempts: 1}"];
+        let values = ["1", "1000000", "true", "1s", "['a']", "{MaximumAttempts: 1}"];
         let (_, notices) = values.into_iter().find_map(|value| read(value).ok()).expect(key);
         assert!(notices.is_empty(), "{key}: {notices:?}");
     }

@@ -59,6 +59,9 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
             (Namespace, Read)
         }
         ("meridian.nexus.v1.NexusService", "DispatchNexusTask" | "CompleteNexusOperation") => (Namespace, Write),
+        ("meridian.doctor.v1.DoctorService", _) | ("meridian.evacuation.v1.EvacuationService", "PlanEvacuation") => {
+            (Cluster, Read)
+        }
         (_, name) if name.starts_with("Get") || name.starts_with("List") => (Cluster, Read),
         _ => (Cluster, Admin),
     }

@@ -147,3 +147,16 @@ fn the_root_leads_browsers_to_the_console_and_programs_to_an_error_of_the_api() 
     assert_eq!(root("text/html,application/xhtml+xml"), 303);
     assert_eq!(root("application/json"), 404);
 }
+
+#[test]
+fn workflows_link_to_the_configured_web_ui() {
+    let mut server = pair::alone("console-web-ui", Keep::InMemory, "");
+    let _ = server.stop();
+    server.configure(|text| text.replacen("httpPort:", "webUIURL: 'https://ui.example/', httpPort:", 1));
+    server.restart();
+    let _ = cli::temporal(server.address(0), &["operator", "namespace", "create", "-n", "shop"]).ok();
+    let (code, page) =
+        pages::page(&http(server.address(0)), "/console/namespaces/shop/workflows?query=WorkflowId%3D%27a%27");
+    let link = "https://ui.example/namespaces/shop/workflows?query=WorkflowId%3D%27a%27";
+    assert!(code == 200 && page.contains(link), "{page}");
+}

@@ -1,4 +1,4 @@
-//! `meridian doctor` finds nothing in a healthy deployment, and each fault that is then set up.
+//! `meridian doctor` finds nothing in a healthy deployment, and each fault that is then set up. `status` shows findings too.
 
 #![allow(clippy::print_stdout, reason = "--nocapture shows what was measured")]
 
@@ -9,9 +9,13 @@ use tests::{
     certificates::Authority,
     cli::{self, meridian_at},
     pair,
+    process::Process,
+    provision,
     quorum::Quorum,
     sdk::{Language, Sdk},
-    secured, wait,
+    secured,
+    server::Server,
+    wait,
 };
 
 fn findings(address: &str, options: &str) -> Vec<Value> {
@@ -119,4 +123,28 @@ fn a_certificate_that_expires_soon_is_found_from_the_other_cluster() {
         wait::until("the finding", || Some(doctor()).filter(|it| it.contains("WARNING (certificates)")).ok_or("none"));
     assert!(found.contains("of cluster b expires at") && !found.contains("of cluster a"), "{found}");
     println!("{found}");
+}
+
+#[test]
+fn status_follows_a_cluster_through_its_restart() {
+    let mut server = Server::meridian("status-watch", 2, &[]);
+    let mut command = Command::new(provision::meridian());
+    command.args(["status", "--watch", "--address", server.address(0)]);
+    let log = provision::scratch("status-watch-command").join("log");
+    let mut watch = Process::start(command, &log, false);
+    let shown = |text: &str, times: usize| {
+        wait::until(text, || {
+            Some(fs::read_to_string(&log).expect("a log"))
+                .filter(|it| times <= it.matches(text).count())
+                .ok_or("not yet")
+        })
+    };
+    shown("Status as seen by cluster a", 1);
+    let _ = meridian_at(server.address(0), "evacuate a").ok();
+    shown("meridian failback a", 1);
+    server.kill();
+    let before = shown("cannot connect to", 1).matches("Status as seen").count();
+    server.restart();
+    shown("Status as seen", before + 1);
+    assert!(watch.stop().success());
 }
