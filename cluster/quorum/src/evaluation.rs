@@ -1,7 +1,7 @@
 //! Evaluates whether a namespace should fail over, and to which cluster. The leader does this continuously.
 //!
-//! Of a group, only the first member is judged by its policy, and its target must suit all. Each other member follows once
-//! the one before it has arrived.
+//! Of a group, only the first member is judged by its policy, and its target must suit all, unless its cluster is down and
+//! none does. Each other member follows once the one before it has arrived.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -98,6 +98,8 @@ impl Evaluator<'_> {
         if let Some((fault, is_down)) = self.fault(active_cluster, governed.policy.fault_timeout(), stay) {
             let to = match is_down || governed.policy.minimum_stay <= stay {
                 true if self.is_stuck(governed) => Err("It has not taken a lease yet, and may still be serving".into()),
+                // The members may have different synchronous replicas. They gather again once they are served.
+                true if is_down => self.successor(members).or_else(|_| self.successor(&members[..1])),
                 true => self.successor(members),
                 false => Err(format!("it became active in cluster {active_cluster} only {} s ago", stay.as_secs())),
             };

@@ -92,10 +92,7 @@ fn a_group_moves_in_order_to_a_cluster_that_suits_all_members() {
     assert_eq!(findings("caa", "a", b_lags_for_the_last), ["n1 by force to c"]);
     assert_eq!(findings("cca", "a", b_lags_for_the_last), ["n2 by force to c"]);
     assert_eq!(findings("ccc", "a", b_lags_for_the_last), [""; 0]);
-    assert_eq!(
-        findings("aaa", "ac", b_lags_for_the_last),
-        ["n0 stays: b: for n2 of its group, it lags; c: it is down"]
-    );
+    assert_eq!(findings("aaa", "ac", b_lags_for_the_last), ["n0 by force to b"], "no cluster suits all");
 }
 
 #[test]
