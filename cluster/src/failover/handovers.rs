@@ -196,10 +196,10 @@ impl Driver {
         let (to, version) = (context.terms.to.clone(), context.terms.version);
         let is_decided_elsewhere = self.quorum.controls_failover(id);
         match step {
-            Step::Switch { .. } if is_decided_elsewhere => self.fail_over_via_quorum(context, to, true),
+            Step::Switch { before } if is_decided_elsewhere => self.fail_over_via_quorum(context, to, Some(before)),
             Step::TakeBack { .. } if is_decided_elsewhere => {
                 let here = self.metadata.clusters().view().current().clone();
-                self.fail_over_via_quorum(context, here, false);
+                self.fail_over_via_quorum(context, here, None);
             }
             Step::Confirm { version } if is_decided_elsewhere => {
                 let Some(inbox) = self.running.inbox(id) else { return };
@@ -260,15 +260,18 @@ impl Driver {
         }
     }
 
-    /// Has the quorum fail the namespace over. `has_stepped_down`: this cluster is the active one and has stopped serving it.
-    fn fail_over_via_quorum(&self, context: &HandoverContext, to: ClusterName, has_stepped_down: bool) {
+    /// Has the quorum fail the namespace over. `paused_until`: this cluster is the active one, and writes nothing
+    /// before that time.
+    fn fail_over_via_quorum(&self, context: &HandoverContext, to: ClusterName, paused_until: Option<Timestamp>) {
         let Some(inbox) = self.running.inbox(context.namespace.id) else { return };
         let (quorum, namespaces, id) = (self.quorum.clone(), self.metadata.namespaces().clone(), context.namespace.id);
-        let author = context.author.clone();
+        let (author, clock) = (context.author.clone(), self.clock.clone());
         (self.spawn)(Box::pin(async move {
             let Some(mut namespace) = namespaces.get_by_id(id) else { return };
-            let why = if has_stepped_down { "it was handed over" } else { "the new side did not take it" };
-            let result = quorum.fail_over(&namespace, &to, author.as_str(), why, has_stepped_down).await;
+            let result = match paused_until {
+                Some(until) => quorum.hand_over(&namespace, &to, author.as_str(), || clock() < until).await,
+                None => quorum.fail_over(&namespace, &to, author.as_str(), "the new side did not take it", false).await,
+            };
             if let Ok(version) = result {
                 while namespace.failover_version < version {
                     let Some(changed) = namespaces.changed(&namespace).await else { return };

@@ -90,6 +90,11 @@ enum Location {
     Elsewhere(Host),
 }
 
+/// Each further attempt prolongs the write pause.
+const MAX_STEP_DOWNS: u32 = 3;
+/// How long after a refusal the decision that caused it may reach this process.
+const DECISION_DELAY: Duration = Duration::from_millis(250);
+
 /// How long a call waits for a host to run the member, or for this host to learn a decision.
 const LOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -242,6 +247,39 @@ impl Quorum {
         let decisions = self.lease_state.borrow().decisions.clone();
         let now = decisions.namespaces.get(&namespace.id).filter(|governed| governed.active_cluster == *to);
         now.map(|governed| governed.version).ok_or_else(|| Status::aborted("another failover happened in the meantime"))
+    }
+
+    /// Steps down for a namespace whose writes are paused, and has it failed over to a cluster that has all of them.
+    ///
+    /// A step-down holds for one revision, so any concurrent decision about the namespace voids it. It is then repeated
+    /// a few times, as long as `is_paused` guarantees that nothing was written in between.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::fail_over`].
+    pub(crate) async fn hand_over(
+        &self,
+        namespace: &Namespace,
+        to: &ClusterName,
+        requester: &str,
+        is_paused: impl Fn() -> bool,
+    ) -> Result<FailoverVersion, Status> {
+        let mut lease_state = self.watch();
+        let position =
+            |state: &LeaseState| state.decisions.namespaces.get(&namespace.id).map(|it| (it.version, it.revision));
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let before = position(&lease_state.borrow());
+            let result = self.fail_over(namespace, to, requester, "it was handed over", true).await;
+            let (Err(_), Some((version, _))) = (&result, before) else { return result };
+            // The refusal may reach this process before the decision that caused it.
+            let changed = timeout(DECISION_DELAY, lease_state.wait_for(|state| position(state) != before)).await;
+            let after = changed.ok().and_then(Result::ok).and_then(|state| position(&state));
+            if after.is_none_or(|(now, _)| now != version) || MAX_STEP_DOWNS <= attempts || !is_paused() {
+                return result;
+            }
+        }
     }
 
     /// Waits until the namespace's active cluster has accepted this failover version, or the namespace has a higher
