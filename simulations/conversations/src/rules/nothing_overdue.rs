@@ -5,7 +5,10 @@ use std::time::Duration;
 use proto::temporal::api::enums::v1::EventType as Kind;
 use replicator::{
     task::{HistoryTask, TaskKind, TimerTask, TransferTask},
-    workflow::MutableState,
+    workflow::{
+        MutableState,
+        external::pending::{ExternalKind, PendingExternal},
+    },
 };
 use simulations::checkers::verdict::{Verdict, require, same};
 
@@ -115,7 +118,8 @@ fn check_run(context: Context<'_>, run: &MutableState) -> Verdict {
     let is_asked_for =
         |event: &_| run.is_open() && run.pending_externals.started_children().any(|(it, _)| it == *event);
     let pending = run.pending_externals.table.iter().filter(|(event, _)| !may_arrive || !is_asked_for(event));
-    let unanswered = pending.filter(|(_, external)| external.needs_call()).map(|(event, _)| event).next();
+    let mut due = pending.filter(|(_, external)| external.needs_call() && !waits_for_rival(context, run, external));
+    let unanswered = due.next().map(|(event, _)| event);
     same("an external request that is not sent", unanswered.filter(|_| is_free && is_sole_writer), None)?;
     let (tasks, end) =
         (&run.local.outstanding, run.run_expiration().into_iter().chain(run.execution_expiration()).min());
@@ -126,6 +130,24 @@ fn check_run(context: Context<'_>, run: &MutableState) -> Verdict {
     require(is_before_expiration, "it has no timer after its own expiration")?;
     let first = run.timers.table.iter().filter(|(_, timer)| !timer.is_firing).map(|(_, timer)| timer.expiry).min();
     require(first.is_none_or(|due| context.testbed.now < due), "its timers have fired")
+}
+
+/// For 30 seconds after a failover, the start of a child is retried while its id is held by a child that another run of
+/// the parent started before that failover. That run may have lost, and be about to close its child.
+fn waits_for_rival(context: Context<'_>, run: &MutableState, external: &PendingExternal) -> bool {
+    let ExternalKind::Child(child) = &external.kind else { return false };
+    let is_rival = |holder: &MutableState| {
+        let start = &holder.execution.start.attributes;
+        holder.execution.is_running()
+            && holder.run.workflow.workflow.as_str() == child.attributes.workflow_id
+            && start.parent_initiated_event_version < external.version.0
+            && start.parent_workflow_execution.as_ref().is_some_and(|parent| {
+                parent.workflow_id == run.run.workflow.workflow.as_str() && parent.run_id != run.run.run.to_string()
+            })
+    };
+    child.started.is_none()
+        && !context.is_free_of(&[Disturbance::NamespaceChange], 30_000 + 10_500)
+        && context.here().states().any(is_rival)
 }
 
 /// A run outlives its retention only while it has pending work. A standby gives the active cluster two minutes for that
