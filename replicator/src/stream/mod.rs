@@ -19,6 +19,7 @@ pub mod target;
 pub mod temporal;
 pub mod translation;
 pub mod whole_run;
+pub mod window;
 
 pub use backlog::{Backlog, BacklogLimit};
 pub use incoming::Incoming;

@@ -9,7 +9,10 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId},
     io::{Limit, LoadId, StreamKey},
-    stream::lanes::{self, Lanes},
+    stream::{
+        lanes::{self, Lanes},
+        window::{self, Window},
+    },
     time::Timestamp,
     version::{FailoverVersion, Feature},
 };
@@ -38,6 +41,8 @@ pub struct Source {
     sent_tasks: u64,
     /// Number of tasks of the current stream that the peer has finished, if it reports that.
     done_tasks: Option<u64>,
+    /// How many tasks may be in flight.
+    window: Window,
     /// The read of older tasks that is in flight, if any.
     pending_read: Option<PendingRead>,
     /// When the peer last sent anything.
@@ -88,6 +93,7 @@ impl Source {
             unacked_bytes: 0,
             sent_tasks: 0,
             done_tasks: None,
+            window: Window::default(),
             pending_read: None,
             last_contact: Timestamp::ZERO,
             next_task_at_close: TaskId(0),
@@ -102,8 +108,9 @@ impl Source {
         }
     }
 
-    /// The stream opened: resume after the last acknowledged task.
-    pub fn open(&mut self, now: Timestamp) {
+    /// The stream opened: resume after the last acknowledged task. `streams`: how many there are between the clusters.
+    pub fn open(&mut self, now: Timestamp, streams: u32) {
+        self.window = Window::open(now, streams);
         self.is_open = true;
         (self.sent_tasks, self.done_tasks) = (0, None);
         self.announced_rejoins.clear();
@@ -205,6 +212,7 @@ impl Source {
     pub fn on_ack(&mut self, now: Timestamp, low: TaskId, done: Option<u64>) -> bool {
         self.last_contact = now;
         self.done_tasks = done.max(self.done_tasks);
+        self.window.on_progress(now, done.unwrap_or(0), self.sent_tasks);
         let acked = TaskId(low.0.saturating_sub(1)).min(self.sent);
         let advanced = acked > self.acked;
         self.acked = self.acked.max(acked);
@@ -266,7 +274,7 @@ impl Source {
         let in_flight = self.done_tasks.map_or(unacked, |done| {
             usize::try_from(self.sent_tasks.saturating_sub(done)).unwrap_or(usize::MAX).min(unacked)
         });
-        if in_flight >= WINDOW_TASKS || unacked >= MAX_UNACKED_TASKS {
+        if in_flight >= self.window.tasks() || unacked >= MAX_UNACKED_TASKS {
             return Some(Limit::Tasks);
         }
         let bytes = self.unacked_bytes.checked_div(unacked).unwrap_or(0).saturating_mul(in_flight);
@@ -274,13 +282,10 @@ impl Source {
     }
 }
 
-/// Maximum number of tasks in flight to one shard of a peer. Far above what a round trip needs, and far below what
-/// would burden the peer.
-pub const WINDOW_TASKS: usize = 2048;
-/// Maximum size of those tasks in bytes, chosen in the same way.
+/// Maximum size of the tasks in flight to one shard of a peer, in bytes.
 pub const WINDOW_BYTES: usize = 16 << 20;
 /// Maximum number of unacknowledged tasks tracked behind a slow task.
-const MAX_UNACKED_TASKS: usize = 32 * WINDOW_TASKS;
+const MAX_UNACKED_TASKS: usize = 32 * window::MIN_TASKS;
 
 #[cfg(test)]
 mod tests {
@@ -294,7 +299,7 @@ mod tests {
     fn an_ack_never_goes_back_and_never_beyond_what_was_sent() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));
-        source.open(Timestamp(0));
+        source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(20));
         source.on_sent([(TaskId(15), 1), (TaskId(18), 1)]);
         for (low, acked, advanced) in
@@ -304,7 +309,7 @@ mod tests {
             assert_eq!(source.acked, TaskId(acked));
         }
         source.close(TaskId(99));
-        source.open(Timestamp(2));
+        source.open(Timestamp(2), 1);
         assert_eq!(source.sent, TaskId(20));
     }
 
@@ -313,7 +318,7 @@ mod tests {
     fn check_window(tasks: i64, bytes: usize, done: Option<u64>, expected: Option<Limit>) {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(0));
-        source.open(Timestamp(0));
+        source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(tasks));
         source.on_sent((1..=tasks).map(|task| (TaskId(task), bytes)));
         source.on_ack(Timestamp(7), TaskId(1), done);
@@ -335,7 +340,7 @@ mod tests {
     fn a_gap_is_closed_when_the_peer_acknowledges_it() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));
-        source.open(Timestamp(0));
+        source.open(Timestamp(0), 1);
         assert!(!source.has_gap(TaskId(10)) && source.has_gap(TaskId(11)));
         source.skip_gap(TaskId(30));
         source.lanes.skip_to(TaskId(35));
@@ -349,12 +354,12 @@ mod tests {
     fn a_read_of_an_earlier_stream_is_ignored() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));
-        source.open(Timestamp(0));
+        source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(15));
         source.on_sent([(TaskId(15), 1)]);
         source.begin_read(LoadId(1), TaskId(30), None);
         source.close(TaskId(99));
-        source.open(Timestamp(1));
+        source.open(Timestamp(1), 1);
         assert_eq!((source.sent, source.end_read(LoadId(1))), (TaskId(10), None));
         source.begin_read(LoadId(2), TaskId(40), None);
         assert_eq!(source.end_read(LoadId(1)), None);
