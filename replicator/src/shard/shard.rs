@@ -249,7 +249,7 @@ impl Shard {
             return;
         }
         if request.call.acknowledges_write() {
-            self.failover.track_request(id, &key);
+            self.failover.track_request(id, &key, &request.call);
         }
         self.park_and_advance(now, key, Work::Request(id, Box::new(request)));
     }

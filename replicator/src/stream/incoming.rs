@@ -357,7 +357,8 @@ fn parse_activity_task(attributes: &wire::SyncActivityTaskAttributes) -> Result<
     let run = parse_run_key(&attributes.namespace_id, &attributes.workflow_id, &attributes.run_id)?;
     let items = attributes.version_history.as_ref().ok_or(Malformed("version_history is missing"))?;
     let versions = parse_versions(&items.items)?;
-    let has_payloads = attributes.details.is_some() || attributes.last_failure.is_some();
+    let has_payloads =
+        attributes.details.is_some() || attributes.last_failure.is_some() || !attributes.meridian_signals.is_empty();
     let attributes = match has_payloads {
         true => wire::SyncActivityTaskAttributes::decode(Bytes::from(attributes.encode_to_vec())),
         false => Ok(attributes.clone()),

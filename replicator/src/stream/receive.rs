@@ -2,7 +2,7 @@
 
 use alloc::{format, string::String, vec::Vec};
 
-use proto::temporal::server::api::replication::v1::SyncActivityTaskAttributes;
+use proto::temporal::{api::history::v1::HistoryEvent, server::api::replication::v1::SyncActivityTaskAttributes};
 
 use super::{
     incoming::{Incoming, IncomingHistory, IncomingKind, IncomingRun, PeerState},
@@ -136,8 +136,35 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
             (run.changes.changed, run.changes.passive) = (true, true);
             ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
         }
+        IncomingKind::Activity { versions, attributes } if !attributes.meridian_signals.is_empty() => {
+            receive_signals(draft, id, versions, &attributes.meridian_signals)
+        }
         IncomingKind::Activity { versions, attributes } => receive_attempt(draft, id, versions, attributes),
     }
+}
+
+/// Keep the signals that a peer has buffered on the branch `versions`. They count even if that branch has lost.
+fn receive_signals(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    versions: &VersionHistory,
+    signals: &[HistoryEvent],
+) -> ReceiveOutcome {
+    let is_active = draft.namespace.is_active_in(draft.topology.current());
+    let Some(run) = draft.runs.get_mut(&id) else {
+        return ReceiveOutcome::MissingEvents { after: None, before: None };
+    };
+    if let Some(missing @ ReceiveOutcome::MissingEvents { .. }) = check_activity_branch(run, versions) {
+        return missing;
+    }
+    if run.changes.is_touched() && !run.changes.passive {
+        return ReceiveOutcome::AfterWrite;
+    }
+    if !run.keep_peer_signals(signals, is_active) {
+        return ReceiveOutcome::Duplicate;
+    }
+    (run.changes.changed, run.changes.passive) = (true, true);
+    ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
 }
 
 /// Apply a peer's attempt of an activity, made on the branch `versions`.

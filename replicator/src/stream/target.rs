@@ -34,6 +34,8 @@ pub struct Target {
     high_watermark: TaskId,
     /// The watermarks of the two lanes, if Temporal sends by priority. Each lane skips the tasks of the other.
     lanes: Option<[TaskId; 2]>,
+    /// The source waits for the acknowledgement of the tasks below this id.
+    awaited_below: TaskId,
     /// The watermark that was last acknowledged.
     acknowledged: TaskId,
     /// The first quarantined task and the namespaces of all quarantined tasks, as last reported on the current stream.
@@ -108,6 +110,7 @@ impl Target {
             done_tasks: 0,
             reported_done_tasks: 0,
             high_watermark: TaskId(0),
+            awaited_below: TaskId(0),
             lanes: None,
             acknowledged: TaskId(0),
             reported_quarantine: None,
@@ -143,7 +146,7 @@ impl Target {
     pub fn open(&mut self) {
         self.is_open = true;
         self.has_shown_features = false;
-        (self.high_watermark, self.lanes) = (TaskId(0), None);
+        (self.high_watermark, self.awaited_below, self.lanes) = (TaskId(0), TaskId(0), None);
         self.acknowledged = TaskId(0);
         self.reported_quarantine = None;
         self.pending_quiesced.clear();
@@ -246,6 +249,17 @@ impl Target {
             (self.acknowledged, self.reported_done_tasks) = (self.low_watermark(), self.done_tasks);
             self.acknowledged
         })
+    }
+
+    /// Records that the source waits for the acknowledgement of everything that it has sent so far.
+    pub fn on_awaited(&mut self) {
+        self.awaited_below = self.high_watermark;
+    }
+
+    /// Whether the watermark has advanced over tasks for whose acknowledgement the source waits.
+    #[must_use]
+    pub fn is_ack_awaited(&self) -> bool {
+        self.acknowledged < self.awaited_below.min(self.low_watermark())
     }
 
     /// Whether there is progress to acknowledge.

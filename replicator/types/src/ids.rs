@@ -245,9 +245,7 @@ impl fmt::Display for FailoverVersion {
 /// Shard of a workflow among `count`: FarmHash Fingerprint32 of `namespace_workflow`, modulo `count`, plus 1.
 #[must_use]
 pub fn shard_of(namespace: NamespaceId, workflow: &WorkflowId, count: u32) -> ShardId {
-    use alloc::string::ToString;
-    let mut key = namespace.to_string();
-    key.push('_');
-    key.push_str(workflow.as_str());
+    let mut buffer = Uuid::encode_buffer();
+    let key = [namespace.0.hyphenated().encode_lower(&mut buffer), "_", workflow.as_str()].concat();
     ShardId(crate::fingerprint::fingerprint32(key.as_bytes()) % count + 1)
 }

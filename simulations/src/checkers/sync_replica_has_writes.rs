@@ -76,6 +76,11 @@ fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
         {
             return Ok(true);
         }
+        // A signal is replicated while it is still buffered, and whichever cluster is active delivers it.
+        let mut waiting = state.local.buffered.iter().chain(&state.local.peer_signals);
+        if matches!(fact, Fact::Signaled { .. }) && waiting.any(|event| is_match(run.run, event)) {
+            return Ok(true);
+        }
         for history in state.histories.all() {
             let end = history.versions.last().event_id.next();
             let mut events = store.events(&history.branch, EventId::FIRST, end).flat_map(|batch| batch.iter());

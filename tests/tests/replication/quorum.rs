@@ -9,6 +9,8 @@ use tests::{
     pair::{self, Keep},
     provision,
     quorum::{Quorum, Witness},
+    raw::Client,
+    request,
     server::Server,
     wait,
 };
@@ -86,6 +88,35 @@ fn another_cluster_has_every_write_as_long_as_one_confirms_it() {
     wait::until("b to answer", || start(quorum.b.address(0), "alone-again").success.then_some(()).ok_or("refused"));
     let journal = quorum.at_b(&["quorum", "journal"]).ok();
     assert!(journal.contains("is confirmed by no other cluster"), "{journal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signal_behind_a_running_workflow_task_is_confirmed_and_survives_its_cluster() {
+    let mut quorum = Quorum::start("quorum-buffered");
+    let _ = quorum.at_a(&[&AUTOMATIC[..], &["--durability", "remote"]].concat()).ok();
+    let confirmed_by = || quorum.at_a(&["policy", "shop", "-o", "json"]).json()["policies"][0]["confirmed_by"].clone();
+    wait::until_eq(&json!("b"), confirmed_by);
+    let call = async |server: &Server, rpc, fields| {
+        let (client, request) =
+            (Client::connect(server.address(0)).await, request::merged(fields, json!({"namespace": "shop"})));
+        client
+            .expect("connect")
+            .call_with_retries(rpc, request)
+            .await
+            .unwrap_or_else(|refusal| panic!("{rpc}: {refusal}"))
+    };
+    let poll = json!({"taskQueue": {"name": "q"}, "identity": "worker"});
+    let start = request::merged(request::start("w", "q"), json!({"workflowTaskTimeout": "120s"}));
+    call(&quorum.a, "StartWorkflowExecution", start).await;
+    call(&quorum.a, "PollWorkflowTaskQueue", poll.clone()).await;
+    call(&quorum.a, "SignalWorkflowExecution", request::signal("w")).await;
+
+    quorum.a.kill();
+    quorum.until_active("b");
+    let task = call(&quorum.b, "PollWorkflowTaskQueue", poll).await;
+    let events = task["history"]["events"].as_array().expect("a task");
+    let signals = events.iter().filter(|event| event["eventType"] == "EVENT_TYPE_WORKFLOW_EXECUTION_SIGNALED");
+    assert_eq!(signals.count(), 1, "{task}");
 }
 
 #[test]

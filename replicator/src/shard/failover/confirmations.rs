@@ -3,12 +3,13 @@
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet, VecDeque},
+    string::String,
     vec::Vec,
 };
 
 use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
-    io::{Reply, RequestId},
+    io::{Call, Reply, RequestId},
     shard::workflows::Slot,
     time::Timestamp,
     version::ClusterName,
@@ -27,7 +28,7 @@ pub(super) struct Confirmations {
     /// The shard's next task id when each namespace's confirmation status was last polled.
     pub(super) last_poll_watermarks: BTreeMap<NamespaceId, TaskId>,
     /// Requests whose replies acknowledge a write. A synchronous replica may be assigned while they are in flight.
-    pub(super) tracked_requests: BTreeMap<RequestId, WorkflowKey>,
+    pub(super) tracked_requests: BTreeMap<RequestId, (WorkflowKey, Awaited)>,
     /// Replies that wait for buffered events to be flushed.
     pub(super) awaiting_flush: BTreeMap<WorkflowKey, Vec<HeldReply>>,
     /// Replies that wait until the replica has every task below a watermark. The watermarks never decrease.
@@ -43,13 +44,22 @@ impl Confirmations {
     }
 
     /// Tracks a request whose reply acknowledges a write.
-    pub(super) fn track(&mut self, request: RequestId, workflow: &WorkflowKey) {
-        self.tracked_requests.insert(request, workflow.clone());
+    pub(super) fn track(&mut self, request: RequestId, workflow: &WorkflowKey, call: &Call) {
+        let awaited = match call {
+            Call::Signal(signal) if !signal.request_id.is_empty() => Awaited::Signal(signal.request_id.clone()),
+            Call::SignalWithStart(signal) if !signal.request_id.is_empty() => {
+                Awaited::Signal(signal.request_id.clone())
+            }
+            _ => Awaited::Buffer,
+        };
+        self.tracked_requests.insert(request, (workflow.clone(), awaited));
     }
 
-    /// Whether any reply is waiting for a replica's acknowledgement.
+    /// Whether any reply is waiting for a replica's acknowledgement, or is about to.
     pub(super) fn is_urgent(&self) -> bool {
+        let mut namespaces = self.tracked_requests.values().map(|(workflow, _)| workflow.namespace);
         !self.awaiting_ack.is_empty()
+            || !self.sync_replicas.is_empty() && namespaces.any(|namespace| self.sync_replicas.contains_key(&namespace))
     }
 
     /// Whether replies are waiting until the workflow's event buffer is known to be empty.
@@ -124,4 +134,14 @@ pub(super) struct HeldReply {
     pub(super) request: RequestId,
     pub(super) deadline: Timestamp,
     pub(super) reply: Box<Reply>,
+    pub(super) awaited: Awaited,
+}
+
+/// Which of its workflow's buffered events a reply may acknowledge.
+#[derive(Debug)]
+pub(super) enum Awaited {
+    /// Any of them.
+    Buffer,
+    /// Only the signal with this request id.
+    Signal(String),
 }

@@ -1,13 +1,14 @@
 //! Synchronous replication: holds a reply until another cluster has the write that it acknowledges.
 //!
 //! A namespace may have a *synchronous replica*: a cluster that must have every write before it is acknowledged to a
-//! caller. A reply is then held until the replica has acknowledged everything that was written before it. Events that
-//! are buffered behind a started workflow task are not replicated yet, so the reply also waits until they are flushed.
+//! caller. A reply is then held until the replica has acknowledged everything that was written before it. Of the events
+//! that are buffered behind a started workflow task, only signals are replicated. A reply that may acknowledge another
+//! one also waits until it is flushed.
 
 use alloc::{collections::BTreeSet, format, vec::Vec};
 use core::time::Duration;
 
-use super::confirmations::{HeldReply, SyncReplica};
+use super::confirmations::{Awaited, HeldReply, SyncReplica};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId, WorkflowKey},
@@ -52,7 +53,7 @@ impl Shard {
     /// Returns the output, unless it is a reply that must wait for the synchronous replica.
     pub(in crate::shard) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
         let Output::Reply(request, reply) = output else { return Some(output) };
-        let Some(workflow) = self.failover.confirmations.tracked_requests.remove(&request) else {
+        let Some((workflow, awaited)) = self.failover.confirmations.tracked_requests.remove(&request) else {
             return Some(Output::Reply(request, reply));
         };
         let namespace = workflow.namespace;
@@ -66,10 +67,10 @@ impl Shard {
         }
         let deadline = self.failover.confirmations.now + CONFIRMATION_TIMEOUT;
         self.failover.confirmations.deadlines.insert((deadline, request));
-        let held = HeldReply { request, deadline, reply };
+        let held = HeldReply { request, deadline, reply, awaited };
         // The write in flight may be flushing the buffer, and may still fail.
         let is_writing = self.workflows.get(&workflow).is_some_and(Slot::is_writing);
-        match is_writing || self.has_buffered_events(&workflow) {
+        match is_writing || self.is_unreplicated(&workflow, &held.awaited) {
             true => self.failover.confirmations.awaiting_flush.entry(workflow).or_default().push(held),
             false => self.hold_for_ack(namespace, held),
         }
@@ -77,27 +78,26 @@ impl Shard {
         None
     }
 
-    /// Checks after a write whether the workflow's event buffer is empty. If so, its replies start waiting for the
-    /// replica's acknowledgement.
+    /// Checks after a write what is left in the workflow's event buffer. The replies that acknowledge none of it start
+    /// waiting for the replica's acknowledgement.
     pub(in crate::shard) fn check_buffer_flushed(&mut self, workflow: &WorkflowKey) {
         let replica = self.failover.confirmations.sync_replicas.get(&workflow.namespace);
         let is_in_backlog = replica
             .and_then(|replica| replica.initial_backlog.as_ref())
             .is_some_and(|(_, unflushed)| unflushed.contains(workflow));
-        if !is_in_backlog && !self.failover.confirmations.is_awaiting_flush(workflow)
-            || self.has_buffered_events(workflow)
-        {
-            return;
-        }
-        let end = self.storage.next_task_id();
-        if let Some(replica) = self.failover.confirmations.sync_replicas.get_mut(&workflow.namespace)
+        if is_in_backlog
+            && !self.has_buffered_events(workflow)
+            && let Some(replica) = self.failover.confirmations.sync_replicas.get_mut(&workflow.namespace)
             && let Some((watermark, unflushed)) = &mut replica.initial_backlog
-            && unflushed.remove(workflow)
         {
-            *watermark = end;
+            unflushed.remove(workflow);
+            *watermark = self.storage.next_task_id();
         }
         for held in self.failover.confirmations.awaiting_flush.remove(workflow).into_iter().flatten() {
-            self.hold_for_ack(workflow.namespace, held);
+            match self.is_unreplicated(workflow, &held.awaited) {
+                true => self.failover.confirmations.awaiting_flush.entry(workflow.clone()).or_default().push(held),
+                false => self.hold_for_ack(workflow.namespace, held),
+            }
         }
     }
 
@@ -116,7 +116,15 @@ impl Shard {
         self.failover.confirmations.awaiting_ack.entry(namespace).or_default().push_back((watermark, held));
     }
 
-    /// Whether a run of the workflow has buffered events, which are not replicated yet.
+    /// Whether what a reply acknowledges may be in no replication task yet.
+    fn is_unreplicated(&self, workflow: &WorkflowKey, awaited: &Awaited) -> bool {
+        match (self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()), awaited) {
+            (Some(slot), Awaited::Signal(id)) => slot.runs().any(|run| run.state.has_unreplicated_signal(id)),
+            _ => self.has_buffered_events(workflow),
+        }
+    }
+
+    /// Whether a run of the workflow has buffered events.
     fn has_buffered_events(&self, workflow: &WorkflowKey) -> bool {
         match self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()) {
             Some(slot) => slot.runs().any(|run| !run.state.local.buffered.is_empty()),

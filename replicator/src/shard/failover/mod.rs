@@ -33,7 +33,7 @@ use self::{
 };
 use crate::{
     ids::{ClusterId, NamespaceId, WorkflowKey},
-    io::RequestId,
+    io::{Call, RequestId},
     shard::{work::Work, workflows::Slot},
     time::Timestamp,
 };
@@ -111,8 +111,8 @@ impl Failover {
     }
 
     /// Tracks a request whose reply may have to wait for a peer.
-    pub(crate) fn track_request(&mut self, request: RequestId, workflow: &WorkflowKey) {
-        self.confirmations.track(request, workflow);
+    pub(crate) fn track_request(&mut self, request: RequestId, workflow: &WorkflowKey, call: &Call) {
+        self.confirmations.track(request, workflow, call);
     }
 
     /// Stops tracking a request whose caller has gone.

@@ -149,6 +149,9 @@ impl Shard {
             TaskPriority::Unspecified => target.on_watermark(high),
             lane => target.on_lane_watermark(lane, high),
         }
+        if extension.is_awaited {
+            target.on_awaited();
+        }
         let rejoined = extension.rejoined_namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok());
         let rejoined: Vec<NamespaceId> = rejoined.collect();
         for page in extension.seeded.into_iter().filter_map(parse_resync_progress) {
@@ -207,7 +210,8 @@ impl Shard {
                 target.take_quiesced().into_iter().map(|(namespace, version)| (target.key, namespace, version)),
             );
             if target.needs_ack() {
-                self.timers.set_if_unset(Timer::Ack, now + ACK_DELAY);
+                let delay = if target.is_ack_awaited() { Duration::ZERO } else { ACK_DELAY };
+                self.timers.set_no_later_than(Timer::Ack, now + delay);
             }
         }
         for (key, namespace, version) in quiesced {
@@ -338,5 +342,5 @@ fn parse_resync_progress(page: Seeded) -> Option<ResyncProgress> {
     })
 }
 
-/// Acknowledgements only bound what a source retains, so they are delayed briefly and batched.
+/// Unless the source waits for them, acknowledgements only bound what it retains. So they are delayed briefly and batched.
 const ACK_DELAY: Duration = Duration::from_millis(20);

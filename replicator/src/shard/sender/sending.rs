@@ -21,7 +21,7 @@ use crate::{
         storage::ReadPurpose,
         timers::{RETRY_DELAY, Timer, record_write_delay},
     },
-    stream::{Source, lanes, outgoing, source::WINDOW_TASKS},
+    stream::{Source, lanes, outgoing, window},
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
@@ -59,7 +59,8 @@ impl Shard {
             .collect();
         // A peer that has never connected starts from the beginning: no task that it may need has been deleted.
         let source = self.sender.sources.entry(key).or_insert_with(|| Source::new(key, TaskId(0)));
-        source.open(now);
+        let shards = |cluster| self.topology.shards_of(cluster);
+        source.open(now, shards(self.topology.current_id()).max(shards(key.cluster)).unwrap_or(1));
         source.unannounced_quiesced = active_elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
         // The peer repeats its resync requests.
         self.sender.resyncs.remove(key);
@@ -290,6 +291,7 @@ impl Shard {
                 life: bytes::Bytes::copy_from_slice(store_incarnation.as_bytes()),
                 backup_life: backup.backup_life,
                 backup_below_task_id: backup.backup_below_task_id,
+                is_awaited: self.failover.is_urgent(),
                 ..StreamExtension::default()
             }),
             ..wire::WorkflowReplicationMessages::default()
@@ -369,4 +371,4 @@ const MAX_FRAME_BYTES: usize = 1 << 20;
 /// ten, and the latency to a peer is about this long anyway.
 const SEND_INTERVAL_NANOS: i64 = 40_000_000;
 
-const _: () = assert!(MAX_FRAME_TASKS <= WINDOW_TASKS, "a frame fits the window");
+const _: () = assert!(MAX_FRAME_TASKS <= window::MIN_TASKS, "a frame fits the window");

@@ -38,7 +38,7 @@ use crate::{
     time::Timestamp,
     version::{FailoverVersion, Gap, VersionHistoryItem},
     workflow::{
-        conflicts::failover,
+        conflicts::{buffered_signals, failover},
         external::{
             external_request,
             lost_children::{self, Postponed},
@@ -316,8 +316,12 @@ impl Turn {
             self.stop = Some(StopReason::NeedsWrite(work));
             return;
         }
-        // A schedule that Temporal has run is taken over before anything is decided about it.
         if mode == Mode::Active && !matches!(work, Work::FlushBuffer(_)) {
+            // Signals that the old active cluster has acknowledged precede whatever is decided here.
+            if buffered_signals::deliver(draft) {
+                return self.stop = Some(StopReason::NeedsWrite(work));
+            }
+            // A schedule that Temporal has run is taken over before anything is decided about it.
             match schedules::temporal::adopt(draft) {
                 Ok(false) => {}
                 Ok(true) => return self.stop = Some(StopReason::NeedsWrite(work)),

@@ -37,7 +37,7 @@ pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
 }
 
 /// Another cluster is taking over: fail the started workflow task and flush the events buffered behind it under the
-/// transition's version, while this cluster still may. Buffered events are never replicated and would otherwise be
+/// transition's version, while this cluster still may. Most buffered events are not replicated, and would otherwise be
 /// lost. Returns whether anything changed.
 pub fn flush_on_demotion(transition: &mut Transition<'_>) -> bool {
     let buffers_events = has_buffered_events(transition);

@@ -53,6 +53,7 @@ impl Run {
         state.histories.switch(index);
         state.local = Local {
             history_size: events.iter().map(HistoryBatch::size).sum(),
+            peer_signals: old.local.peer_signals.clone(),
             state_transitions: old.local.state_transitions,
             outstanding: old.local.outstanding.clone(),
             record_version: old.local.record_version,

@@ -278,10 +278,13 @@ impl TaskGenerator<'_> {
         }
     }
 
-    /// Inputs of losing branches, including those of a zombie, wait for the active cluster to reapply them.
+    /// Inputs of losing branches, including those of a zombie, wait for the active cluster to reapply them. So do the
+    /// signals that a peer has buffered.
     fn reapplication(&mut self, state: &mut MutableState) {
+        let is_pending =
+            state.local.pending_reapplications.has_pending(&state.histories) || !state.local.peer_signals.is_empty();
         let slot = &mut state.local.outstanding.reapply;
-        let (existing, is_pending) = (*slot, state.local.pending_reapplications.has_pending(&state.histories));
+        let existing = *slot;
         if is_pending && existing.is_none() {
             let kind = TaskKind::Transfer(TransferTask::Reapply);
             let version = state.histories.current().versions.last().version;

@@ -17,7 +17,7 @@ use crate::{
     queue::Backlogs,
     task::{Category, HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
-    version::FailoverVersion,
+    version::{FailoverVersion, Feature},
     workflow::{
         MutableState,
         activities::{activity::Activity, sync_activity},
@@ -80,8 +80,12 @@ impl Draft<'_> {
             ..ClosedDraft::default()
         };
         self.check_phases();
+        let has_sync_replica = self.namespace.sync_replica.is_some();
+        let buffers = has_sync_replica && order.iter().any(|run| !self.runs[run].state.local.buffered.is_empty());
+        let sends_signals = buffers && self.require_feature(Feature::BufferedSignals).is_ok();
         for id in &order {
             let run = self.runs.get_mut(id).expect("a key of the map");
+            run.changes.sends_signals = sends_signals;
             let replicates = !run.changes.passive && self.namespace.has_members_other_than(self.topology.current());
             let before = (!run.changes.passive).then(|| HistoryStats::stored(run));
             closed.write_run(run, self.now, self.task_ids, self.backlogs, replicates.then_some(&piggybacked));
@@ -119,7 +123,9 @@ impl Draft<'_> {
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
+        let is_active = self.namespace.is_active_in(self.topology.current());
         let mut transition = self.transition(id).expect("a key of the map");
+        transition.run.drop_obsolete_peer_signals(is_active);
         if !transition.run.changes.passive {
             transition.flush_buffered();
             if transition.run.changes.needs_workflow_task {
@@ -257,6 +263,12 @@ impl ClosedDraft {
         state.local.digest = state.digest();
         if let Some(piggybacked) = piggybacked {
             self.replicate(state, &changes, ids, now, piggybacked);
+            if changes.sends_signals
+                && let Some(task) = state.replicate_new_signals(now, ids.peek())
+            {
+                let (key, kind) = (TaskKey { fire_time: Timestamp::ZERO, id: ids.next() }, TaskKind::Replication(task));
+                self.tasks.push(HistoryTask { key, run: state.run.clone(), version: state.last_write_version(), kind });
+            }
             let close_task = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
             state.local.close_replication_task_id =
                 close_task.map_or(state.local.close_replication_task_id, |task| task.key.id);

@@ -19,7 +19,8 @@ impl Run {
     pub fn estimated_size(&self) -> usize {
         let state = &self.state;
         let items: usize = state.collections().map(AnyItemCollection::estimated_size).sum();
-        let buffered = state.local.buffered.len() * (size_of::<HistoryEvent>() + PAYLOAD_OVERHEAD);
+        let buffered = (state.local.buffered.len() + state.local.peer_signals.len())
+            * (size_of::<HistoryEvent>() + PAYLOAD_OVERHEAD);
         let buffered = buffered + size_of_val(state.local.abandoned_activities.as_slice());
         let callers = self.callers().count() * WAITING_CALLER_SIZE;
         let updates = self.updates.admitted.iter().map(|update| 2 * update.encoded_len()).sum::<usize>();

@@ -38,11 +38,13 @@ pub enum Feature {
     ChainConflicts = 12,
     /// Peers whose number of shards changes.
     Resharding = 13,
+    /// Replication of signals that are buffered behind a workflow task.
+    BufferedSignals = 14,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -56,6 +58,7 @@ impl Feature {
         Self::SystemEndpoint,
         Self::ChainConflicts,
         Self::Resharding,
+        Self::BufferedSignals,
     ];
 
     /// The features of Temporal, which announces none.
@@ -99,6 +102,7 @@ impl fmt::Display for Feature {
             Self::SystemEndpoint => "operations of the system's Nexus endpoint",
             Self::ChainConflicts => "conflict resolution across runs",
             Self::Resharding => "changes of a peer's shard count",
+            Self::BufferedSignals => "replication of buffered signals",
         })
     }
 }

@@ -29,7 +29,10 @@ impl TemporalServer {
             | Feature::WorkerVersions => true,
             Feature::WorkflowPause => self.is_at_least(30),
             Feature::UpdateCallbacks | Feature::SystemEndpoint => self.is_at_least(32),
-            Feature::StandaloneActivities | Feature::ChainConflicts | Feature::Resharding => false,
+            Feature::StandaloneActivities
+            | Feature::ChainConflicts
+            | Feature::Resharding
+            | Feature::BufferedSignals => false,
         }
     }
 

@@ -33,6 +33,9 @@ fn task(task: &ReplicationTask) -> String {
             let next = only_if(history.new_run_events.is_some(), format!("and {}", history.new_run_id));
             words([history.run_id.clone(), range, next, only_if(more.state_digest.is_empty(), "without digest")])
         }
+        Some(Attributes::SyncActivityTaskAttributes(sync)) if !sync.meridian_signals.is_empty() => {
+            format!("{} {} buffered signals", sync.run_id, sync.meridian_signals.len())
+        }
         Some(Attributes::SyncActivityTaskAttributes(sync)) if sync.meridian_callbacks.is_empty() => {
             format!("{} attempt {} of {}", sync.run_id, sync.attempt, sync.scheduled_event_id)
         }

@@ -92,8 +92,12 @@ fn check_except(message: &DynamicMessage, except: &[&str]) -> Verdict {
         let is_start = reference.event_type() == EventType::WorkflowExecutionStarted;
         same("whether a link names the first event", reference.event_id == 1, is_start)?;
     }
-    let values = message.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
-    values.filter_map(Value::as_message).try_for_each(|inner| check_except(inner, except))
+    message.fields().try_for_each(|(field, value)| {
+        // A buffered event has no id yet.
+        let except = if field.name() == "meridian_signals" { &["event_id"] } else { except };
+        let values = value.as_list().unwrap_or(std::slice::from_ref(value));
+        values.iter().filter_map(Value::as_message).try_for_each(|inner| check_except(inner, except))
+    })
 }
 
 /// Fields that the server's own runs lack, because they have no workers and no timeouts.

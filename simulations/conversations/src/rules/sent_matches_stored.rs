@@ -156,6 +156,15 @@ fn check_rows(
         match &task.kind {
             TaskKind::Replication(ReplicationTask::History(it)) if it.to.is_none() => history_tasks.push(it),
             TaskKind::Replication(ReplicationTask::SyncActivity { scheduled, attributes, to: None, .. }) => {
+                let on_wire = SyncActivityTaskAttributes::decode(attributes.clone()).map_err(|it| it.to_string())?;
+                if !on_wire.meridian_signals.is_empty() {
+                    let is_new = |signal| {
+                        run.local.buffered.contains(signal)
+                            && old.is_none_or(|old| !old.local.buffered.contains(signal))
+                    };
+                    require(on_wire.meridian_signals.iter().all(is_new), "a signal is buffered, and is sent once")?;
+                    continue;
+                }
                 // After a failover, a cluster resends what others may lack.
                 let old = old.filter(|_| !context.past.had(&[Disturbance::NamespaceChange, Disturbance::ChannelFault]));
                 let Some(activity) = run.activities.table.get(scheduled) else {
@@ -167,7 +176,6 @@ fn check_rows(
                     old.is_none_or(|old| old.activities.table.get(scheduled) != Some(activity)),
                     "an attempt has changed",
                 )?;
-                let on_wire = SyncActivityTaskAttributes::decode(attributes.clone()).map_err(|it| it.to_string())?;
                 check_attempt(activity, &on_wire)?;
                 attempts.insert(*scheduled, on_wire);
             }

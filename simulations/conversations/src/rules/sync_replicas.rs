@@ -106,7 +106,9 @@ fn sync_replica(context: Context<'_>, namespace: NamespaceId) -> Option<&Cluster
 fn has_signal(context: Context<'_>, to: &ClusterName, (workflow, request): &(WorkflowKey, String)) -> bool {
     let has = |context: Context<'_>| {
         let runs = context.here().states().filter(|run| run.run.workflow == *workflow);
-        let mut events = runs.flat_map(|run| context.events(run, EventId::FIRST).chain(&run.local.buffered));
+        let mut events = runs.flat_map(|run| {
+            context.events(run, EventId::FIRST).chain(&run.local.buffered).chain(&run.local.peer_signals)
+        });
         events.any(|event| {
             matches!(&event.attributes, Some(E::WorkflowExecutionSignaledEventAttributes(it)) if it.request_id == *request)
         })
