@@ -11,7 +11,7 @@ use config::{Config, Setting};
 use console::Console;
 use frontend::{Limits, SERVER_VERSION};
 use futures_util::{
-    FutureExt, Stream,
+    FutureExt, Stream, TryStreamExt as _,
     future::{BoxFuture, join, join_all},
 };
 use http::StatusCode;
@@ -42,6 +42,7 @@ use crate::{
     dynamic::DynamicConfig,
     network::{
         access_control,
+        coalescing::Coalescing,
         http::{self as pages, Api, Pages, Site, TEXT},
         listen::Listeners,
         security::{self, Security},
@@ -314,6 +315,7 @@ pub(crate) async fn serve_grpc<S>(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .add_routes(routes);
+    let incoming = incoming.map_ok(Coalescing::new);
     if let Err(error) = server.serve_with_incoming_shutdown(incoming, closing.cancelled_owned()).await {
         warn!(%error, "the gRPC server has stopped");
     }

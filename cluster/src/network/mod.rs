@@ -1,6 +1,7 @@
 //! Sockets and the layers in front of the services: TLS, authorization, HTTP endpoints, reflection.
 
 pub(crate) mod access_control;
+pub(crate) mod coalescing;
 pub(crate) mod draining;
 pub(crate) mod http;
 pub mod listen;
