@@ -115,9 +115,10 @@ impl Link {
             let (mut state, mut client) = (self.state(), client.lock().expect("no panic here"));
             let (stream, kind) = ([request[2], request[3]], request[4]);
             state.counts.requests += 1;
-            state.counts.batches += u32::from(kind == BATCH);
-            let changes_shard =
-                || kind == BATCH && request[10..12] != [0, 1] && request.windows(6).any(|text| text == b"shard ");
+            // Batches of history nodes name no shard's partition.
+            let is_of_shard = kind == BATCH && request.windows(6).any(|text| text == b"shard ");
+            state.counts.batches += u32::from(is_of_shard);
+            let changes_shard = || is_of_shard && request[10..12] != [0, 1];
             match state.fault {
                 _ if kind == STARTUP => state.startup.clone_from(&request),
                 Fault::NoQuorum if [EXECUTE, BATCH].contains(&kind) => {

@@ -10,14 +10,19 @@ use replicator_types::{
     io::HistoryWrite,
 };
 use scylla::{
-    client::session::Session, response::PagingState, serialize::row::SerializeRow,
-    statement::prepared::PreparedStatement,
+    client::session::Session,
+    response::PagingState,
+    serialize::row::SerializeRow,
+    statement::{
+        batch::{Batch, BatchType},
+        prepared::PreparedStatement,
+    },
 };
 use uuid::Uuid;
 
 use super::{
     keys::Key,
-    session::{self, limit, prepare, unavailable},
+    session::{self, limit, prepare, run_concurrently, unavailable},
 };
 use crate::{Unavailable, page, table::node::StoredNode};
 
@@ -78,18 +83,46 @@ impl Nodes {
         Ok((trees.into_iter().map(|(shard, key)| (ShardId(shard.cast_unsigned()), key)).collect(), next))
     }
 
+    /// Write nodes of a shard, each with the key of its tree. Small ones share a request, which costs the coordinator
+    /// more than a small row does. They need no atomicity, so the batch is not logged.
+    pub(super) async fn put(
+        &self,
+        shard: ShardId,
+        nodes: &[(Key, &HistoryWrite)],
+        stamp: i64,
+    ) -> Result<(), Unavailable> {
+        let (mut requests, mut room) = (Vec::<Vec<_>>::new(), 0);
+        for (tree, HistoryWrite { branch, node, transaction, next, previous, events, .. }) in nodes {
+            let values =
+                (shard.0.cast_signed(), tree, branch.0, node.0, transaction.0, next.0, previous.0, &events[..], stamp);
+            let bytes = events.len() + ROW_BYTES;
+            match requests.last_mut().filter(|request| bytes <= room && request.len() < MAX_BATCH_NODES) {
+                Some(request) => request.push(values),
+                None => {
+                    requests.push(vec![values]);
+                    room = MAX_BATCH_BYTES;
+                }
+            }
+            room = room.saturating_sub(bytes);
+        }
+        let requests = requests.into_iter().map(|values| async move {
+            if let [only] = &values[..] {
+                return self.change(&self.put, only).await;
+            }
+            let mut batch = Batch::new(BatchType::Unlogged);
+            batch.set_is_idempotent(true);
+            values.iter().for_each(|_| batch.append_statement(self.put.clone()));
+            self.session.batch(&batch, values).await.map(drop).map_err(unavailable)
+        });
+        run_concurrently(Vec::from_iter(requests)).await.map(drop)
+    }
+
     async fn change(&self, statement: &PreparedStatement, values: impl SerializeRow) -> Result<(), Unavailable> {
         self.session.execute_unpaged(statement, values).await.map(drop).map_err(unavailable)
     }
 }
 
 impl Tree<'_> {
-    pub(super) async fn put(self, write: &HistoryWrite, stamp: i64) -> Result<(), Unavailable> {
-        let HistoryWrite { branch, node, transaction, next, previous, events, .. } = write;
-        let values = (self.shard, self.key, branch.0, node.0, transaction.0, next.0, previous.0, &events[..], stamp);
-        self.nodes.change(&self.nodes.put, values).await
-    }
-
     /// Delete a branch from a node onwards, or the whole tree. Affects only rows written up to `stamp`.
     pub(super) async fn truncate(self, from: Option<(BranchId, i64)>, stamp: i64) -> Result<(), Unavailable> {
         match from {
@@ -142,3 +175,9 @@ impl page::Tree for Tree<'_> {
         self.between(&self.nodes.descending, branch, (first, i64::MIN), before, max_rows).await
     }
 }
+
+/// By default, Cassandra logs a warning for a batch of more partitions, or of more bytes in several partitions.
+const MAX_BATCH_NODES: usize = 10;
+const MAX_BATCH_BYTES: usize = 5 << 10;
+/// What Cassandra counts for a row besides its events, generously.
+const ROW_BYTES: usize = 200;

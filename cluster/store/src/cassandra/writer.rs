@@ -134,11 +134,7 @@ impl Writer {
         }
         let next = self.next(head);
         self.truncate(&plan.leftovers, next.stamp() - 1).await.map_err(unwritten)?;
-        let nodes = plan
-            .nodes
-            .iter()
-            .map(|(tree, write)| self.tables.nodes.tree(self.shard, tree.clone()).put(write, next.stamp()));
-        run_concurrently(Vec::from_iter(nodes)).await.map_err(unwritten)?;
+        self.tables.nodes.put(self.shard, &plan.nodes, next.stamp()).await.map_err(unwritten)?;
         self.widen(&mut plan.changes).await.map_err(unwritten)?;
         match self.write(head, next, &plan.changes).await {
             Ok(true) => {}
