@@ -16,7 +16,9 @@ struct Scratch(Options);
 
 impl Scratch {
     fn new() -> Self {
-        Self(Options::from_url(&scratch_mariadb::shared().database()).expect("a URL"))
+        let mut options = Options::from_url(&scratch_mariadb::shared().database()).expect("a URL");
+        options.max_writers = 3;
+        Self(options)
     }
 
     fn query(&self, text: &str) {

@@ -24,7 +24,9 @@ impl Scratch {
         let server = scratch_postgres::shared();
         server.query("postgres", &format!("CREATE SCHEMA {name}"));
         let url = format!("{}&options[search_path]={name}", server.url("postgres"));
-        Self(Options::from_url(&url).expect("a URL"), name)
+        let mut options = Options::from_url(&url).expect("a URL");
+        options.max_writers = 3;
+        Self(options, name)
     }
 
     fn query(&self, text: &str) {

@@ -8,7 +8,6 @@
 use std::{future::ready, sync::Arc, time::Duration};
 
 use sqlx::mysql::MySqlPoolOptions;
-use tokio::sync::mpsc;
 
 mod options;
 pub mod schema;
@@ -31,14 +30,13 @@ pub use self::{options::Options, pool::Pool};
 use crate::{
     Failed, Spawner,
     copy::CopyableStore,
-    group::{self, Queue},
-    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared},
+    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
 };
 
 /// The store.
 pub type MysqlStore = ServerStore<Pool>;
 
-/// Open a database whose schema is set up ([`schema::setup`]), and start its writer on `spawner`.
+/// Open a database whose schema is set up ([`schema::setup`]), and start its writers on `spawner`.
 ///
 /// # Errors
 ///
@@ -50,15 +48,14 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
     schema::add_fingerprint_sequence(options).await;
     let primary = Primary::new(options.fence.clone());
     let pool = connections(options, &primary);
-    let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
     let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
-    spawner(Box::pin(server::writer::run(writer, Queue::new(queue), options.session_timeout)));
+    let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
     let pool = Pool::new(pool, options.response_timeout());
     let store_incarnation = shared::store_incarnation(&pool, &primary)
         .await
         .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    Ok(ServerStore::new(jobs, pool, store_incarnation))
+    Ok(ServerStore::new(writers, pool, store_incarnation))
 }
 
 /// Open a read-only snapshot of a database, unaffected by concurrent writes.
@@ -79,7 +76,7 @@ fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
     // The server ends a session that has been idle for `session_timeout`.
     let idle = options.session_timeout / 2;
     MySqlPoolOptions::new()
-        .max_connections(options.max_connections.saturating_sub(1).max(1))
+        .max_connections(options.pool_size())
         .acquire_timeout(CONNECT_TIMEOUT)
         .idle_timeout(IDLE_TIMEOUT)
         .max_lifetime(options.max_lifetime)

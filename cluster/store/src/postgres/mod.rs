@@ -8,7 +8,6 @@
 use std::{future::ready, sync::Arc, time::Duration};
 
 use sqlx::postgres::PgPoolOptions;
-use tokio::sync::mpsc;
 
 mod options;
 pub mod schema;
@@ -29,14 +28,13 @@ pub use self::{options::Options, pool::Pool};
 use crate::{
     Failed, Spawner,
     copy::CopyableStore,
-    group::{self, Queue},
-    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared},
+    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
 };
 
 /// The store.
 pub type PostgresStore = ServerStore<Pool>;
 
-/// Open a database whose schema is set up ([`schema::setup`]), and start its writer on `spawner`.
+/// Open a database whose schema is set up ([`schema::setup`]), and start its writers on `spawner`.
 ///
 /// # Errors
 ///
@@ -46,15 +44,14 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore,
     schema::check_version(options, schema::inspect(options).await?)?;
     let primary = Primary::new(options.fence.clone());
     let pool = connections(options, &primary);
-    let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
     let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
-    spawner(Box::pin(server::writer::run(writer, Queue::new(queue), options.session_timeout)));
+    let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
     let pool = Pool::new(pool, options.response_timeout());
     let store_incarnation = shared::store_incarnation(&pool, &primary)
         .await
         .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    Ok(ServerStore::new(jobs, pool, store_incarnation))
+    Ok(ServerStore::new(writers, pool, store_incarnation))
 }
 
 /// Open a read-only snapshot of a database, unaffected by concurrent writes.
@@ -76,7 +73,7 @@ pub async fn snapshot(options: &Options) -> Result<Arc<dyn CopyableStore>, Faile
 fn connections(options: &Options, primary: &Primary) -> sqlx::PgPool {
     let (settings, admits, trusts) = (session::pool_settings(options), primary.clone(), primary.clone());
     PgPoolOptions::new()
-        .max_connections(options.max_connections.saturating_sub(1).max(1))
+        .max_connections(options.pool_size())
         .acquire_timeout(CONNECT_TIMEOUT)
         .idle_timeout(IDLE_TIMEOUT)
         .max_lifetime(options.max_lifetime)

@@ -1,6 +1,6 @@
 //! Code common to the stores that use a SQL database server.
 //!
-//! Several hosts may use one database. Each has one writer, and all queued jobs share its next write (`writer`). How
+//! Several hosts may use one database. Each has a few writers, and a writer's queued jobs share its next write (`writer`). How
 //! that is written differs between the databases. Reads use separate connections (`read`), as do changes to data shared
 //! by all shards (`shared`). Their statements are the same for every database, except for what [`Database`] translates:
 //! `$1` placeholders, the types `BIGINT` and `BYTEA`, and row-value comparisons.
@@ -13,7 +13,6 @@ use replicator_types::{
     ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
-use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
 mod address;
@@ -26,7 +25,7 @@ pub(crate) mod shared;
 pub(crate) mod snapshot;
 pub(crate) mod writer;
 
-use self::writer::Never;
+use self::writer::Writers;
 pub(crate) use self::{address::CONNECT_TIMEOUT, options::Options};
 pub use self::{
     address::{Address, Tls},
@@ -35,7 +34,7 @@ pub use self::{
 use crate::{
     ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
     NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
-    group::{Job, WriteError},
+    group::WriteError,
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     reads,
     select::{Dialect, Statement},
@@ -105,14 +104,14 @@ pub(crate) trait Connection: Send {
 /// A store backed by a database server.
 #[derive(Clone)]
 pub struct ServerStore<D> {
-    jobs: mpsc::Sender<Job<Never>>,
+    writers: Writers,
     database: D,
     store_incarnation: StoreIncarnation,
 }
 
 impl<D> ServerStore<D> {
-    pub(crate) fn new(jobs: mpsc::Sender<Job<Never>>, database: D, store_incarnation: StoreIncarnation) -> Self {
-        Self { jobs, database, store_incarnation }
+    pub(crate) fn new(writers: Writers, database: D, store_incarnation: StoreIncarnation) -> Self {
+        Self { writers, database, store_incarnation }
     }
 }
 
@@ -124,11 +123,11 @@ impl<D> fmt::Debug for ServerStore<D> {
 
 impl<D: Database> Store for ServerStore<D> {
     fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
-        Box::pin(reads::commit(&self.jobs, transaction))
+        Box::pin(reads::commit(self.writers.of(transaction.shard), transaction))
     }
 
     fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
-        Box::pin(reads::load(&self.database, &self.jobs, self.store_incarnation, shard, load))
+        Box::pin(reads::load(&self.database, self.writers.acquiring(), self.store_incarnation, shard, load))
     }
 
     fn read_history<'a>(
@@ -277,10 +276,7 @@ impl<D: Database> Store for ServerStore<D> {
 
     fn close(&self) -> StoreFuture<'_, ()> {
         Box::pin(async move {
-            let (done, closed) = oneshot::channel();
-            if self.jobs.send(Job::Close(done)).await.is_ok() {
-                let _ = closed.await;
-            }
+            self.writers.close().await;
             self.database.close().await;
         })
     }

@@ -1,6 +1,6 @@
 //! Options for using a database, for every kind of server.
 
-use std::{fmt, time::Duration};
+use std::{fmt, thread::available_parallelism, time::Duration};
 
 use super::Fence;
 
@@ -10,8 +10,10 @@ pub struct Options<C> {
     pub(crate) connect: C,
     /// The address for messages, without the password.
     display_address: String,
-    /// Maximum number of connections of this process, including the writer's. At least 2.
+    /// Maximum number of connections of this process, including the writers'. At least 2.
     pub max_connections: u32,
+    /// Maximum number of writers. They get at most half of the connections.
+    pub max_writers: u32,
     /// Maximum age of a connection; `None`: unlimited.
     pub max_lifetime: Option<Duration>,
     /// The time limit of a statement.
@@ -32,12 +34,24 @@ impl<C> Options<C> {
             connect,
             display_address: format!("database {database} at {place}"),
             max_connections: MAX_CONNECTIONS,
+            max_writers: available_parallelism()
+                .map_or(1, |cores| u32::try_from(cores.get() / CORES_PER_WRITER).unwrap_or(1)),
             max_lifetime: None,
             statement_timeout: STATEMENT_TIMEOUT,
             session_timeout: SESSION_TIMEOUT,
             exclusive: false,
             fence: None,
         }
+    }
+
+    /// The number of writers.
+    pub(crate) fn writers(&self) -> u32 {
+        self.max_writers.min(self.max_connections / 2).max(1)
+    }
+
+    /// The number of connections that the writers leave for everything else.
+    pub(crate) fn pool_size(&self) -> u32 {
+        self.max_connections.saturating_sub(self.writers()).max(1)
     }
 
     /// How long to wait for a response. Somewhat longer than the statement timeout, so that a healthy server reports
@@ -64,6 +78,10 @@ impl<C> fmt::Debug for Options<C> {
         f.debug_tuple("Options").field(&self.display_address).finish()
     }
 }
+
+/// A writer's session keeps one core of the database server busy with what about this many cores decide. More writers
+/// would only make the groups smaller.
+const CORES_PER_WRITER: usize = 4;
 
 /// The value in Temporal's sample configurations.
 const MAX_CONNECTIONS: u32 = 20;

@@ -1,6 +1,7 @@
 //! Reads of run data, on pooled connections separate from the writer's.
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use replicator_types::{
     history::Branch,
     ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
@@ -225,14 +226,17 @@ pub(crate) async fn backlog<D: Database>(
     limit: usize,
 ) -> Result<Vec<BacklogTask>, Unavailable> {
     let after = TaskKey { fire_time: Timestamp::ZERO, id: after };
-    let mut backlog = Vec::new();
-    for task in tasks(database, shard, Category::Replication, Some(after), limit).await? {
+    let tasks = tasks(database, shard, Category::Replication, Some(after), limit).await?;
+    let reads = Vec::from_iter(tasks.into_iter().map(|task| {
         let workflow = task.run.workflow.clone();
-        let tree = |tree| TreeReader { database, tree: name::Key { workflow: workflow.clone(), run: Some(tree) } };
-        backlog.push(stored_task::with_events(task, tree).await?);
-    }
-    Ok(backlog)
+        let tree = move |tree| TreeReader { database, tree: name::Key { workflow: workflow.clone(), run: Some(tree) } };
+        stored_task::with_events(task, tree)
+    }));
+    stream::iter(reads).buffered(CONCURRENT_BACKLOG_READS).try_collect().await
 }
+
+/// Each read takes a round trip to the database. They leave most of the pool to other shards.
+const CONCURRENT_BACKLOG_READS: usize = 4;
 
 const NODES: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events FROM name AS t JOIN node AS n ON n.tree = t.row \
     WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3 AND n.branch = $4 AND (n.node, n.txn) > ($5, $6) \

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
-use super::{Connection, Database, ServerStore, primary::Primary, shared};
+use super::{Connection, Database, ServerStore, primary::Primary, shared, writer::Writers};
 use crate::{
     Identity, StoreFuture, Unavailable,
     copy::{self, CopyableStore, Counters, Inventory},
@@ -57,7 +57,7 @@ pub(crate) async fn snapshot<D: Database>(
         connection.command(text).await?;
     }
     let snapshot = Snapshot { database, connection: Arc::new(Mutex::new(Some(connection))) };
-    Ok(Arc::new(ServerStore::new(mpsc::channel(1).0, snapshot, store_incarnation)))
+    Ok(Arc::new(ServerStore::new(Writers::none(), snapshot, store_incarnation)))
 }
 
 /// All reads go through one transaction.

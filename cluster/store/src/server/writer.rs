@@ -1,4 +1,4 @@
-//! The single writer of this process. It writes queued transactions in groups and replies to their callers.
+//! The writers of this process. Each writes the queued transactions of its shards in groups, and replies to their callers.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -8,10 +8,16 @@ use std::{
 };
 
 use replicator_types::ids::{RangeId, ShardId};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, timeout},
+};
 
 use super::Options;
-use crate::group::{Member, Outcome, Queue, Turn, WriteError, WriteErrorKind};
+use crate::{
+    Spawner,
+    group::{self, Job, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
+};
 
 /// How groups are written to one database.
 pub(crate) trait WriteBackend: Send {
@@ -34,7 +40,57 @@ pub(crate) trait WriteBackend: Send {
     fn close(self) -> impl Future<Output = ()> + Send;
 }
 
-/// The writer's connection.
+/// The queues of the writers.
+#[derive(Clone)]
+pub(crate) struct Writers(Vec<mpsc::Sender<Job<Never>>>);
+
+impl Writers {
+    /// Start `first`, which is connected, and as many others as the options ask for.
+    pub(crate) fn start<C: Clone, B: WriteBackend + 'static>(
+        first: B,
+        other: impl Fn(Options<C>) -> B,
+        options: &Options<C>,
+        spawner: &Spawner,
+    ) -> Self {
+        let mut shared = options.clone();
+        shared.exclusive = false;
+        let backends = [first].into_iter().chain((1..options.writers()).map(|_| other(shared.clone())));
+        let start = |backend| {
+            let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
+            spawner(Box::pin(run(backend, Queue::new(queue), options.session_timeout)));
+            jobs
+        };
+        Self(backends.map(start).collect())
+    }
+
+    /// For a read-only store: every write fails.
+    pub(crate) fn none() -> Self {
+        Self(vec![mpsc::channel(1).0])
+    }
+
+    /// The writer that acquires all shards. Only it holds the lock for exclusive use, so a process that has lost the lock
+    /// acquires nothing. The other writers learn of a new range id as they do when another host has acquired the shard.
+    pub(crate) fn acquiring(&self) -> &mpsc::Sender<Job<Never>> {
+        &self.0[0]
+    }
+
+    /// The writer of a shard's transactions.
+    pub(crate) fn of(&self, shard: ShardId) -> &mpsc::Sender<Job<Never>> {
+        &self.0[shard.0 as usize % self.0.len()]
+    }
+
+    /// Write what is queued, and disconnect. The lock for exclusive use is released last.
+    pub(crate) async fn close(&self) {
+        for jobs in self.0.iter().rev() {
+            let (done, closed) = oneshot::channel();
+            if jobs.send(Job::Close(done)).await.is_ok() {
+                let _ = closed.await;
+            }
+        }
+    }
+}
+
+/// A writer's connection.
 pub(crate) struct Session<C> {
     pub(crate) connection: C,
     since: Instant,
@@ -80,7 +136,7 @@ pub(crate) async fn connect<C>(backend: &mut impl WriteBackend, options: &Option
 }
 
 /// Write until the store is closed, or no caller is left. The session is never idle for as long as `session_timeout`.
-pub(crate) async fn run(mut backend: impl WriteBackend, mut queue: Queue<Never>, session_timeout: Duration) {
+async fn run(mut backend: impl WriteBackend, mut queue: Queue<Never>, session_timeout: Duration) {
     while let Some(turn) = next(&mut backend, &mut queue, session_timeout / HEARTBEATS_PER_TIMEOUT).await {
         match turn {
             Turn::Group(group) => write(&mut backend, group).await,
