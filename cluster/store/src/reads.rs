@@ -16,7 +16,7 @@ use crate::{
     group::{Job, Member},
     page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan,
-    select::{self, Dialect, Statement},
+    select::{self, Dialect, Purpose, Statement},
     table::{self, Columns, Malformed},
     visibility::{
         Count, Page, VisibilityError,
@@ -137,7 +137,7 @@ pub(crate) async fn list<R: Reads>(
     page_size: usize,
     token: &[u8],
 ) -> Result<Page, VisibilityError> {
-    let first = most_selective(reads, namespace, query).await?;
+    let first = most_selective(reads, namespace, query, Purpose::List).await?;
     let (listing, statement) = Listing::new(R::DIALECT, namespace, query, page_size, token, first)?;
     let rows = reads.filtered(statement, table::visibility::Row::read).await;
     Ok(listing.page(rows.map_err(VisibilityError::Unavailable)?))
@@ -149,7 +149,7 @@ pub(crate) async fn count<R: Reads>(
     namespace: NamespaceId,
     query: &Query,
 ) -> Result<Count, VisibilityError> {
-    let first = most_selective(reads, namespace, query).await?;
+    let first = most_selective(reads, namespace, query, Purpose::Count).await?;
     let (counting, statement) = Counting::new(R::DIALECT, namespace, query, first)?;
     let rows = reads.filtered(statement, Counting::read).await;
     Ok(counting.count(rows.map_err(VisibilityError::Unavailable)?))
@@ -160,8 +160,9 @@ async fn most_selective<R: Reads>(
     reads: &R,
     namespace: NamespaceId,
     query: &Query,
+    purpose: Purpose,
 ) -> Result<Option<usize>, VisibilityError> {
-    let Some(counts) = select::selectivity_query(R::DIALECT, namespace, query) else { return Ok(None) };
+    let Some(counts) = select::selectivity_query(R::DIALECT, namespace, query, purpose) else { return Ok(None) };
     let counts = reads.filtered(counts, Counting::read).await.map_err(VisibilityError::Unavailable)?;
     Ok(select::most_selective(&counts))
 }

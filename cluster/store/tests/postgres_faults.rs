@@ -262,15 +262,15 @@ async fn databases_of_others_are_refused_and_left_alone() {
         older.database(),
         "DROP TABLE member, attribute, document; DELETE FROM counter WHERE counter > 4; UPDATE meridian_schema SET version = 1",
     );
-    let text = "has schema version 1 and this binary needs version 6: run meridian schema update --store URL";
+    let text = "has schema version 1 and this binary needs version 7: run meridian schema update --store URL";
     check(&older, text).await;
     assert_eq!(schema::setup(&older).await.expect_err("older").0, format!("{older} {text}"));
     assert_eq!(schema::update(&older).await, Ok(schema::VERSION));
     owner(&older).await;
 
     let newer = database().await;
-    server.query(newer.database(), "UPDATE meridian_schema SET version = 7");
-    let text = "has schema version 7 and this binary supports versions up to 6: it was prepared by a newer release, \
+    server.query(newer.database(), "UPDATE meridian_schema SET version = 9");
+    let text = "has schema version 9 and this binary supports versions up to 7: it was prepared by a newer release, \
         use that release or a later one";
     check(&newer, text).await;
     assert_eq!(schema::setup(&newer).await.expect_err("newer").0, format!("{newer} {text}"));

@@ -24,12 +24,12 @@ fn a_database_is_prepared_by_command() {
     for verb in ["setup", "update", "version"] {
         assert_eq!(schema(verb).json(), expected(Some(6), Some(6)), "{verb}");
     }
-    server.query(&name, "UPDATE meridian_schema SET version = 7");
+    server.query(&name, "UPDATE meridian_schema SET version = 9");
     assert_eq!(schema("version").json(), expected(Some(7), Some(7)));
     for verb in ["setup", "update"] {
         let refused = schema(verb);
         assert!(
-            !refused.success && refused.err.contains("has schema version 7 and this binary supports"),
+            !refused.success && refused.err.contains("has schema version 9 and this binary supports"),
             "{refused:?}"
         );
     }

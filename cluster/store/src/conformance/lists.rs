@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use proto::temporal::api::common::v1::WorkflowExecution;
 use replicator_types::{
+    activity, batch,
     ids::NamespaceId,
     io::{Transaction, VisibilityRecord},
+    schedule,
     search::Names,
     time::Timestamp,
 };
@@ -245,6 +247,32 @@ pub async fn counts_come_in_groups(fixture: &dyn Fixture) {
         count("StartTime > 20000000000 group by ExecutionStatus").await,
         (4, Some(vec![(1, 2), (2, 1), (3, 1)]))
     );
+}
+
+/// Schedules and the like are runs, too. A query on workflows neither lists nor counts them, whatever index it uses.
+pub async fn queries_on_workflows_leave_out_other_runs(fixture: &dyn Fixture) {
+    let owner = Owner::of(fixture).await;
+    let renamed = |(record, number): (VisibilityRecord, u128)| {
+        let prefix = [schedule::PREFIX, batch::PREFIX, activity::PREFIX][number as usize % 3];
+        let status = if record.status == 3 { 5 } else { record.status };
+        VisibilityRecord { run: run(&format!("{prefix}{number}"), number), status, ..record }
+    };
+    let ordinary = visibility_record(&run("temporal-sys-of-a-user", 7), 5 * SECOND);
+    add(&owner, &[runs(), runs().into_iter().zip(10..).map(renamed).collect(), vec![ordinary]].concat()).await;
+    for (query, expected) in [
+        ("", "fdatceb"),
+        ("ExecutionStatus = 'Running'", "fdat"),
+        ("WorkflowType = 'Other' AND ExecutionStatus = 'Completed'", "b"),
+        ("StartTime > 5000000000 AND StartTime < 40000000000", "acb"),
+        ("CloseTime > 25000000000 AND TaskQueue != 'second'", "e"),
+    ] {
+        let query = filter::only_workflows(parse(query));
+        let page = owner.store.list(namespace(), &query, 0, b"").await.expect("listed");
+        let count = owner.store.count(namespace(), &query).await.expect("counted");
+        assert_eq!((names(&page.records).as_str(), count.total), (expected, expected.len() as i64), "{query:?}");
+    }
+    let groups = owner.store.count(namespace(), &filter::only_workflows(parse("GROUP BY ExecutionStatus"))).await;
+    assert_eq!(groups.expect("counted").groups, Some(vec![(1, 4), (2, 2), (3, 1)]));
 }
 
 /// A deleted run is neither listed nor counted.

@@ -38,6 +38,7 @@ macro_rules! suite {
             pages_do_not_shift,
             orders_and_pages_agree,
             counts_come_in_groups,
+            queries_on_workflows_leave_out_other_runs,
             a_deleted_run_is_not_listed,
             wrong_queries_are_refused);
         $crate::suite!(@ $fixture, attributes:

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
-    select::{Dialect, Statement},
+    select::{Dialect, Indexes, Statement},
     server::{Connection, Database},
     table::{Malformed, Values},
 };
@@ -119,6 +119,7 @@ impl Connection for PoolTransaction {
 }
 
 const DIALECT: Dialect = Dialect {
+    indexes: Indexes::Absent,
     numbered: true,
     join: "STRAIGHT_JOIN",
     run_id: "CAST(lower(concat_ws('-', substr(hex(v.run), 1, 8), substr(hex(v.run), 9, 4), substr(hex(v.run), 13, 4), \

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
-    select::{Dialect, Statement},
+    select::{Dialect, Indexes, Statement},
     server::{Connection, Database},
     table::{Malformed, Values},
 };
@@ -124,6 +124,7 @@ async fn before_commit<T>(
 }
 
 const DIALECT: Dialect = Dialect {
+    indexes: Indexes::Planned,
     numbered: true,
     join: "JOIN",
     run_id: "convert_to(substr(encode(v.run, 'hex'), 1, 8) || '-' || substr(encode(v.run, 'hex'), 9, 4) || '-' \

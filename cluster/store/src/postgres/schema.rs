@@ -35,7 +35,7 @@ pub fn latest() -> i64 {
 }
 
 /// The migration from each version to the next. Columns are documented in the module of their table.
-const MIGRATIONS: [&str; 6] = [TABLES, MEMBERS, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS, TASK_KINDS];
+const MIGRATIONS: [&str; 7] = [TABLES, MEMBERS, STORE_INCARNATIONS, ATTRIBUTES, DOCUMENTS, TASK_KINDS, LIST_INDEXES];
 
 /// Rows of `shard` and `run` are updated in place; free space in their pages avoids index updates.
 const TABLES: &str = "
@@ -102,6 +102,17 @@ UPDATE meridian_schema SET version = 5;
 
 /// No table changes. The version keeps release 0.2 from opening a database with tasks that it cannot read.
 const TASK_KINDS: &str = "UPDATE meridian_schema SET version = 6;";
+
+/// Building the indexes of a large table may take longer than any other statement.
+const LIST_INDEXES: &str = "
+SET LOCAL statement_timeout = 0;
+CREATE INDEX IF NOT EXISTS visibility_by_status ON visibility (namespace, status, closed, started, run);
+CREATE INDEX IF NOT EXISTS visibility_by_type ON visibility (namespace, type, closed, started, run, status);
+CREATE INDEX IF NOT EXISTS visibility_by_start ON visibility (namespace, started, status);
+CREATE INDEX IF NOT EXISTS visibility_of_system ON visibility (namespace, closed, started, run)
+    WHERE workflow >= 'temporal-sys-' AND workflow < 'temporal-sys.';
+UPDATE meridian_schema SET version = 7;
+";
 
 /// Inspect a database without changing it.
 ///

@@ -90,9 +90,6 @@ pub(super) fn candidates(conditions: &[&Condition]) -> Vec<usize> {
     found.into_iter().map(|(_, at)| at).collect()
 }
 
-/// Maximum number of keys counted to compare selectivity. Equal to the maximum page size.
-const MAX_COUNTED_KEYS: usize = 1000;
-
 impl Select {
     /// Select the visibility keys of the runs with these keys, as `i`. Uses the index, so other runs are not read.
     pub(super) fn indexed(&mut self, namespace: &[u8; 16], field: &Field, keys: &Keys) {
@@ -106,11 +103,8 @@ impl Select {
                 self.match_attribute(field, keys, "i");
             }
             _ => {
-                self.text
-                    .push_str("FROM (SELECT DISTINCT a.namespace, a.closed, a.started, a.run FROM attribute AS a ");
-                self.text.push_str("WHERE a.namespace = ");
-                self.bind_id(namespace);
-                self.match_attribute(field, keys, "a");
+                self.text.push_str("FROM (SELECT DISTINCT a.namespace, a.closed, a.started, a.run ");
+                self.attribute_matches(namespace, field, keys);
                 self.text.push_str(") AS i ");
                 self.join_visibility();
                 self.text.push_str(" WHERE i.namespace = ");
@@ -119,17 +113,17 @@ impl Select {
         }
     }
 
-    /// Select `at` and the number of runs with these keys, capped at [`MAX_COUNTED_KEYS`].
-    pub(super) fn count_matches(&mut self, namespace: &[u8; 16], at: usize, field: &Field, keys: &Keys) {
-        self.text
-            .push_str(&format!("SELECT CAST({at} AS BIGINT), count(*) FROM (SELECT 1 AS one FROM attribute AS a "));
-        self.text.push_str("WHERE a.namespace = ");
+    /// Select the index entries with these keys.
+    pub(super) fn attribute_matches(&mut self, namespace: &[u8; 16], field: &Field, keys: &Keys) {
+        self.text.push_str("FROM attribute AS a WHERE a.namespace = ");
         self.bind_id(namespace);
         self.match_attribute(field, keys, "a");
-        self.text.push_str(&format!(" LIMIT {MAX_COUNTED_KEYS}) AS some{at}"));
     }
 
     fn join_visibility(&mut self) {
+        if !self.reads_records {
+            return;
+        }
         let join = self.dialect.join;
         self.text.push_str(&format!(
             "{join} visibility AS v \

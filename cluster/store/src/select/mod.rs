@@ -1,9 +1,11 @@
 //! Translates filters to SQL. All caller input is bound as parameters, never interpolated.
 
+mod access;
 mod field;
 
 use replicator_types::{ids::NamespaceId, time::Timestamp};
 
+pub(crate) use self::access::{Indexes, Purpose, most_selective, selectivity_query};
 use crate::{
     table::{Values, visibility},
     visibility::{
@@ -22,6 +24,8 @@ pub(crate) struct Dialect {
     pub(crate) join: &'static str,
     /// The expression that formats a run id, which is stored as bytes, as text.
     pub(crate) run_id: &'static str,
+    /// How the secondary indexes of `visibility` are used.
+    pub(crate) indexes: Indexes,
 }
 
 /// A SQL query.
@@ -31,28 +35,6 @@ pub(crate) struct Statement {
     pub(crate) text: String,
     /// The bound values.
     pub(crate) values: Values,
-}
-
-/// A statement that measures the selectivity of the conditions on search attributes, if there is a choice between
-/// several. Each row is a condition's index and its number of matching runs, for [`most_selective`].
-pub(crate) fn selectivity_query(dialect: &'static Dialect, namespace: NamespaceId, query: &Query) -> Option<Statement> {
-    let conditions = conditions(query);
-    let candidates = field::candidates(&conditions);
-    if candidates.len() < 2 || query.condition.as_ref().and_then(Condition::workflow_id).is_some() {
-        return None;
-    }
-    let mut select = Select::new(dialect, String::new());
-    for at in candidates {
-        let (field, keys) = field::keys(conditions[at]).expect("a candidate has keys");
-        select.text.push_str(if select.text.is_empty() { "" } else { " UNION ALL " });
-        select.count_matches(namespace.as_bytes(), at, field, &keys);
-    }
-    Some(Statement { text: select.text, values: select.values })
-}
-
-/// The index of the condition that the fewest runs match.
-pub(crate) fn most_selective(counts: &[(i32, i64)]) -> Option<usize> {
-    counts.iter().min_by_key(|(_, runs)| *runs).and_then(|(at, _)| usize::try_from(*at).ok())
 }
 
 /// The query's conjuncts, flattened, so that neither parentheses nor conditions added by the server prevent use of the
@@ -80,7 +62,9 @@ pub(crate) fn list(
     query.check_for_list()?;
     let columns: Vec<_> = visibility::COLUMNS.split(", ").map(|column| format!("v.{column}")).collect();
     let mut select = Select::new(dialect, format!("SELECT {} ", columns.join(", ")));
-    select.source(namespace, query, first);
+    let conditions = conditions(query);
+    let driver = first.or_else(|| access::default_driver(dialect, &conditions, Purpose::List));
+    select.source(namespace, query, conditions, driver, Purpose::List);
     if let Some(after) = after {
         select.text.push_str(" AND ");
         select.after(query, after, 0);
@@ -96,7 +80,10 @@ pub(crate) fn list(
     Ok(Statement { text: select.text, values: select.values })
 }
 
-/// The statement of a count: `status, count`, one row per status. Without grouping there is one row, with status 0.
+/// The statement of a count: rows of `status, count`, which add up to the result. Without grouping, the status is 0.
+///
+/// No index has the workflow id, which tells workflows from other runs. So all runs are counted, and the others, which
+/// have an index of their own, are subtracted.
 pub(crate) fn count(
     dialect: &'static Dialect,
     namespace: NamespaceId,
@@ -104,11 +91,27 @@ pub(crate) fn count(
     first: Option<usize>,
 ) -> Result<Statement, String> {
     query.check_for_count()?;
-    let status = if query.group_by.is_some() { "v.status" } else { "CAST(0 AS BIGINT)" };
+    let (status, grouping) =
+        if query.group_by.is_some() { ("v.status", " GROUP BY v.status") } else { ("CAST(0 AS BIGINT)", "") };
+    let all = conditions(query);
+    let driver = first.or_else(|| access::default_driver(dialect, &all, Purpose::Count)).map(|at| all[at]);
+    let subtracts =
+        dialect.indexes != Indexes::Absent && query.condition.as_ref().and_then(Condition::workflow_id).is_none();
+    let (hiding, conditions): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|condition| subtracts && access::hides_system_runs(condition));
     let mut select = Select::new(dialect, format!("SELECT {status}, count(*) "));
-    select.source(namespace, query, first);
-    if query.group_by.is_some() {
-        select.text.push_str(" GROUP BY v.status ORDER BY v.status");
+    select.reads_records = query.group_by.is_some() || conditions.len() > 1;
+    let driver = conditions.iter().position(|condition| Some(*condition) == driver);
+    select.source(namespace, query, conditions.clone(), driver, Purpose::Count);
+    select.text.push_str(grouping);
+    if !hiding.is_empty() {
+        select.text.push_str(&format!(" UNION ALL SELECT {status}, -count(*) "));
+        select.key_table = "v";
+        select.visibility(namespace, Some(access::OF_SYSTEM));
+        select.text.push_str(&format!(" AND {} AND NOT ", access::IS_SYSTEM));
+        select.joined(&hiding, " AND ");
+        conditions.into_iter().for_each(|condition| select.and(condition));
+        select.text.push_str(grouping);
     }
     Ok(Statement { text: select.text, values: select.values })
 }
@@ -120,11 +123,13 @@ struct Select {
     /// The table that supplies a run's visibility key: `v`, or `i` if the runs come from the attribute index. The other
     /// table is read only for matching runs.
     key_table: &'static str,
+    /// Whether the statement needs more of a run than its entry in the attribute index.
+    reads_records: bool,
 }
 
 impl Select {
     fn new(dialect: &'static Dialect, text: String) -> Self {
-        Self { dialect, text, values: Values::default(), key_table: "v" }
+        Self { dialect, text, values: Values::default(), key_table: "v", reads_records: true }
     }
 
     /// Bind a value here.
@@ -140,11 +145,17 @@ impl Select {
         self.bind(bytes::Bytes::copy_from_slice(id));
     }
 
-    /// Append the `FROM` and `WHERE` clauses.
-    fn source(&mut self, namespace: NamespaceId, query: &Query, first: Option<usize>) {
-        let mut conditions = conditions(query);
+    /// Append the `FROM` and `WHERE` clauses. `driver`: the condition whose index leads to the runs.
+    fn source(
+        &mut self,
+        namespace: NamespaceId,
+        query: &Query,
+        mut conditions: Vec<&Condition>,
+        driver: Option<usize>,
+        purpose: Purpose,
+    ) {
         let workflow = query.condition.as_ref().and_then(Condition::workflow_id);
-        match (workflow, first.or_else(|| field::candidates(&conditions).first().copied())) {
+        match (workflow, driver.and_then(|at| Some((at, field::keys(conditions[at])?)))) {
             // A workflow has few runs, and the table `name` leads to them.
             (Some(workflow), _) => {
                 let join = self.dialect.join;
@@ -157,19 +168,62 @@ impl Select {
                 self.text.push_str(" AND n.workflow = ");
                 self.bind(workflow);
             }
-            (None, Some(first)) => {
-                let (field, keys) = field::keys(conditions.remove(first)).expect("a candidate has keys");
+            (None, Some((at, (field, keys)))) => {
+                conditions.remove(at);
                 self.key_table = "i";
                 self.indexed(namespace.as_bytes(), field, &keys);
             }
-            (None, None) => {
-                self.text.push_str("FROM visibility AS v WHERE v.namespace = ");
-                self.bind_id(namespace.as_bytes());
-            }
+            (None, None) => self.visibility(namespace, access::index_for(&conditions, driver, purpose)),
         }
-        for condition in conditions {
-            self.text.push_str(" AND ");
+        conditions.into_iter().for_each(|condition| self.and(condition));
+    }
+
+    /// Select the records of a namespace, through this index.
+    fn visibility(&mut self, namespace: NamespaceId, index: Option<&str>) {
+        self.text.push_str("FROM visibility AS v ");
+        if let Some(index) = index.filter(|_| self.dialect.indexes == Indexes::Named) {
+            self.text.push_str(&format!("INDEXED BY {index} "));
+        }
+        self.text.push_str("WHERE v.namespace = ");
+        self.bind_id(namespace.as_bytes());
+    }
+
+    /// Append a conjunct. Here null is as good as false, so the close time can be compared as it is in the keys.
+    fn and(&mut self, condition: &Condition) {
+        self.text.push_str(" AND ");
+        let (run, open) = (self.key_table, Timestamp::MAX.0);
+        if *condition == Condition::IsNull(Attribute::Column(Column::CloseTime)) {
+            self.text.push_str(&format!("{run}.closed = {open}"));
+        } else if access::is_range_of(condition, Column::CloseTime) {
+            self.text.push_str(&format!("{run}.closed"));
+            self.restriction(condition);
+            self.text.push_str(&format!(" AND {run}.closed <> {open}"));
+        } else {
             self.condition(condition);
+        }
+    }
+
+    /// Append what follows the attribute in a comparison or range.
+    fn restriction(&mut self, condition: &Condition) {
+        match condition {
+            Condition::Compare(_, comparison, value) => {
+                self.text.push_str(match comparison {
+                    Comparison::Equal => " = ",
+                    Comparison::NotEqual => " <> ",
+                    Comparison::Less => " < ",
+                    Comparison::LessOrEqual => " <= ",
+                    Comparison::Greater => " > ",
+                    Comparison::GreaterOrEqual => " >= ",
+                });
+                self.value(value);
+            }
+            Condition::Between(_, low, high) => {
+                self.text.push_str(" BETWEEN ");
+                self.value(low);
+                self.text.push_str(" AND ");
+                self.value(high);
+            }
+            _ => unreachable!("only comparisons and ranges have one"),
         }
     }
 
@@ -189,24 +243,9 @@ impl Select {
                 self.text.push_str("NOT ");
                 self.joined(std::slice::from_ref(part), "");
             }
-            Condition::Compare(attribute, comparison, value) => {
+            Condition::Compare(attribute, ..) | Condition::Between(attribute, ..) => {
                 self.attribute(attribute);
-                self.text.push_str(match comparison {
-                    Comparison::Equal => " = ",
-                    Comparison::NotEqual => " <> ",
-                    Comparison::Less => " < ",
-                    Comparison::LessOrEqual => " <= ",
-                    Comparison::Greater => " > ",
-                    Comparison::GreaterOrEqual => " >= ",
-                });
-                self.value(value);
-            }
-            Condition::Between(attribute, low, high) => {
-                self.attribute(attribute);
-                self.text.push_str(" BETWEEN ");
-                self.value(low);
-                self.text.push_str(" AND ");
-                self.value(high);
+                self.restriction(condition);
             }
             Condition::In(attribute, values) => {
                 self.attribute(attribute);
@@ -346,9 +385,8 @@ mod tests {
         visibility::filter::{only_workflows, parse},
     };
 
-    /// A page of runs with a given value is one index range, already sorted.
-    #[tokio::test]
-    async fn lists_by_an_attribute_read_the_runs_that_have_it() {
+    /// SQLite's plan for the statement that is built from a query on workflows.
+    async fn plan(query: &str, build: impl Fn(NamespaceId, &Query) -> Statement) -> String {
         let mut connection = SqliteConnectOptions::new().in_memory(true).connect().await.expect("opens");
         for step in sqlite::schema::MIGRATIONS {
             connection.execute(step).await.expect("prepared");
@@ -356,27 +394,64 @@ mod tests {
         let registered: BTreeMap<_, _> = [("Keyword01", "Colour"), ("Int01", "Size")]
             .map(|(field, name)| (field.to_owned(), name.to_owned()))
             .into();
+        let query = only_workflows(parse(query, Names::new(&registered)).expect("a query"));
+        let statement = build(NamespaceId::from_bytes([1; 16]), &query);
+        let values = sqlite::value::arguments(statement.values.into_iter());
+        let explain = AssertSqlSafe(format!("EXPLAIN QUERY PLAN {}", statement.text));
+        let plan = sqlx::query_with(explain, values).fetch_all(&mut connection).await.expect("a plan");
+        Vec::from_iter(plan.iter().map(|row| row.get::<String, _>(3))).join("\n")
+    }
+
+    fn first_page(namespace: NamespaceId, query: &Query) -> Statement {
+        list(&sqlite::DIALECT, namespace, query, 10, None, None).expect("a list")
+    }
+
+    /// A page of runs with a given value is one index range, already sorted.
+    #[tokio::test]
+    async fn lists_by_an_attribute_read_the_runs_that_have_it() {
         for (query, is_in_order) in [
             ("Colour = 'red' AND Size = 5", true),
             ("ExecutionStatus = 'Running' AND Size > 5 AND Colour = 'red'", true),
             ("Size > 5 AND (ExecutionStatus = 'Running' AND Colour = 'red')", true),
             ("Size > 5 AND Colour != 'red'", false),
         ] {
-            let query = only_workflows(parse(query, Names::new(&registered)).expect("a query"));
-            let namespace = NamespaceId::from_bytes([1; 16]);
-            let statement = list(&sqlite::DIALECT, namespace, &query, 10, None, None).expect("a list");
-            let values = sqlite::value::arguments(statement.values.into_iter());
-            let explain = format!("EXPLAIN QUERY PLAN {}", statement.text);
-            let plan =
-                sqlx::query_with(AssertSqlSafe(explain), values).fetch_all(&mut connection).await.expect("a plan");
-            let plan: Vec<String> = plan.iter().map(|row| row.get(3)).collect();
-            let plan = plan.join("\n");
+            let plan = plan(query, first_page).await;
             assert!(
                 plan.contains("USING COVERING INDEX attribute_by_value (namespace=? AND name=? AND value"),
                 "{plan}"
             );
             assert!(!plan.contains("SCAN v") && plan.contains("SEARCH v USING PRIMARY KEY"), "{plan}");
             assert_eq!(!plan.contains("TEMP B-TREE FOR ORDER BY"), is_in_order, "{plan}");
+        }
+    }
+
+    #[tokio::test]
+    async fn lists_by_status_type_or_time_read_one_range_in_order() {
+        for (query, range) in [
+            ("ExecutionStatus = 'Failed'", "visibility_by_status (namespace=? AND status=?)"),
+            ("WorkflowType = 'order'", "visibility_by_type (namespace=? AND type=?)"),
+            ("CloseTime < '2026-01-01T00:00:00Z'", "PRIMARY KEY (namespace=? AND closed<?)"),
+            ("StartTime < '2026-01-01T00:00:00Z'", "PRIMARY KEY (namespace=?)"),
+            ("CloseTime IS NULL", "PRIMARY KEY (namespace=? AND closed=?)"),
+        ] {
+            let plan = plan(query, first_page).await;
+            assert!(plan.ends_with(range), "{query}: {plan}");
+        }
+    }
+
+    #[tokio::test]
+    async fn counts_by_one_thing_read_the_records_of_no_workflow() {
+        for query in [
+            "GROUP BY ExecutionStatus",
+            "ExecutionStatus = 'Completed'",
+            "WorkflowType = 'order' GROUP BY ExecutionStatus",
+            "StartTime > '2026-01-01T00:00:00Z' AND StartTime < '2026-01-02T00:00:00Z'",
+            "Colour = 'red'",
+        ] {
+            let plan = plan(query, |namespace, query| count(&sqlite::DIALECT, namespace, query, None).unwrap()).await;
+            let (all, subtracted) = plan.split_once("UNION ALL").expect("two parts");
+            assert!(all.contains("COVERING INDEX") && !all.contains("PRIMARY KEY"), "{query}: {plan}");
+            assert!(subtracted.contains("visibility_of_system"), "{query}: {plan}");
         }
     }
 }

@@ -33,7 +33,7 @@ fn latest() -> i64 {
 }
 
 /// The migration from each version to the next. Columns are documented in the module of their table.
-pub(crate) const MIGRATIONS: [&str; 5] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS, TASK_KINDS];
+pub(crate) const MIGRATIONS: [&str; 6] = [TABLES, MEMBERS, ATTRIBUTES, DOCUMENTS, TASK_KINDS, LIST_INDEXES];
 
 const TABLES: &str = "
 CREATE TABLE shard (id INTEGER PRIMARY KEY, range INTEGER NOT NULL, state BLOB NOT NULL);
@@ -88,6 +88,17 @@ CREATE TABLE document (name TEXT PRIMARY KEY, version INTEGER NOT NULL, record B
 
 /// No table changes. The version keeps release 0.2 from opening a file with tasks that it cannot read.
 const TASK_KINDS: &str = "SELECT 0";
+
+/// The status in `visibility_by_start` also keeps SQLite from choosing that index for a lookup by primary key.
+///
+/// From this version on, large values may also be [compressed](super::compression).
+const LIST_INDEXES: &str = "
+CREATE INDEX IF NOT EXISTS visibility_by_status ON visibility (namespace, status, closed, started, run);
+CREATE INDEX IF NOT EXISTS visibility_by_type ON visibility (namespace, type, closed, started, run, status);
+CREATE INDEX IF NOT EXISTS visibility_by_start ON visibility (namespace, started, status);
+CREATE INDEX IF NOT EXISTS visibility_of_system ON visibility (namespace, closed, started, run)
+    WHERE workflow >= 'temporal-sys-' AND workflow < 'temporal-sys.';
+";
 
 /// The state of a file's schema.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,5 +1,7 @@
 //! A list or count in a SQL database: builds the statement, and the result from its rows.
 
+use std::collections::BTreeMap;
+
 use replicator_types::ids::NamespaceId;
 
 use super::{Count, Page, VisibilityError, filter::Query, page_size, token};
@@ -63,6 +65,9 @@ impl Counting {
     /// Build the count from these rows.
     pub(crate) fn count(&self, rows: Vec<(i32, i64)>) -> Count {
         let total = rows.iter().map(|(_, count)| count).sum();
-        Count { total, groups: self.in_groups.then_some(rows) }
+        let mut groups = BTreeMap::new();
+        rows.into_iter().for_each(|(status, count)| *groups.entry(status).or_default() += count);
+        groups.retain(|_, count| *count != 0);
+        Count { total, groups: self.in_groups.then(|| groups.into_iter().collect()) }
     }
 }
