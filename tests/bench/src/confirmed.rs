@@ -40,6 +40,8 @@ struct RoundTripResult {
     round_trip_ms: u64,
     local: Speed,
     remote: Speed,
+    /// The throughput of `remote` as a share of that of `local`.
+    throughput_share: f64,
 }
 
 #[derive(Debug, Serialize)]
@@ -89,8 +91,9 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
                 p99_ms: milliseconds(percentile(&outcome.latencies, 99)),
             });
         }
-        let [local, remote] = speeds.try_into().expect("two of them");
-        ways.push(RoundTripResult { round_trip_ms, local, remote });
+        let [local, remote]: [Speed; 2] = speeds.try_into().expect("two of them");
+        let throughput_share = remote.workflows_per_second / local.workflows_per_second;
+        ways.push(RoundTripResult { round_trip_ms, local, remote, throughput_share });
     }
     Ok(Figures { ways })
 }

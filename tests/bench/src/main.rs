@@ -17,6 +17,7 @@ mod fairness;
 mod handover;
 mod hosts;
 mod isolation;
+mod lists;
 mod load;
 mod memory;
 mod open_workflows;
@@ -96,6 +97,8 @@ enum Benchmark {
     Distance(distance::Options),
     /// How a quarantined workflow, a noisy neighbour and a dead peer affect a namespace, as JSON.
     Isolation(isolation::Options),
+    /// The time for the first page of lists, and for counts, over a million runs, as JSON.
+    Lists(lists::Options),
     /// What a workflow costs the databases of two clusters on PostgreSQL, by their own counters, as JSON.
     Postgres(postgres::Options),
     /// How long a load stalls when hosts of a multi-process cluster are killed and drained, as JSON.
@@ -146,6 +149,7 @@ impl Benchmark {
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
             Self::Replication(options) => serde_json::to_value(replication::measure(options).await?)?,
+            Self::Lists(options) => lists::measure(options).await?,
             Self::Stores(options) => stores::measure(options).await?,
             Self::Archival(options) => archival::measure(options).await?,
             Self::Conflict(options) => serde_json::to_value(conflict::measure(options).await?)?,

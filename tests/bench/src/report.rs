@@ -26,12 +26,13 @@ enum Better {
     More,
 }
 
-const ROWS: [Row; 5] = [
+const ROWS: [Row; 6] = [
     Row { name: "CPU-s per 1,000 workflows", figure: |level| level.cpu_seconds_per_1000, better: Better::Less },
     Row { name: "KB written per workflow", figure: |level| level.kilobytes_written_per_workflow, better: Better::Less },
     Row { name: "workflows/s", figure: |level| level.workflows_per_second, better: Better::More },
     Row { name: "start to close p50, ms", figure: |level| level.p50_ms, better: Better::Less },
     Row { name: "start to close p99, ms", figure: |level| level.p99_ms, better: Better::Less },
+    Row { name: "write calls per workflow", figure: |level| level.write_calls_per_workflow, better: Better::Less },
 ];
 
 /// The goals: row index, concurrency, and the required improvement factor.

@@ -14,6 +14,8 @@ pub(crate) struct Usage {
     pub(crate) cpu_seconds: f64,
     /// Bytes sent to storage.
     pub(crate) bytes_written: f64,
+    /// System calls that write, to files, sockets or anything else.
+    pub(crate) write_calls: f64,
     /// Current resident set size.
     pub(crate) resident_bytes: f64,
     /// Peak resident set size.
@@ -34,6 +36,7 @@ impl Usage {
         Ok(Self {
             cpu_seconds: ticks / TICKS_PER_SECOND,
             bytes_written: field(&read("io")?, "write_bytes:")?,
+            write_calls: field(&read("io")?, "syscw:")?,
             resident_bytes: field(&read("status")?, "VmRSS:")? * 1024.0,
             peak_bytes: field(&read("status")?, "VmHWM:")? * 1024.0,
         })
@@ -44,6 +47,7 @@ impl Usage {
         Self {
             cpu_seconds: self.cpu_seconds - earlier.cpu_seconds,
             bytes_written: self.bytes_written - earlier.bytes_written,
+            write_calls: self.write_calls - earlier.write_calls,
             resident_bytes: self.resident_bytes,
             peak_bytes: self.peak_bytes,
         }
