@@ -18,7 +18,8 @@ use crate::world::World;
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Name and amount per workflow. After an intended change, record the values that the test prints.
-const RECORDED: [(&str, usize); 3] = [("allocations", 2_120), ("bytes allocated", 865_000), ("bytes written", 78_500)];
+const RECORDED: [(&str, usize); 4] =
+    [("allocations", 2_070), ("bytes allocated", 856_000), ("bytes written", 92_500), ("write calls", 22)];
 
 /// Timers and group commit make the counts vary slightly. A doubling is far beyond this factor.
 const TOLERANCE: f64 = 1.4;
@@ -43,7 +44,7 @@ async fn a_workflow_of_one_activity_costs_about_what_is_recorded() {
     let before = run(0..WARM_UP).await;
     let after = run(WARM_UP..WARM_UP + COUNTED).await;
 
-    let now: [_; 3] = std::array::from_fn(|at| (RECORDED[at].0, (after[at] - before[at]) / COUNTED));
+    let now: [_; 4] = std::array::from_fn(|at| (RECORDED[at].0, (after[at] - before[at]) / COUNTED));
     // A decrease must be recorded too, or the count could later double unnoticed.
     let is_near = |(now, recorded): (&(_, usize), (_, usize))| {
         (1.0 / TOLERANCE..TOLERANCE).contains(&(now.1 as f64 / recorded.1 as f64))
@@ -52,15 +53,16 @@ async fn a_workflow_of_one_activity_costs_about_what_is_recorded() {
 }
 
 /// In the order of [`RECORDED`].
-fn counters() -> [usize; 3] {
+fn counters() -> [usize; 4] {
     let heap = ALLOCATOR.stats();
     // All sockets belong to this thread. The other threads are SQLite's.
-    [heap.allocations + heap.reallocations, heap.bytes_allocated, written("self") - written("thread-self")]
+    let of_sqlite = |counter| io("self", counter) - io("thread-self", counter);
+    [heap.allocations + heap.reallocations, heap.bytes_allocated, of_sqlite("wchar: "), of_sqlite("syscw: ")]
 }
 
-/// Returns the bytes that this process or thread has passed to write system calls.
-fn written(by: &str) -> usize {
+/// Returns an I/O counter of this process or thread.
+fn io(by: &str, counter: &str) -> usize {
     let counters =
         fs::read_to_string(format!("/proc/{by}/io")).expect("cannot run: only Linux counts the bytes written");
-    counters.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).expect("a line with wchar")
+    counters.lines().find_map(|line| line.strip_prefix(counter)?.parse().ok()).expect("a line with the counter")
 }

@@ -10,13 +10,16 @@ use std::{
 };
 
 use bytes::Bytes;
-use replicator_types::io::{CommitOutcome, RunChange, Transaction};
+use replicator_types::{
+    ids::EventId,
+    io::{CommitOutcome, HistoryWrite, ItemKind, RunChange, Transaction},
+};
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use store::{
     Spawner, Store, Unavailable,
     conformance::{
         attributes,
-        model::{Owner, SHARD, acquire, delete, empty_transaction, put, run, start},
+        model::{Owner, SHARD, acquire, batch, delete, empty_transaction, item, put, root, run, start},
     },
     sqlite::{self, Location, SqliteStore, Tuning},
 };
@@ -60,6 +63,26 @@ async fn what_a_killed_process_acknowledged_is_there() {
     let checked: (String,) =
         sqlx::query_as("PRAGMA integrity_check").fetch_one(&mut connection).await.expect("checked");
     assert_eq!(checked.0, "ok");
+}
+
+#[tokio::test]
+async fn large_events_and_starts_are_stored_compressed_and_read_as_written() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, run, large) = (folder.path().join("cluster.db"), run("w", 1), Bytes::from("payload ".repeat(5_000)));
+    let (owner, branch, items) =
+        (owner(open(&path).await).await, root(&run, 1), vec![(item(ItemKind::Start, ""), large.clone())]);
+    let mut transaction = start(&run);
+    transaction.history = vec![HistoryWrite { events: large.clone(), ..batch(&branch, 1, 3, 1, 0) }];
+    if let RunChange::Put { upserts, .. } = &mut transaction.runs[0].change {
+        upserts.clone_from(&items);
+    }
+    owner.commits(transaction).await;
+
+    let page = owner.store.read_history(SHARD, &run.workflow, &branch, EventId(1), EventId(3), 10).await.expect("read");
+    assert!(page.batches[0].events == large && owner.run(&run).await.expect("stored").items == items);
+    let stored = sqlx::query_as("SELECT length(events) + length(value) FROM node, start");
+    let (bytes,): (i64,) = stored.fetch_one(&mut raw(&path).await).await.expect("read");
+    assert!(bytes < 1_000, "{bytes}");
 }
 
 /// After a clean shutdown, the database file can be copied without the files next to it.
@@ -218,7 +241,7 @@ async fn files_of_others_are_refused_and_left_alone() {
     let mut connection = raw(&path).await;
     connection.execute("PRAGMA user_version = 7").await.expect("written");
     connection.close().await.expect("closes");
-    let text = "has schema version 7 and this binary supports versions up to 5: it was written by a newer release, \
+    let text = "has schema version 7 and this binary supports versions up to 6: it was written by a newer release, \
         use that release or a later one";
     check(path.clone(), format!("{} {text}", path.display())).await;
 

@@ -24,10 +24,19 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("authorization", &["config"]),
     ("tls", &["config"]),
     ("watch", &[]),
+    ("sqlite-vfs", &[]),
     ("matching", &["proto", "replicator-types"]),
     (
         "store",
-        &["proto", "replicator-types", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"],
+        &[
+            "proto",
+            "replicator-types",
+            "scratch-mariadb",
+            "scratch-ports",
+            "scratch-postgres",
+            "scratch-servers",
+            "sqlite-vfs",
+        ],
     ),
     ("web", &["config", "tls"]),
     (

@@ -5,7 +5,7 @@ use std::path::Path;
 use sqlx::{ConnectOptions as _, Connection as _, sqlite::SqliteConnectOptions};
 use uuid::Uuid;
 
-use super::{BUSY_TIMEOUT, SqliteStore, put_counter, read, schema, statement::Script, writer};
+use super::{BUSY_TIMEOUT, SqliteStore, put_counter, read, schema, statement::Script};
 use crate::{
     Failed, Identity, StoreFuture, Unavailable,
     copy::{self, CopyableStore, Counters, Inventory},
@@ -34,10 +34,10 @@ impl CopyableStore for SqliteStore {
     }
 
     fn set_counters(&self, counters: Counters) -> StoreFuture<'_, Result<(), Unavailable>> {
-        Box::pin(self.idempotent(move |connection, runner| {
+        Box::pin(self.idempotent(move |_, runner| {
             let mut script = Script::default();
             counters.entries().for_each(|(counter, value)| put_counter(&mut script, counter, value));
-            Box::pin(writer::write(connection, runner, script))
+            Box::pin(runner.write(script))
         }))
     }
 }

@@ -9,11 +9,7 @@ use std::{os::unix::fs::MetadataExt as _, path::Path};
 use replicator_types::ids::StoreIncarnation;
 use sqlx::SqliteConnection;
 
-use super::{
-    counter, put_counter,
-    statement::{Runner, Script},
-    writer,
-};
+use super::{counter, put_counter, runner::Runner, statement::Script};
 use crate::{Failed, group::WriteError, table::counter::Counter};
 
 /// What identifies a file in its file system.
@@ -69,6 +65,7 @@ fn hash(name: &str) -> i64 {
 /// Determine the store incarnation, which is incremented if the file is a different one than before.
 pub(crate) async fn store_incarnation(
     connection: &mut SqliteConnection,
+    runner: &mut Runner,
     identity: &FileIdentity,
 ) -> Result<StoreIncarnation, WriteError> {
     let stored = (
@@ -92,7 +89,7 @@ pub(crate) async fn store_incarnation(
         let mut script = Script::default();
         put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
         identity.store_fingerprints(&mut script);
-        writer::write(connection, &mut Runner::default(), script).await?;
+        runner.write(script).await?;
     }
     Ok(StoreIncarnation::from_number(store_incarnation))
 }

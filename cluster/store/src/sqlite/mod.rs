@@ -1,7 +1,7 @@
 //! The SQLite store: one file, or in memory.
 //!
-//! One connection writes, on a dedicated task, and all queued jobs share its next write and fsync (`writer`, `script`,
-//! `statement`). Reads use separate connections (`read`). The tables are laid out so that a write touches few pages.
+//! One connection writes, and all queued jobs share its next write and fsync (`writer`, `script`, `statement`,
+//! `runner`). Reads use separate connections (`read`). The tables are laid out so that a write touches few pages.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,10 @@ use std::{
     future::Future,
     path::{Path, PathBuf},
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -27,8 +30,11 @@ use sqlx::{
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
+mod backlog;
+mod compression;
 mod file_identity;
 mod read;
+mod runner;
 mod scan;
 pub(crate) mod schema;
 mod script;
@@ -42,7 +48,8 @@ pub use self::backup::back_up;
 use self::{
     file_identity::FileIdentity,
     read::{READERS, Readers},
-    statement::{Runner, Script},
+    runner::{Runner, Target},
+    statement::Script,
     writer::{StandaloneJob, Writer, unwritten},
 };
 use crate::{
@@ -52,7 +59,7 @@ use crate::{
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan::{Numbers, View},
     reads::{self, closed},
-    select::Dialect,
+    select::{Dialect, Indexes},
     table::{self, Values, column, counter::Counter, document::Document, message},
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
@@ -100,26 +107,31 @@ pub async fn open(location: &Location, spawner: &Spawner) -> Result<SqliteStore,
 ///
 /// As [`open`].
 pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner) -> Result<SqliteStore, Failed> {
-    let (mut connection, options, lock) = match location {
+    let (mut connection, target, options, lock) = match location {
         Location::File(path) => {
             let lock = lock(path)?;
             let (connection, options) = connect(path, tuning).await?;
-            (connection, Some(options), Some(lock))
+            (connection, Target::File(path.clone(), tuning.clone()), Some(options), Some(lock))
         }
         Location::Memory => {
-            let options = common_options(SqliteConnectOptions::new().in_memory(true));
+            // Both connections use one cache. A read that was abandoned must not lock a table against the runner.
+            let name = format!("file:meridian-{}?mode=memory&cache=shared", IN_MEMORY.fetch_add(1, Ordering::Relaxed));
+            let options = common_options(SqliteConnectOptions::new().filename(&name)).pragma("read_uncommitted", "ON");
             let mut connection = options
                 .connect()
                 .await
                 .map_err(|error| Failed(format!("the in-memory database cannot be opened: {error}")))?;
             schema::migrate(&mut connection, schema::SchemaState::Empty, Path::new("memory")).await?;
-            (connection, None, None)
+            (connection, Target::Memory(name), None, None)
         }
     };
+    let mut runner = Runner::new(target);
     let store_incarnation = match location {
-        Location::File(path) => file_identity::store_incarnation(&mut connection, &FileIdentity::of(path)?)
-            .await
-            .map_err(|error| Failed(format!("the store incarnation cannot be determined: {}", error.text)))?,
+        Location::File(path) => {
+            file_identity::store_incarnation(&mut connection, &mut runner, &FileIdentity::of(path)?)
+                .await
+                .map_err(|error| Failed(format!("the store incarnation cannot be determined: {}", error.text)))?
+        }
         Location::Memory => StoreIncarnation::FIRST,
     };
     let numbers = numbers(&mut connection)
@@ -135,8 +147,7 @@ pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner)
         },
     };
     let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
-    let (view, runner) = (View::default(), Runner::default());
-    let queue = Queue::new(queue);
+    let (view, queue) = (View::default(), Queue::new(queue));
     spawner(Box::pin(Writer { connection, options, queue, numbers, view, runner, lock }.run()));
     Ok(SqliteStore { jobs, readers, store_incarnation })
 }
@@ -156,6 +167,7 @@ impl fmt::Debug for SqliteStore {
 }
 
 pub(crate) const DIALECT: Dialect = Dialect {
+    indexes: Indexes::Named,
     numbered: false,
     join: "CROSS JOIN",
     run_id: "lower(substr(hex(v.run), 1, 8) || '-' || substr(hex(v.run), 9, 4) || '-' || substr(hex(v.run), 13, 4) \
@@ -170,23 +182,19 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// writes a tenth more, and 64 MiB no less.
 const CHECKPOINT_PAGES: u32 = 8192;
 
-/// A WAL that grew beyond this size, because a reader held it open, is truncated when it is reset.
-const MAX_WAL_BYTES: u32 = 64 << 20;
+/// The number of in-memory databases that were opened, which gives each its name.
+static IN_MEMORY: AtomicU64 = AtomicU64::new(0);
 
 /// See [`Tuning::page_bytes`]. Measured KB written per workflow of seven transactions, at 1, 10 and 50 concurrent
 /// workflows: 89, 38, 24 with pages of 1024 bytes; 121, 50, 27 with 2048; 195, 73, 34 with 4096; 345, 119, 48 with
 /// 8192. The work is about the same from 2048 up; below that, ordinary rows do not fit into a page.
 const PAGE_BYTES: u32 = 2048;
 
-/// Size of a connection's statement cache: enough for every table with every row count.
-const STATEMENT_CACHE_CAPACITY: usize = 768;
-
 fn common_options(options: SqliteConnectOptions) -> SqliteConnectOptions {
     options
         .disable_statement_logging()
         .foreign_keys(false)
         .busy_timeout(BUSY_TIMEOUT)
-        .statement_cache_capacity(STATEMENT_CACHE_CAPACITY)
         // Buffer the results of one SQL text, so that they are awaited together.
         .row_buffer_size(128)
         .pragma("temp_store", "memory")
@@ -217,15 +225,10 @@ async fn connect(path: &Path, tuning: &Tuning) -> Result<(SqliteConnection, Sqli
     } else {
         schema::SchemaState::Empty
     };
-    let mut options = common_options(plain.create_if_missing(true))
+    let options = common_options(plain.create_if_missing(true))
         .page_size(tuning.page_bytes)
         .journal_mode(SqliteJournalMode::Wal)
-        .synchronous(SqliteSynchronous::Full)
-        .pragma("wal_autocheckpoint", tuning.checkpoint_pages.to_string())
-        .pragma("journal_size_limit", MAX_WAL_BYTES.to_string());
-    if let Some(pages) = tuning.max_pages {
-        options = options.pragma("max_page_count", pages.to_string());
-    }
+        .synchronous(SqliteSynchronous::Full);
     let mut connection = options.clone().connect().await.map_err(failed)?;
     schema::migrate(&mut connection, found, path).await?;
     Ok((connection, options.create_if_missing(false)))
@@ -247,7 +250,7 @@ pub async fn restored(path: &Path) -> Result<i64, Failed> {
     let mut script = Script::default();
     put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
     FileIdentity::of(path)?.store_fingerprints(&mut script);
-    writer::write(&mut connection, &mut Runner::default(), script).await.map_err(failed)?;
+    Runner::new(Target::File(path.to_owned(), Tuning::default())).write(script).await.map_err(failed)?;
     let closed = connection.close().await;
     closed.map_err(|error| Failed(format!("{} cannot be closed: {error}", path.display())))?;
     Ok(store_incarnation)
@@ -310,7 +313,7 @@ impl SqliteStore {
                 let version = expected.unwrap_or(0) + 1;
                 let mut script = Script::default();
                 script.put([row(name, version)].into_iter());
-                writer::write(connection, runner, script).await?;
+                runner.write(script).await?;
                 Ok(Some(version))
             })
         })
@@ -437,7 +440,7 @@ impl Store for SqliteStore {
                     }
                     let last = counter(connection, Counter::LastMessage, -1).await?;
                     append(&mut script, last, publish);
-                    writer::write(connection, runner, script).await?;
+                    runner.write(script).await?;
                     Ok(NamespacesWritten::Committed { notification })
                 })
             });
@@ -455,7 +458,7 @@ impl Store for SqliteStore {
                 let last = counter(connection, Counter::LastMessage, -1).await?;
                 let mut script = Script::default();
                 let last = append(&mut script, last, messages);
-                writer::write(connection, runner, script).await?;
+                runner.write(script).await?;
                 Ok(last)
             })
         }))
@@ -489,7 +492,7 @@ impl Store for SqliteStore {
 
     fn ack_published<'a>(&'a self, cluster: &'a str, id: Option<i64>) -> StoreFuture<'a, Result<(), Unavailable>> {
         let cluster = cluster.to_owned();
-        Box::pin(self.idempotent(move |connection, runner| {
+        Box::pin(self.idempotent(move |_, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 match id {
@@ -500,17 +503,17 @@ impl Store for SqliteStore {
                     ),
                     None => script.add("DELETE FROM message_ack WHERE cluster = ?", |values| _ = values.add(cluster)),
                 }
-                writer::write(connection, runner, script).await
+                runner.write(script).await
             })
         }))
     }
 
     fn forget_published(&self, id: i64) -> StoreFuture<'_, Result<(), Unavailable>> {
-        Box::pin(self.idempotent(move |connection, runner| {
+        Box::pin(self.idempotent(move |_, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 script.add("DELETE FROM message WHERE id <= ?", |values| _ = values.add(id));
-                writer::write(connection, runner, script).await
+                runner.write(script).await
             })
         }))
     }
@@ -559,7 +562,7 @@ impl Store for SqliteStore {
                 let row = read.fetch_optional(&mut *connection).await.map_err(|error| unwritten(&error))?;
                 let mut script = Script::default();
                 script.add("DELETE FROM cluster WHERE name = ?", |values| _ = values.add(name));
-                writer::write(connection, runner, script).await?;
+                runner.write(script).await?;
                 Ok(row.is_some())
             })
         }))
@@ -573,23 +576,23 @@ impl Store for SqliteStore {
     }
 
     fn put_member(&self, member: MemberRecord) -> StoreFuture<'_, Result<(), Unavailable>> {
-        Box::pin(self.idempotent(move |connection, runner| {
+        Box::pin(self.idempotent(move |_, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 script.put([member].into_iter());
-                writer::write(connection, runner, script).await
+                runner.write(script).await
             })
         }))
     }
 
     fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>> {
-        Box::pin(self.idempotent(move |connection, runner| {
+        Box::pin(self.idempotent(move |_, runner| {
             Box::pin(async move {
                 let mut script = Script::default();
                 for id in ids {
                     script.add("DELETE FROM member WHERE id = ?", |values| _ = values.id(id.as_bytes()));
                 }
-                writer::write(connection, runner, script).await
+                runner.write(script).await
             })
         }))
     }
@@ -609,7 +612,7 @@ impl Store for SqliteStore {
                 let mut script = Script::default();
                 put_counter(&mut script, Counter::Incarnation, incarnation);
                 script.add("INSERT OR REPLACE INTO counter VALUES (4, ?)", |values| _ = values.id(id.as_bytes()));
-                writer::write(connection, runner, script).await?;
+                runner.write(script).await?;
                 Ok(Identity { id, incarnation })
             })
         }))

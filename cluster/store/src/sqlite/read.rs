@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use replicator_types::{
     history::Branch,
-    ids::{BranchId, EventId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
+    ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
     io::{BacklogTask, ItemKey, ItemKind, Loaded, StoredRun},
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
@@ -20,7 +20,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::value::arguments;
+use super::{backlog::backlog, compression::unpack, value::arguments};
 use crate::{
     HistoryError, HistoryPage, Unavailable,
     page::{self, PageRequest},
@@ -266,7 +266,7 @@ async fn find(
         }
         let stored = table::run::Row::read(&row, 0)?;
         if column::<Option<Bytes>>(&row, 6)?.is_some() {
-            items.push((ItemKey { kind: ItemKind::Start, key: bytes(&row, 6)? }, bytes(&row, 7)?));
+            items.push((ItemKey { kind: ItemKind::Start, key: bytes(&row, 6)? }, unpack(bytes(&row, 7)?, 7)?));
         }
         let run = RunKey { workflow: workflow.clone(), run: stored.id };
         found = Some(StoredRun { run, record: RecordVersion(stored.record.0), state: stored.state, items: Vec::new() });
@@ -333,50 +333,6 @@ pub(crate) async fn tasks(
     Ok(tasks)
 }
 
-/// Read replication tasks with their events.
-pub(crate) async fn backlog(
-    readers: &Readers,
-    shard: ShardId,
-    after: TaskId,
-    limit: usize,
-) -> Result<Vec<BacklogTask>, Unavailable> {
-    let after = TaskKey { fire_time: Timestamp::ZERO, id: after };
-    let mut backlog = Vec::new();
-    for task in tasks(readers, shard, Category::Replication, Some(after), limit).await? {
-        let mut found = BacklogTask { task, events: Vec::new(), new_run_events: None };
-        if let Some((batch, new_run)) = stored_task::batches(&found.task) {
-            let workflow = &found.task.run.workflow;
-            let events = batches(readers, workflow, &batch.branch, batch.first, batch.next).await?;
-            let new_run = match new_run {
-                Some(batch) => {
-                    batches(readers, workflow, &batch.branch, batch.first, batch.next).await?.into_iter().next()
-                }
-                None => None,
-            };
-            (found.events, found.new_run_events) = (events, new_run);
-        }
-        backlog.push(found);
-    }
-    Ok(backlog)
-}
-
-/// Read all batches of an event range; none if the run is gone.
-async fn batches(
-    readers: &Readers,
-    workflow: &WorkflowKey,
-    branch: &Branch,
-    first: EventId,
-    end: EventId,
-) -> Result<Vec<Bytes>, Unavailable> {
-    let request = PageRequest { first, end, max_events: usize::MAX, max_bytes: usize::MAX };
-    match history(readers, workflow, branch, request).await {
-        Ok(page) => Ok(page.batches.into_iter().map(|batch| batch.events).collect()),
-        Err(HistoryError::NotFound) => Ok(Vec::new()),
-        Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
-        Err(HistoryError::Unavailable(cause)) => Err(cause),
-    }
-}
-
 const TREE: &str = "SELECT row FROM name WHERE namespace = ? AND workflow = ? AND run = ?";
 
 async fn tree(reader: &mut Reader, workflow: &WorkflowKey, tree: RunId) -> Result<Option<i64>, HistoryError> {
@@ -408,7 +364,9 @@ impl TreeReader<'_> {
     async fn nodes(&mut self, text: &'static str, values: Values) -> Result<Vec<StoredNode>, Unavailable> {
         let query = sqlx::query_with(text, arguments(values.into_iter()));
         let rows = query.fetch_all(self.reader.connection()).await.map_err(unavailable)?;
-        rows.iter().map(StoredNode::read).collect::<Result<_, _>>().map_err(unavailable)
+        let read =
+            |row| StoredNode::read(row).and_then(|node| Ok(StoredNode { events: unpack(node.events, 4)?, ..node }));
+        rows.iter().map(read).collect::<Result<_, _>>().map_err(unavailable)
     }
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use replicator_types::task::Category;
 
-use super::statement::Script;
+use super::{compression::pack, statement::Script};
 use crate::{
     plan::Plan,
-    table::{Values, item, name, run, start, task},
+    table::{Values, item, name, node, run, start, task},
 };
 
 /// The statements that write the rows.
@@ -47,10 +47,10 @@ pub(crate) fn script(plan: Plan) -> Script {
         let bind = |values: &mut Values| _ = values.add(position.closed).add(position.started).add(row);
         script.add("UPDATE run SET closed = ?, started = ? WHERE row = ?", bind);
     }
-    script.apply(keyed(plan.starts, start::Key), |_, row| row);
+    script.apply(keyed(plan.starts, start::Key), |_, row| start::Row { value: pack(row.value), ..row });
     script.apply(plan.items, |key, value| item::Row { key, value });
     let (nodes, places): (Vec<_>, Vec<_>) = plan.nodes.into_iter().unzip();
-    script.put(nodes.into_iter());
+    script.put(nodes.into_iter().map(|row| node::Row { events: pack(row.events), ..row }));
     script.put(places.into_iter());
     script.apply(plan.tasks, |key, body| task::Row { key, body });
     script.apply(plan.visibility, |_, row| row);

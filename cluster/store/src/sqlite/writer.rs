@@ -16,8 +16,9 @@ use sqlx::{
 use tokio::sync::Mutex;
 
 use super::{
+    runner::{LOCKED, Runner},
     script::script,
-    statement::{MAX_ROWS, Runner, Script, ScriptError, tuples},
+    statement::{MAX_ROWS, tuples},
     value::arguments,
 };
 use crate::{
@@ -26,7 +27,7 @@ use crate::{
     table::{self, Values, column, id_bytes, run::position},
 };
 
-/// A standalone job: reads and writes on the connection, and replies through a channel that it has captured.
+/// A standalone job: reads on the connection, writes through the runner, and replies through a channel that it has captured.
 pub(crate) type StandaloneJob = Box<
     dyn for<'c> FnOnce(
             &'c mut SqliteConnection,
@@ -40,6 +41,7 @@ pub(crate) type JobFailure = Option<WriteError>;
 
 /// The writer.
 pub(crate) struct Writer {
+    /// For the reads that a write depends on. It is also locked during the write.
     pub(crate) connection: Arc<Mutex<SqliteConnection>>,
     /// Options for reconnecting; `None` for an in-memory database, which cannot be reconnected to.
     pub(crate) options: Option<SqliteConnectOptions>,
@@ -66,6 +68,7 @@ impl Writer {
                 }
             }
         }
+        drop(self.runner);
         if let (Some(_), Ok(connection)) = (&self.options, Arc::try_unwrap(self.connection)) {
             let mut connection = connection.into_inner();
             checkpoint(&mut connection).await;
@@ -117,7 +120,7 @@ impl Writer {
             Member::Acquire(shard, leaps, _) => Outcome::Acquired(plan.acquire(&mut self.view, *shard, *leaps)),
         });
         let outcomes = outcomes.collect();
-        write(connection, &mut self.runner, script(plan)).await?;
+        self.runner.write(script(plan)).await?;
         Ok(outcomes)
     }
 
@@ -272,43 +275,13 @@ async fn checkpoint(connection: &mut SqliteConnection) {
     }
 }
 
-/// Execute a script, unless it is empty.
-pub(crate) async fn write(
-    connection: &mut SqliteConnection,
-    runner: &mut Runner,
-    script: Script,
-) -> Result<(), WriteError> {
-    if script.is_empty() {
-        return Ok(());
-    }
-    runner.run(connection, script).await.map_err(|failure: ScriptError| write_error(&failure.error, failure.committing))
-}
-
 /// A read failed, so nothing was written.
 pub(crate) fn unwritten(error: &sqlx::Error) -> WriteError {
-    write_error(error, false)
-}
-
-fn write_error(error: &sqlx::Error, committing: bool) -> WriteError {
-    let code = match error {
-        sqlx::Error::Database(cause) => cause.code().and_then(|code| code.parse::<i32>().ok()),
-        _ => None,
-    };
-    // The low byte is the primary result code; the rest is the extended code.
-    let kind = match code.map(|code| code & 0xff) {
-        // Busy, locked, full: SQLite reports these before the commit reaches the WAL.
-        Some(5 | 6 | 13) => WriteErrorKind::Environment,
-        _ if committing => WriteErrorKind::Unknown,
-        // Out of memory, read-only, interrupted, I/O error, cannot open, corrupt, not a database.
-        Some(7..=11 | 14 | 26) => WriteErrorKind::Environment,
-        Some(_) => WriteErrorKind::InvalidRow,
-        // The connection is gone, and the transaction with it.
-        None => WriteErrorKind::Environment,
-    };
+    let code = error.as_database_error().and_then(|cause| cause.code()?.parse::<i32>().ok());
+    // The low byte is the primary result code: busy, or locked.
     let text = match code.map(|code| code & 0xff) {
-        Some(5 | 6) => "the database is locked by another program".to_owned(),
-        Some(13) => "the disk that holds the database is full".to_owned(),
+        Some(5 | 6) => LOCKED.to_owned(),
         _ => format!("the database request failed: {error}"),
     };
-    WriteError { text, kind, reconnect: code.is_none() || kind == WriteErrorKind::Unknown }
+    WriteError { text, kind: WriteErrorKind::Environment, reconnect: code.is_none() }
 }
