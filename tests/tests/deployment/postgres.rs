@@ -15,17 +15,17 @@ fn a_database_is_prepared_by_command() {
     let url = server.url(&name);
     let store = format!("database {name} at {}:5432", server.folder().display());
     let schema = |verb: &str| meridian(&["schema", verb, "--store", &url, "-o", "json"]);
-    let expected = |version: Option<i64>, before: Option<i64>| json!({"store": store, "version": version, "before": before, "known": 6});
+    let expected = |version: Option<i64>, before: Option<i64>| json!({"store": store, "version": version, "before": before, "known": 7});
     assert_eq!(schema("version").json(), expected(None, None));
     let refused = schema("update");
     assert_eq!(refused.code, Some(1));
     assert_eq!(refused.err, format!("meridian: {store} has no tables yet: run meridian schema setup --store URL\n"));
-    assert_eq!(schema("setup").json(), expected(Some(6), None));
+    assert_eq!(schema("setup").json(), expected(Some(7), None));
     for verb in ["setup", "update", "version"] {
-        assert_eq!(schema(verb).json(), expected(Some(6), Some(6)), "{verb}");
+        assert_eq!(schema(verb).json(), expected(Some(7), Some(7)), "{verb}");
     }
     server.query(&name, "UPDATE meridian_schema SET version = 9");
-    assert_eq!(schema("version").json(), expected(Some(7), Some(7)));
+    assert_eq!(schema("version").json(), expected(Some(9), Some(9)));
     for verb in ["setup", "update"] {
         let refused = schema(verb);
         assert!(
