@@ -45,13 +45,19 @@ fn a_reply_waits_until_the_sync_replica_has_the_write() {
     check(&mut world, one, "taken");
 }
 
-/// Events that are buffered behind a started workflow task are replicated when that task ends.
+/// A signal that is buffered behind a started workflow task is replicated at once, if its request id can deduplicate it.
+/// Other events are replicated when that task ends.
 #[test]
 fn a_reply_waits_for_buffered_events() {
     let mut world = world(true);
     let task = world.poll(A);
-    let one = signal(&mut world, "one");
+    let Call::Signal(mut without_id) = signal_call("one") else { unreachable!("it is a signal") };
+    without_id.request_id.clear();
+    let one = world.send(A, Request { workflow: workflow(), run: None, call: Call::Signal(without_id) });
+    let two = signal(&mut world, "two");
+    check(&mut world, two, "waits");
     world.exchange();
+    check(&mut world, two, "taken");
     check(&mut world, one, "waits");
     let completed = world.send_completion(A, &task, vec![]);
     world.exchange();

@@ -263,11 +263,8 @@ impl ClosedDraft {
         state.local.digest = state.digest();
         if let Some(piggybacked) = piggybacked {
             self.replicate(state, &changes, ids, now, piggybacked);
-            if changes.sends_signals
-                && let Some(task) = state.replicate_new_signals(now, ids.peek())
-            {
-                let (key, kind) = (TaskKey { fire_time: Timestamp::ZERO, id: ids.next() }, TaskKind::Replication(task));
-                self.tasks.push(HistoryTask { key, run: state.run.clone(), version: state.last_write_version(), kind });
+            if changes.sends_signals {
+                self.replicate_signals(state, ids, now);
             }
             let close_task = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
             state.local.close_replication_task_id =
@@ -294,6 +291,14 @@ impl ClosedDraft {
             next_event_id: state.next_event_id(),
             is_open: state.is_open(),
         });
+    }
+
+    /// Add a replication task for the signals that were buffered since the last one.
+    fn replicate_signals(&mut self, state: &mut MutableState, ids: &mut TaskIds, now: Timestamp) {
+        if let Some(task) = state.replicate_new_signals(now, ids.peek()) {
+            let (key, kind) = (TaskKey { fire_time: Timestamp::ZERO, id: ids.next() }, TaskKind::Replication(task));
+            self.tasks.push(HistoryTask { key, run: state.run.clone(), version: state.last_write_version(), kind });
+        }
     }
 
     /// Add a replication task for each batch, and one for each pending activity that changed without an event.

@@ -8,7 +8,7 @@ use replicator::{
     io::{Call, HandoverProgress, Output, Report},
     namespace::Namespace,
     version::ClusterName,
-    workflow::MutableState,
+    workflow::{MutableState, conflicts::buffered_signals::request_id},
 };
 use simulations::{
     checkers::verdict::{Verdict, require},
@@ -144,6 +144,15 @@ fn has_all_events(context: Context<'_>, other: &ClusterName, run: &MutableState)
     run.local.buffered.is_empty() && theirs.map_or(may_be_gone, |theirs| theirs.histories.containing(last).is_some())
 }
 
+/// Whether another cluster has the events of a run, and a signal among them or beside them.
+fn has_signal(context: Context<'_>, other: &ClusterName, run: &MutableState, id: &str) -> bool {
+    let theirs = number(other.as_str()).and_then(|other| context.testbed.clusters.get(other)?.state(&run.run));
+    theirs.is_some_and(|theirs| {
+        theirs.histories.containing(run.histories.current().versions.last()).is_some()
+            && (theirs.has_signal_request(id) || theirs.local.peer_signals.iter().any(|it| request_id(it) == Some(id)))
+    })
+}
+
 /// Checks a successful call.
 fn check_response(
     context: Context<'_>,
@@ -173,7 +182,11 @@ fn check_response(
     require(
         !is_last
             || has_all_events(context, sync_replica, run)
-            || !run.local.buffered.is_empty() && !matches!(request.call, Call::Signal(_)),
+            || !run.local.buffered.is_empty()
+                && match &request.call {
+                    Call::Signal(signal) => has_signal(context, sync_replica, run, &signal.request_id),
+                    _ => true,
+                },
         "the synchronous replica has every acknowledged write",
     )
 }

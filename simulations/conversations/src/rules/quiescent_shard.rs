@@ -90,13 +90,13 @@ fn empty_fields(context: Context<'_>) -> BTreeMap<String, usize> {
 }
 
 /// Timers that a standby has deferred, and tasks that no peer needs any more. They wait until they are due, or for the
-/// next write.
-const RETAINED_AFTER_NAMESPACE_CHANGE: [&str; 2] = ["rows", "timers"];
+/// next write. And one mark for each namespace that was taken over, which concerns only replies that a restart would lose.
+const RETAINED_AFTER_NAMESPACE_CHANGE: [&str; 3] = ["rows", "taken_over", "timers"];
 
 const TOMBSTONE_FIELDS: [&str; 4] = ["by_expiry", "by_run", "expiring", "recheck_at"];
 
 /// Fields that are filled only in a shard that has done work. None of them grows with that work.
-const RETAINED_FIELDS: [&str; 16] = [
+const RETAINED_FIELDS: [&str; 17] = [
     "announced_rejoins",
     "initial_backlog",
     "last_frontier",
@@ -110,6 +110,7 @@ const RETAINED_FIELDS: [&str; 16] = [
     "quiesced",
     "recently_closed",
     "rejoined",
+    "round_trip",
     "runs",
     "slots",
     "store_incarnation",
