@@ -198,6 +198,11 @@ impl World {
         };
         let version = change.namespace.failover_version;
         here.records.insert(id, change.namespace);
+        // Even without peers: the restore may have erased their joining, and a failover to one of them.
+        let tracked = &mut self.namespaces[number];
+        if version > tracked.version {
+            (tracked.active, tracked.version, tracked.failed_over_at) = (cluster, version, self.now);
+        }
         if change.publish.is_none() {
             return self.announce(cluster, id);
         }
@@ -207,10 +212,6 @@ impl World {
             None,
             format_args!("namespace {number} in {} under {version}", name(cluster)),
         );
-        let tracked = &mut self.namespaces[number];
-        if version > tracked.version {
-            (tracked.active, tracked.version, tracked.failed_over_at) = (cluster, version, self.now);
-        }
         self.announce(cluster, id);
         self.publish(cluster, number);
     }
