@@ -2,7 +2,7 @@
 //!
 //! [`MutableState::apply`] (in `apply.rs`) is its only writer, whether the event was written here or replicated from
 //! another cluster. State that no event records lives in three places: activity attempts (replicated by SyncActivity),
-//! the start of a transient workflow task, and [`Local`], which never leaves the cluster.
+//! the start of a transient workflow task, and [`Local`], of which only buffered signals leave the cluster.
 
 use alloc::{string::String, vec::Vec};
 

@@ -172,7 +172,7 @@ pub enum TimerTask {
 pub enum ReplicationTask {
     /// Events were written.
     History(Box<HistoryReplicationTask>),
-    /// An activity changed without an event.
+    /// An activity changed without an event. Between Meridian clusters, also: callbacks finished, or signals were buffered.
     SyncActivity {
         /// When the transaction was decided.
         written: Timestamp,
