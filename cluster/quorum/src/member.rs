@@ -8,6 +8,7 @@ mod delegating;
 mod leading;
 mod leasing;
 mod outbox;
+mod suggestions;
 mod sync_replica;
 
 use std::{
@@ -142,7 +143,7 @@ pub struct Member {
     /// Tickets of the commands that this member has appended to the log as leader.
     proposed: BTreeSet<u64>,
     leader_since: Option<MonotonicTime>,
-    suggested: BTreeMap<NamespaceId, (FailoverVersion, MonotonicTime)>,
+    suggested: BTreeMap<NamespaceId, suggestions::Suggestions>,
     /// When this member, as leader, last recommended a failover of each namespace.
     advised: BTreeMap<NamespaceId, MonotonicTime>,
     outbox: Outbox,

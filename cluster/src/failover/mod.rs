@@ -94,6 +94,8 @@ impl Failovers {
                 let mut progress = response.into_inner();
                 while progress.next().await.is_some() {}
             }
+            // The leader repeats its request until the namespace has moved.
+            Err(status) if status.message().ends_with(ALREADY_HANDED_OVER) => {}
             Err(status) => {
                 tracing::warn!(namespace = namespace.name, %to, status = status.message(), "cannot start the requested handover");
             }

@@ -168,11 +168,9 @@ impl Member {
                     }
                 }
                 Mode::Automatic if is_graceful => {
-                    let last = self.suggested.get(&namespace).filter(|(version, _)| *version == governed.version);
-                    if last.is_none_or(|(_, last)| HANDOVER_RETRY_INTERVAL <= self.now.since(*last))
-                        && let Some(active) = self.decisions().cluster(&governed.active_cluster).map(|peer| peer.id)
+                    if let Some(active) = self.decisions().cluster(&governed.active_cluster).map(|peer| peer.id)
+                        && self.suggested.entry(namespace).or_default().attempt(governed.version, self.now)
                     {
-                        self.suggested.insert(namespace, (governed.version, self.now));
                         let namespace_id = namespace_bytes(namespace);
                         let suggestion = wire::Suggestion { namespace_id, to: to.to_string(), why: reason };
                         match active == self.me.id {
@@ -306,9 +304,6 @@ fn namespace_ticket(namespace: NamespaceId, revision: u64) -> u64 {
 
 /// The requester of automatic decisions.
 const QUORUM: &str = "the quorum";
-
-/// How long a cluster has to hand a namespace back before it is asked again.
-const HANDOVER_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Minimum time before a recommendation is corrected, so that a flapping target does not flood the journal.
 const ADVICE_INTERVAL: Duration = Duration::from_secs(30);
