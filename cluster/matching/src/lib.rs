@@ -4,8 +4,8 @@
 //! first tasks, and report how many more there are.
 //!
 //! [`TaskQueues`] does the matching. It is a plain struct: no runtime, no lock, and time is an argument. [`Matching`]
-//! is the handle for the rest of a cluster. It keeps the struct behind a lock, completes a poll when there is a match,
-//! and requeues a task when the poll's caller has gone.
+//! is the handle for the rest of a cluster. It divides the queues among several of these, each behind a lock, completes a
+//! poll when there is a match, and requeues a task when the poll's caller has gone.
 //!
 //! A task is in one of three states: in the backlog of a queue, deferred until a given time, or dispatched. A
 //! dispatched task is a [`MatchedTask`], which returns to its queue when it is dropped. Only [`MatchedTask::taken`]
@@ -19,6 +19,7 @@ mod matching;
 mod pollers;
 mod queue;
 mod rate;
+mod stripe;
 mod task_queues;
 mod throttle;
 

@@ -29,9 +29,10 @@ use tokio::{
 
 use crate::{
     demand::HostId,
-    key::QueueKey,
+    key::{QueueKey, QueueKind},
     pollers::Poller,
     queue::Description,
+    stripe::Stripe,
     task_queues::{DispatchedTask, Matched, Output, PollRefused, PollerId, QueryId, TaskName, TaskQueues},
 };
 
@@ -51,7 +52,8 @@ pub struct Matching {
 
 struct Shared {
     now: Clock,
-    state: Mutex<State>,
+    /// By [`Stripe`]. No two are locked at once.
+    stripes: Vec<Mutex<State>>,
     /// Signals that `run` must wake earlier than planned.
     wake_earlier: Notify,
     /// Signals that a queue's poller demand must be announced to other hosts.
@@ -65,7 +67,7 @@ struct State {
     polls: BTreeMap<PollerId, oneshot::Sender<PollResult>>,
     /// Each query in `queues`, with its response channel.
     queries: BTreeMap<QueryId, PendingQuery>,
-    /// When `run` wakes next.
+    /// When `run` wakes next, at the latest.
     armed: Option<Timestamp>,
     is_shut_down: bool,
 }
@@ -140,24 +142,27 @@ impl Matching {
     pub fn new(now: Clock) -> Self {
         // Query responses may arrive long after a restart, so this process's ids start above those of every earlier
         // process.
-        let queues = TaskQueues::starting_at(u64::try_from(now().0).unwrap_or(0));
-        let state = Mutex::new(State { queues, ..State::default() });
-        Self { shared: Arc::new(Shared { now, state, wake_earlier: Notify::new(), demand_changes: Notify::new() }) }
+        let first_id = u64::try_from(now().0).unwrap_or(0);
+        let state = |_| Mutex::new(State { queues: TaskQueues::starting_at(first_id), ..State::default() });
+        let stripes = Stripe::all().map(state).collect();
+        Self { shared: Arc::new(Shared { now, stripes, wake_earlier: Notify::new(), demand_changes: Notify::new() }) }
     }
 
     /// Drives the timers of polls and tasks. Never returns.
     pub async fn run(&self) {
         loop {
-            let next = {
-                let mut state = self.lock();
+            let timers = Stripe::all().filter_map(|stripe| {
+                let mut state = self.lock(stripe);
                 state.armed = state.queues.poll_timeout();
-                state.armed
-            };
-            match next {
+                Some((state.armed?, stripe))
+            });
+            match timers.min_by_key(|(moment, _)| *moment) {
                 None => self.shared.wake_earlier.notified().await,
-                Some(moment) => select! {
+                Some((moment, stripe)) => select! {
                     biased;
-                    () = sleep(moment.sleep_duration(self.now())) => self.change(|state, now| state.queues.handle_timeout(now)),
+                    () = sleep(moment.sleep_duration(self.now())) => {
+                        self.change(stripe, |state, now| state.queues.handle_timeout(now));
+                    }
                     () = self.shared.wake_earlier.notified() => {}
                 },
             }
@@ -166,17 +171,20 @@ impl Matching {
 
     /// Offers a shard's task to a partition of its queue. Offers may be repeated.
     pub fn offer(&self, dispatch: Dispatch, partition: u32) {
-        self.change(|state, now| state.queues.offer(now, dispatch, partition));
+        self.change(Stripe::of_task(&dispatch), |state, now| state.queues.offer(now, dispatch, partition));
     }
 
     /// Records how many tasks wait in a shard's store behind one that it has offered.
     pub fn set_stored(&self, backlog: StoredBacklog) {
-        self.change(|state, now| state.queues.set_stored(now, backlog));
+        self.change(Stripe::of_task(&backlog.task), |state, now| state.queues.set_stored(now, backlog));
     }
 
     /// Withdraws a shard's task.
     pub fn withdraw(&self, run: RunKey, scheduled: EventId) {
-        self.change(|state, _| state.queues.withdraw(&TaskName { run, scheduled }));
+        let name = TaskName { run, scheduled };
+        for kind in [QueueKind::Workflow, QueueKind::Activity] {
+            self.change(Stripe::new(name.run.workflow.namespace, kind), |state, _| state.queues.withdraw(&name));
+        }
     }
 
     /// Handles a change of task queue ownership: see [`TaskQueues::retain`].
@@ -186,27 +194,27 @@ impl Matching {
         is_kept: impl Fn(NamespaceId, &str) -> bool,
         is_host_kept: impl Fn(HostId) -> bool,
     ) {
-        self.change(|state, _| state.queues.retain(is_task_kept, is_kept, is_host_kept));
+        self.change_all(|state| state.queues.retain(&is_task_kept, &is_kept, &is_host_kept));
     }
 
     /// Sets whether other hosts also own partitions of the queues: see [`TaskQueues::set_shared`].
     pub fn set_shared(&self, is_shared: bool) {
-        self.change(|state, _| state.queues.set_shared(is_shared));
+        self.change_all(|state| state.queues.set_shared(is_shared));
     }
 
     /// Announces the local poller demand to other hosts again, because the set of hosts has changed.
     pub fn reannounce_demand(&self) {
-        self.change(|state, _| state.queues.reannounce_demand());
+        self.change_all(|state| state.queues.reannounce_demand());
     }
 
     /// Waits until the [poller demand](Self::lacking) of some queues must be announced to other hosts. Returns those
     /// queues.
     pub async fn demand_changes(&self) -> Vec<Arc<QueueKey>> {
         loop {
-            let demand_changes: Vec<_> = {
-                let mut state = self.lock();
-                std::iter::from_fn(|| state.queues.poll_demand_change()).collect()
-            };
+            let mut demand_changes = Vec::new();
+            for mut state in self.states() {
+                demand_changes.extend(std::iter::from_fn(|| state.queues.poll_demand_change()));
+            }
             if !demand_changes.is_empty() {
                 return demand_changes;
             }
@@ -217,12 +225,12 @@ impl Matching {
     /// How many more pollers of a queue would get work here immediately.
     #[must_use]
     pub fn poller_demand(&self, queue: &QueueKey) -> usize {
-        self.lock().queues.poller_demand(queue)
+        self.lock(Stripe::of(queue)).queues.poller_demand(queue)
     }
 
     /// Records the poller demand of a queue on another host.
     pub fn set_remote_demand(&self, queue: QueueKey, host: HostId, count: usize) {
-        self.change(|state, now| state.queues.set_remote_demand(now, queue, host, count));
+        self.change(Stripe::of(&queue), |state, now| state.queues.set_remote_demand(now, queue, host, count));
     }
 
     /// Waits for work from a queue until `deadline`, or until `cancelled` completes. Returns `None` if no work
@@ -244,8 +252,8 @@ impl Matching {
     ) -> Result<Option<Match>, PollRefused> {
         // Declared first and so dropped last: the poller has left the queue before a match in the channel is requeued.
         let (sender, mut receiver) = oneshot::channel();
-        let key = queue.clone();
-        let id = self.change(|state, now| {
+        let (key, stripe) = (queue.clone(), Stripe::of(&queue));
+        let id = self.change(stripe, |state, now| {
             if state.is_shut_down {
                 return Ok(None);
             }
@@ -265,7 +273,7 @@ impl Matching {
             biased;
             response = &mut receiver => response,
             () = over => {
-                let still_waited = self.change(|state, now| {
+                let still_waited = self.change(stripe, |state, now| {
                     state.polls.remove(&id);
                     state.queues.leave(now, id)
                 });
@@ -321,22 +329,22 @@ impl Matching {
         deadline: Timestamp,
     ) -> Result<WorkerResponse, QueryError> {
         let (response, mut receiver) = oneshot::channel();
-        let namespace = queue.namespace;
+        let (namespace, stripe) = (queue.namespace, Stripe::of(&queue));
         let request = Arc::new(question);
-        let id = self.change(|state, now| {
+        let id = self.change(stripe, |state, now| {
             let id = if state.is_shut_down { None } else { state.queues.query(now, queue) }?;
             state.queries.insert(id, PendingQuery { namespace, request, response });
             Some(id)
         });
         let id = id.ok_or(QueryError::NoPoller)?;
-        let _guard = QueryGuard { matching: self, id };
+        let _guard = QueryGuard { matching: self, stripe, id };
         let wait = deadline.since(self.now());
         select! {
             biased;
             response = &mut receiver => return response.unwrap_or(Err(QueryError::NoPoller)),
             () = sleep(wait.saturating_sub(NO_POLLER_MARGIN)) => {}
         }
-        if self.lock().queues.has_no_poller(self.now(), id) {
+        if self.lock(stripe).queues.has_no_poller(self.now(), id) {
             return Err(QueryError::NoPoller);
         }
         select! {
@@ -357,7 +365,11 @@ impl Matching {
     }
 
     fn respond(&self, namespace: NamespaceId, id: QueryId, response: WorkerResponse) -> bool {
-        self.change(|state, _| {
+        let kind = match response {
+            WorkerResponse::Query(_) => QueueKind::Workflow,
+            WorkerResponse::Nexus(_) => QueueKind::Nexus,
+        };
+        self.change(Stripe::new(namespace, kind), |state, _| {
             let is_known = state.queries.get(&id).is_some_and(|query| query.namespace == namespace);
             let Some(query) = is_known.then(|| state.queries.remove(&id)).flatten() else { return false };
             state.queues.end_query(id);
@@ -367,12 +379,13 @@ impl Matching {
 
     /// Handles the shutdown of a sticky queue's worker: its backlog moves to the normal queues immediately.
     pub fn shutdown_worker(&self, namespace: NamespaceId, sticky: &str) {
-        self.change(|state, now| state.queues.shutdown_worker(now, namespace, sticky));
+        let stripe = Stripe::new(namespace, QueueKind::Sticky);
+        self.change(stripe, |state, now| state.queues.shutdown_worker(now, namespace, sticky));
     }
 
     /// Handles the shutdown of this host: every poll ends without work, and every query fails for lack of a poller.
     pub fn shutdown(&self) {
-        self.change(|state, _| {
+        self.change_all(|state| {
             state.is_shut_down = true;
             state.queues.shutdown();
         });
@@ -381,32 +394,40 @@ impl Matching {
     /// Describes a queue for operators.
     #[must_use]
     pub fn describe(&self, queue: &QueueKey) -> Description {
-        self.change(|state, now| state.queues.describe(now, queue))
+        self.change(Stripe::of(queue), |state, now| state.queues.describe(now, queue))
     }
 
     /// The loaded queues of all versions of a queue.
     #[must_use]
     pub fn versions(&self, queue: &QueueKey) -> Vec<Arc<QueueKey>> {
-        self.lock().queues.versions(queue)
+        self.lock(Stripe::of(queue)).queues.versions(queue)
     }
 
     /// Updates the routing of a namespace: see [`TaskQueues::route`].
     pub fn route(&self, namespace: NamespaceId, routing: Arc<Routing>) {
-        self.change(|state, now| state.queues.route(now, namespace, routing));
+        for stripe in Stripe::of_namespace(namespace) {
+            self.change(stripe, |state, now| state.queues.route(now, namespace, routing.clone()));
+        }
     }
 
     /// The numbers of loaded queues, of waiting polls, and of waiting or dispatched tasks; for metrics.
     #[must_use]
     pub fn counts(&self) -> (usize, usize, usize) {
-        let state = self.lock();
-        (state.queues.loaded(), state.queues.pending_polls(), state.queues.pending_tasks())
+        self.states().fold((0, 0, 0), |(loaded, polls, tasks), state| {
+            let queues = &state.queues;
+            (loaded + queues.loaded(), polls + queues.pending_polls(), tasks.saturating_add(queues.pending_tasks()))
+        })
     }
 
     /// Up to `limit` queues in which tasks wait and that no worker has polled lately; for metrics.
     #[must_use]
     pub fn without_workers(&self, limit: usize) -> Vec<QueueKey> {
-        let now = self.now();
-        self.lock().queues.without_workers(now).take(limit).cloned().collect()
+        let (now, mut found) = (self.now(), Vec::new());
+        for state in self.states() {
+            let room = limit - found.len();
+            found.extend(state.queues.without_workers(now).take(room).cloned());
+        }
+        found
     }
 
     /// The current time, on the clock that deadlines use.
@@ -415,17 +436,26 @@ impl Matching {
         (self.shared.now)()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self, stripe: Stripe) -> MutexGuard<'_, State> {
         // A panic under the lock leaves nothing half updated, except the caller's own wait.
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.stripes[stripe.0].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Mutates the state, then processes the resulting outputs.
-    fn change<R>(&self, change: impl FnOnce(&mut State, Timestamp) -> R) -> R {
+    /// Locks one stripe after the other.
+    fn states(&self) -> impl Iterator<Item = MutexGuard<'_, State>> {
+        Stripe::all().map(|stripe| self.lock(stripe))
+    }
+
+    fn change_all(&self, change: impl Fn(&mut State)) {
+        Stripe::all().for_each(|stripe| self.change(stripe, |state, _| change(state)));
+    }
+
+    /// Mutates the state of a stripe, then processes the resulting outputs.
+    fn change<R>(&self, stripe: Stripe, change: impl FnOnce(&mut State, Timestamp) -> R) -> R {
         let now = self.now();
         let mut responses = Vec::new();
         let (result, is_earlier, has_demand_changes) = {
-            let mut state = self.lock();
+            let mut state = self.lock(stripe);
             let result = change(&mut state, now);
             while let Some(output) = state.queues.poll_output() {
                 responses.extend(state.resolve(output, self));
@@ -503,7 +533,7 @@ impl PollGuard<'_> {
 impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
-            self.matching.change(|state, now| {
+            self.matching.change(Stripe::of(&key), |state, now| {
                 state.polls.remove(&self.id);
                 state.queues.handle_disconnect(now, self.id, &key);
             });
@@ -514,12 +544,13 @@ impl Drop for PollGuard<'_> {
 /// Guards a caller's wait for a query response.
 struct QueryGuard<'a> {
     matching: &'a Matching,
+    stripe: Stripe,
     id: QueryId,
 }
 
 impl Drop for QueryGuard<'_> {
     fn drop(&mut self) {
-        self.matching.change(|state, _| {
+        self.matching.change(self.stripe, |state, _| {
             state.queries.remove(&self.id);
             state.queues.end_query(self.id);
         });
@@ -567,27 +598,29 @@ impl MatchedTask {
     /// Reports that the worker's start of the task is durable.
     pub fn taken(mut self) {
         self.requeue_on_drop = false;
-        self.matching.change(|state, now| state.queues.release(now, &self.dispatched, true));
+        self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.release(now, &self.dispatched, true));
     }
 
     /// Reports that, according to its shard, the task is finished or held by another worker. The task does not count
     /// against the queue's rate limit.
     pub fn stale(mut self) {
         self.requeue_on_drop = false;
-        self.matching.change(|state, now| state.queues.release(now, &self.dispatched, false));
+        self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.release(now, &self.dispatched, false));
     }
 
     /// Requeues the task after `after`, because its shard cannot respond at the moment.
     pub fn defer(mut self, after: Duration) {
         self.requeue_on_drop = false;
-        self.matching.change(|state, now| state.queues.requeue(now, &self.dispatched, after));
+        self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.requeue(now, &self.dispatched, after));
     }
 }
 
 impl Drop for MatchedTask {
     fn drop(&mut self) {
         if self.requeue_on_drop {
-            self.matching.change(|state, now| state.queues.requeue(now, &self.dispatched, Duration::ZERO));
+            self.matching.change(Stripe::of(self.queue()), |state, now| {
+                state.queues.requeue(now, &self.dispatched, Duration::ZERO)
+            });
         }
     }
 }
@@ -636,7 +669,7 @@ impl QueryTask {
 impl Drop for QueryTask {
     fn drop(&mut self) {
         if self.requeue_on_drop {
-            self.matching.change(|state, now| state.queues.requeue_query(now, self.id));
+            self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.requeue_query(now, self.id));
         }
     }
 }

@@ -123,6 +123,24 @@ async fn a_poll_ends_with_nothing_at_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn queues_behind_different_locks_are_counted_woken_and_withdrawn_from() {
+    let matching = matching();
+    let activity = |id| task(id, DispatchQueue::Activity("q".into()));
+    [normal("a"), activity("b"), activity("withdrawn")].into_iter().for_each(|task| matching.offer(task, 0));
+    matching.withdraw(run("withdrawn"), EventId(2));
+    assert_eq!(matching.counts(), (2, 0, 2));
+    assert_eq!([1, 9].map(|limit| matching.without_workers(limit).len()), [1, 2]);
+    poll_task(&matching, QueueKind::Workflow).await.defer(Duration::from_millis(800));
+    poll_task(&matching, QueueKind::Activity).await.defer(Duration::from_millis(300));
+    let deferred = matching.now();
+    for (kind, tenths) in [(QueueKind::Activity, 3), (QueueKind::Workflow, 8)] {
+        poll_task(&matching, kind).await.taken();
+        assert_eq!(matching.now().since(deferred).as_millis() / 100, tenths);
+    }
+    assert_eq!(matching.counts(), (2, 0, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cancelled_poll_ends_with_nothing() {
     let matching = matching();
     let start = Instant::now();
