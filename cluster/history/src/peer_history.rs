@@ -38,7 +38,7 @@ pub(crate) async fn peer_history(
         start_event_version: after.map_or(0, |item| item.version.0),
         end_event_id: before.map_or(0, |item| item.event_id.0),
         end_event_version: before.map_or(0, |item| item.version.0),
-        maximum_page_size: 1000,
+        maximum_page_size: if edge.is_some() { TEMPORAL_PAGE_EVENTS } else { PAGE_EVENTS },
         ..GetWorkflowExecutionRawHistoryV2Request::default()
     };
     // Temporal refuses a request without any bound, and ignores a version without an event.
@@ -76,6 +76,11 @@ async fn fetch_page(
     edge.import(run.workflow.namespace, page.history_batches.iter_mut().collect()).await?;
     Ok(page)
 }
+
+/// A page costs a round trip. Meridian limits pages by their bytes, so most histories can be fetched in one.
+const PAGE_EVENTS: i32 = 50_000;
+/// Temporal does not limit the bytes of a page.
+const TEMPORAL_PAGE_EVENTS: i32 = 1000;
 
 /// Timeout for fetching one page of events from a peer. After it, the tasks that need the events are quarantined, so
 /// that the stream can proceed.
