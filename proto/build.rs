@@ -29,6 +29,16 @@ const PUBLIC: [&str; 5] = [
 /// Packages that only define options: descriptors refer to them, generated code does not.
 const OPTIONS: [&str; 3] = ["google.api", "nexusannotations.v1", "temporal.api.protometa.v1"];
 
+/// The large and rare parts of a replication task. Inline, they would be copied whenever any task is moved.
+const BOXED: [&str; 6] = [
+    "ReplicationTask.raw_task_info",
+    "ReplicationTask.attributes.namespace_task_attributes",
+    "ReplicationTask.attributes.sync_activity_task_attributes",
+    "ReplicationTask.attributes.task_queue_user_data_attributes",
+    "SyncVersionedTransitionTaskAttributes.versioned_transition_artifact",
+    "SyncWorkflowStateTaskAttributes.workflow_state",
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("no OUT_DIR")?);
     let published = definitions()?;
@@ -45,6 +55,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.file.retain(|file| !OPTIONS.contains(&file.package()));
     let mut config = prost_build::Config::new();
     config.enable_type_names().type_name_domain(["."], "type.googleapis.com").bytes(["."]).btree_map(["."]);
+    for field in BOXED {
+        config.boxed(format!(".temporal.server.api.replication.v1.{field}"));
+    }
     config.service_generator(Box::new(Services::new())).include_file("packages.rs").compile_fds(files)?;
     share_event_decoder(&out.join("temporal.api.history.v1.rs"))
 }

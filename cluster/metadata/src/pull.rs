@@ -227,10 +227,10 @@ impl Puller {
     async fn try_apply(&self, task: &ReplicationTask) -> Result<(), Status> {
         match &task.attributes {
             Some(Attributes::NamespaceTaskAttributes(attributes)) => {
-                self.shared.namespaces.receive(attributes.clone()).await.map(drop)
+                self.shared.namespaces.receive((**attributes).clone()).await.map(drop)
             }
             Some(Attributes::TaskQueueUserDataAttributes(attributes)) => {
-                self.shared.routings.receive_user_data(attributes.clone()).await
+                self.shared.routings.receive_user_data((**attributes).clone()).await
             }
             _ => Err(Status::unimplemented(format!("messages of type {} are not known", type_name(task)))),
         }

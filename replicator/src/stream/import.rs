@@ -6,6 +6,7 @@
 //! do, because a run can be closed after its successor was started, in the same transaction.
 
 use alloc::{
+    boxed::Box,
     format,
     string::{String, ToString},
     vec::Vec,
@@ -151,7 +152,7 @@ impl ImportedRun {
             reported_options: activity.activity_options.clone(),
             ..ActivityControl::default()
         };
-        Some(task(Task::SyncActivityTaskAttributes(SyncActivityTaskAttributes {
+        Some(task(Task::SyncActivityTaskAttributes(Box::new(SyncActivityTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
             workflow_id: self.run.workflow.workflow.to_string(),
             run_id: self.run.run.to_string(),
@@ -169,7 +170,7 @@ impl ImportedRun {
             meridian: Some(control),
             version_history: Some(VersionHistory { items: self.versions(), ..Default::default() }),
             ..Default::default()
-        })))
+        }))))
     }
 
     fn versions(&self) -> Vec<VersionHistoryItem> {

@@ -92,7 +92,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask, max_inline: usize) -> Option<wi
             (history_task.written, ReplicationTaskType::HistoryV2Task, Some(attributes))
         }
         ReplicationTask::SyncActivity { written, attributes, .. } => {
-            let attributes = wire::SyncActivityTaskAttributes::decode(attributes.clone()).ok()?;
+            let attributes = Box::new(wire::SyncActivityTaskAttributes::decode(attributes.clone()).ok()?);
             (*written, ReplicationTaskType::SyncActivityTask, Some(Attributes::SyncActivityTaskAttributes(attributes)))
         }
         ReplicationTask::Deletion { written, removal, .. } => {
@@ -102,7 +102,7 @@ fn encode(task: &HistoryTask, row: &BacklogTask, max_inline: usize) -> Option<wi
     };
     extension.written_time = Some(written.into());
     Some(wire::ReplicationTask {
-        raw_task_info: raw_task_info(task, kind),
+        raw_task_info: raw_task_info(task, kind).map(Box::new),
         task_type: task_type.into(),
         source_task_id: task.key.id.0,
         visibility_time: Some(written.into()),

@@ -56,7 +56,7 @@ pub fn is_without_events(task: &wire::ReplicationTask) -> bool {
 /// The task that carries a whole state.
 #[must_use]
 pub fn task_for(state: WorkflowMutableState) -> wire::ReplicationTask {
-    let attributes = wire::SyncWorkflowStateTaskAttributes { workflow_state: Some(state), ..Default::default() };
+    let attributes = wire::SyncWorkflowStateTaskAttributes { workflow_state: Some(state.into()), ..Default::default() };
     wire::ReplicationTask {
         attributes: Some(Attributes::SyncWorkflowStateTaskAttributes(attributes)),
         ..Default::default()
@@ -108,7 +108,7 @@ impl Incoming {
                 };
                 News { events: &artifact.event_batches, new_run: artifact.new_run_info.as_ref(), ..news }
             }
-            Attributes::SyncWorkflowStateTaskAttributes(sync) => News::of_snapshot(sync.workflow_state.as_ref())?,
+            Attributes::SyncWorkflowStateTaskAttributes(sync) => News::of_snapshot(sync.workflow_state.as_deref())?,
             Attributes::VerifyVersionedTransitionTaskAttributes(verify) => {
                 let state = PeerState { successor: RunId::parse(&verify.new_run_id).ok(), ..PeerState::default() };
                 News { state, ..News::of_branch(&verify.event_version_history)? }

@@ -319,7 +319,7 @@ impl World {
 /// A namespace record as it is replicated.
 pub(super) fn attributes(record: &Namespace) -> NamespaceTaskAttributes {
     match replication::task(record, NamespaceOperation::Update).attributes {
-        Some(Attributes::NamespaceTaskAttributes(attributes)) => attributes,
+        Some(Attributes::NamespaceTaskAttributes(attributes)) => *attributes,
         _ => unreachable!("a namespace's task is about a namespace"),
     }
 }

@@ -131,7 +131,7 @@ impl World {
                 ..Default::default()
             };
             Attributes::SyncVersionedTransitionTaskAttributes(wire::SyncVersionedTransitionTaskAttributes {
-                versioned_transition_artifact: Some(artifact),
+                versioned_transition_artifact: Some(artifact.into()),
                 namespace_id,
                 workflow_id,
                 run_id,

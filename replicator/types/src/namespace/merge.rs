@@ -537,7 +537,7 @@ mod tests {
 
     fn attributes(namespace: &Namespace) -> NamespaceTaskAttributes {
         match task(namespace, NamespaceOperation::Update).attributes {
-            Some(Attributes::NamespaceTaskAttributes(attributes)) => attributes,
+            Some(Attributes::NamespaceTaskAttributes(attributes)) => *attributes,
             _ => unreachable!("it tells of a namespace"),
         }
     }

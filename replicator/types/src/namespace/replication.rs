@@ -1,6 +1,6 @@
 //! Converts a namespace to and from messages for peers, callers and stores.
 
-use alloc::{string::ToString, vec::Vec};
+use alloc::{boxed::Box, string::ToString, vec::Vec};
 
 use proto::temporal::{
     api::{
@@ -26,11 +26,11 @@ use crate::{
 pub fn task(namespace: &Namespace, operation: NamespaceOperation) -> ReplicationTask {
     ReplicationTask {
         task_type: ReplicationTaskType::NamespaceTask.into(),
-        attributes: Some(Attributes::NamespaceTaskAttributes(NamespaceTaskAttributes {
+        attributes: Some(Attributes::NamespaceTaskAttributes(Box::new(NamespaceTaskAttributes {
             namespace_operation: operation.into(),
             info: Some(NamespaceInfo { id: Default::default(), ..info(namespace) }),
             ..attributes(describe(namespace))
-        })),
+        }))),
         ..Default::default()
     }
 }

@@ -19,7 +19,7 @@ impl Testbed {
         assert_eq!(record, change.namespace, "a record is read as it was written");
         let task = change.publish.and_then(|operation| replication::task(&record, operation).attributes);
         if let Some(Attributes::NamespaceTaskAttributes(task)) = task {
-            here.published.insert(record.id, task);
+            here.published.insert(record.id, *task);
         }
         here.records.insert(record.id, record.clone());
         here.shard.handle_namespace(self.now, record);

@@ -231,7 +231,7 @@ fn captured(seeds: &mut Seeds) {
 fn task_of_namespace(data: &[u8]) -> Option<NamespaceTaskAttributes> {
     let tasks = GetNamespaceReplicationMessagesResponse::decode(data).ok()?.messages?.replication_tasks;
     tasks.into_iter().find_map(|task| match task.attributes {
-        Some(Attributes::NamespaceTaskAttributes(task)) => Some(task),
+        Some(Attributes::NamespaceTaskAttributes(task)) => Some(*task),
         _ => None,
     })
 }
