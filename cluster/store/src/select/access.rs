@@ -84,6 +84,23 @@ pub(super) fn index_for(conditions: &[&Condition], driver: Option<usize>, purpos
     }
 }
 
+/// Whether a statement without a driver passes over many runs only to compare their times. It then reads [`BY_STATUS`],
+/// one range for each status: the entries have both times, and are a fraction of a record.
+pub(super) fn scans_times(dialect: &Dialect, query: &Query, conditions: &[&Condition], purpose: Purpose) -> bool {
+    let is_of_close = |condition: &&Condition| is_range_of(condition, Column::CloseTime);
+    let is_of_start = |condition: &&Condition| is_range_of(condition, Column::StartTime);
+    let has_end =
+        |it: &&Condition| !matches!(it, Condition::Compare(_, Comparison::Greater | Comparison::GreaterOrEqual, _));
+    let is_long = match purpose {
+        Purpose::Count => conditions.iter().any(is_of_close),
+        // Runs that closed later come first.
+        Purpose::List => query.order_by.is_empty() && conditions.iter().any(|it| is_of_start(it) && has_end(it)),
+    };
+    is_long
+        && dialect.indexes == Indexes::Named
+        && conditions.iter().all(|it| is_of_close(it) || is_of_start(it) || hides_system_runs(it))
+}
+
 /// A condition whose index answers the whole query, in the order that it needs.
 fn sole_column(dialect: &Dialect, conditions: &[&Condition], purpose: Purpose) -> Option<usize> {
     let [at] = column_candidates(dialect, conditions)[..] else { return None };
@@ -138,7 +155,7 @@ pub(super) fn hides_system_runs(condition: &Condition) -> bool {
 
 /// As SQLite names it.
 const PRIMARY_KEY: &str = "sqlite_autoindex_visibility_1";
-const BY_STATUS: &str = "visibility_by_status";
+pub(super) const BY_STATUS: &str = "visibility_by_status";
 const BY_TYPE: &str = "visibility_by_type";
 const BY_START: &str = "visibility_by_start";
 /// The partial index of schedules, batch jobs and other runs that are not workflows.

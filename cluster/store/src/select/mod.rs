@@ -64,19 +64,24 @@ pub(crate) fn list(
     let mut select = Select::new(dialect, format!("SELECT {} ", columns.join(", ")));
     let conditions = conditions(query);
     let driver = first.or_else(|| access::default_driver(dialect, &conditions, Purpose::List));
-    select.source(namespace, query, conditions, driver, Purpose::List);
-    if let Some(after) = after {
-        select.text.push_str(" AND ");
-        select.after(query, after, 0);
+    if driver.is_some() || !access::scans_times(dialect, query, &conditions, Purpose::List) {
+        select.source(namespace, query, conditions, driver, Purpose::List);
+        select.page(query, page_size, after);
+        return Ok(Statement { text: select.text, values: select.values });
     }
-    select.text.push_str(" ORDER BY ");
-    for order in &query.order_by {
-        select.sort_key(order);
-        select.text.push_str(if order.descending { " DESC, " } else { ", " });
-    }
-    let run = select.key_table;
-    select.text.push_str(&format!("{run}.closed DESC, {run}.started DESC, {run}.run DESC LIMIT "));
-    select.bind(i64::try_from(page_size).unwrap_or(i64::MAX).saturating_add(1));
+    // SQLite reads a record before it tests an index entry, unless the index covers the query. So a subquery finds the
+    // page's keys, and only a run within the times is looked up to see whether it is hidden.
+    let (hiding, times): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|it| access::hides_system_runs(it));
+    select.text.push_str("FROM (SELECT i.namespace, i.closed, i.started, i.run ");
+    select.key_table = "i";
+    select.by_status(namespace);
+    times.into_iter().for_each(|condition| select.and(condition));
+    select.text.push_str(&format!(" AND (SELECT 1 FROM visibility AS v WHERE {SAME_RUN}"));
+    hiding.into_iter().for_each(|condition| select.and(condition));
+    select.text.push(')');
+    select.page(query, page_size, after);
+    select.text.push_str(&format!(") AS i CROSS JOIN visibility AS v ON {SAME_RUN}"));
+    select.page(query, page_size, None);
     Ok(Statement { text: select.text, values: select.values })
 }
 
@@ -120,7 +125,7 @@ struct Select {
     dialect: &'static Dialect,
     text: String,
     values: Values,
-    /// The table that supplies a run's visibility key: `v`, or `i` if the runs come from the attribute index. The other
+    /// The table that supplies a run's visibility key: `v`, or `i` if the runs come from an index. The other
     /// table is read only for matching runs.
     key_table: &'static str,
     /// Whether the statement needs more of a run than its entry in the attribute index.
@@ -173,6 +178,9 @@ impl Select {
                 self.key_table = "i";
                 self.indexed(namespace.as_bytes(), field, &keys);
             }
+            (None, None) if driver.is_none() && access::scans_times(self.dialect, query, &conditions, purpose) => {
+                self.by_status(namespace);
+            }
             (None, None) => self.visibility(namespace, access::index_for(&conditions, driver, purpose)),
         }
         conditions.into_iter().for_each(|condition| self.and(condition));
@@ -180,12 +188,41 @@ impl Select {
 
     /// Select the records of a namespace, through this index.
     fn visibility(&mut self, namespace: NamespaceId, index: Option<&str>) {
-        self.text.push_str("FROM visibility AS v ");
+        let table = self.key_table;
+        self.text.push_str(&format!("FROM visibility AS {table} "));
         if let Some(index) = index.filter(|_| self.dialect.indexes == Indexes::Named) {
             self.text.push_str(&format!("INDEXED BY {index} "));
         }
-        self.text.push_str("WHERE v.namespace = ");
+        self.text.push_str(&format!("WHERE {table}.namespace = "));
         self.bind_id(namespace.as_bytes());
+    }
+
+    /// Append the position, the order and the limit of a page.
+    fn page(&mut self, query: &Query, page_size: usize, after: Option<&After>) {
+        if let Some(after) = after {
+            self.text.push_str(" AND ");
+            self.after(query, after, 0);
+        }
+        self.text.push_str(" ORDER BY ");
+        for order in &query.order_by {
+            self.sort_key(order);
+            self.text.push_str(if order.descending { " DESC, " } else { ", " });
+        }
+        let run = self.key_table;
+        self.text.push_str(&format!("{run}.closed DESC, {run}.started DESC, {run}.run DESC LIMIT "));
+        self.bind(i64::try_from(page_size).unwrap_or(i64::MAX).saturating_add(1));
+    }
+
+    /// Select all of a namespace in the index by status. Each status in use is named, so that the index can be searched
+    /// by its next column.
+    fn by_status(&mut self, namespace: NamespaceId) {
+        self.visibility(namespace, Some(access::BY_STATUS));
+        let (table, lowest) = (self.key_table, "SELECT min(status) FROM visibility WHERE namespace = ");
+        self.text.push_str(&format!(" AND {table}.status IN (WITH RECURSIVE used (code) AS ({lowest}"));
+        self.bind_id(namespace.as_bytes());
+        self.text.push_str(&format!(" UNION ALL SELECT ({lowest}"));
+        self.bind_id(namespace.as_bytes());
+        self.text.push_str(" AND status > code) FROM used WHERE code IS NOT NULL) SELECT code FROM used)");
     }
 
     /// Append a conjunct. Here null is as good as false, so the close time can be compared as it is in the keys.
@@ -198,6 +235,9 @@ impl Select {
             self.text.push_str(&format!("{run}.closed"));
             self.restriction(condition);
             self.text.push_str(&format!(" AND {run}.closed <> {open}"));
+        } else if access::is_range_of(condition, Column::StartTime) {
+            self.text.push_str(&format!("{run}.started"));
+            self.restriction(condition);
         } else {
             self.condition(condition);
         }
@@ -367,6 +407,7 @@ impl Select {
     }
 }
 
+const SAME_RUN: &str = "v.namespace = i.namespace AND v.closed = i.closed AND v.started = i.started AND v.run = i.run";
 /// Open runs are stored with the maximum close time.
 const CLOSE_TIME: &str = "nullif(v.closed, 9223372036854775807)";
 const DURATION: &str = "(nullif(v.closed, 9223372036854775807) - v.execution)";
@@ -376,8 +417,11 @@ const _: () = assert!(Timestamp::MAX.0 == 9_223_372_036_854_775_807);
 mod tests {
     use std::collections::BTreeMap;
 
-    use replicator_types::search::Names;
-    use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, Row as _, sqlite::SqliteConnectOptions};
+    use replicator_types::{ids::RunId, search::Names};
+    use sqlx::{
+        AssertSqlSafe, ConnectOptions as _, Executor as _, Row as _, SqliteConnection,
+        sqlite::{SqliteConnectOptions, SqliteRow},
+    };
 
     use super::*;
     use crate::{
@@ -385,20 +429,32 @@ mod tests {
         visibility::filter::{only_workflows, parse},
     };
 
-    /// SQLite's plan for the statement that is built from a query on workflows.
-    async fn plan(query: &str, build: impl Fn(NamespaceId, &Query) -> Statement) -> String {
+    const NAMESPACE: NamespaceId = NamespaceId(uuid::Uuid::from_bytes([1; 16]));
+
+    async fn database() -> SqliteConnection {
         let mut connection = SqliteConnectOptions::new().in_memory(true).connect().await.expect("opens");
         for step in sqlite::schema::MIGRATIONS {
             connection.execute(step).await.expect("prepared");
         }
+        connection
+    }
+
+    async fn rows(connection: &mut SqliteConnection, Statement { text, values }: Statement) -> Vec<SqliteRow> {
+        let values = sqlite::value::arguments(values.into_iter());
+        sqlx::query_with(AssertSqlSafe(text), values).fetch_all(connection).await.expect("rows")
+    }
+
+    fn on_workflows(query: &str) -> Query {
         let registered: BTreeMap<_, _> = [("Keyword01", "Colour"), ("Int01", "Size")]
             .map(|(field, name)| (field.to_owned(), name.to_owned()))
             .into();
-        let query = only_workflows(parse(query, Names::new(&registered)).expect("a query"));
-        let statement = build(NamespaceId::from_bytes([1; 16]), &query);
-        let values = sqlite::value::arguments(statement.values.into_iter());
-        let explain = AssertSqlSafe(format!("EXPLAIN QUERY PLAN {}", statement.text));
-        let plan = sqlx::query_with(explain, values).fetch_all(&mut connection).await.expect("a plan");
+        only_workflows(parse(query, Names::new(&registered)).expect("a query"))
+    }
+
+    /// SQLite's plan for the statement that is built from a query on workflows.
+    async fn plan(query: &str, build: impl Fn(NamespaceId, &Query) -> Statement) -> String {
+        let Statement { text, values } = build(NAMESPACE, &on_workflows(query));
+        let plan = rows(&mut database().await, Statement { text: format!("EXPLAIN QUERY PLAN {text}"), values }).await;
         Vec::from_iter(plan.iter().map(|row| row.get::<String, _>(3))).join("\n")
     }
 
@@ -431,12 +487,46 @@ mod tests {
             ("ExecutionStatus = 'Failed'", "visibility_by_status (namespace=? AND status=?)"),
             ("WorkflowType = 'order'", "visibility_by_type (namespace=? AND type=?)"),
             ("CloseTime < '2026-01-01T00:00:00Z'", "PRIMARY KEY (namespace=? AND closed<?)"),
-            ("StartTime < '2026-01-01T00:00:00Z'", "PRIMARY KEY (namespace=?)"),
+            ("StartTime > '2026-01-01T00:00:00Z'", "PRIMARY KEY (namespace=?)"),
             ("CloseTime IS NULL", "PRIMARY KEY (namespace=? AND closed=?)"),
         ] {
             let plan = plan(query, first_page).await;
             assert!(plan.ends_with(range), "{query}: {plan}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_list_of_early_runs_passes_over_later_ones_in_an_index() {
+        let plan = plan("StartTime < '2026-01-01T00:00:00Z'", first_page).await;
+        assert!(
+            plan.contains("SEARCH i USING COVERING INDEX visibility_by_status (namespace=? AND status=?)"),
+            "{plan}"
+        );
+        let lookup = "SEARCH v USING PRIMARY KEY (namespace=? AND closed=? AND started=? AND run=?)";
+        assert_eq!(plan.matches(lookup).count(), 2, "{plan}");
+        assert_eq!(plan.matches("SEARCH visibility USING COVERING INDEX visibility_by_status").count(), 2, "{plan}");
+    }
+
+    #[tokio::test]
+    async fn pages_of_early_runs_merge_all_statuses_in_list_order() {
+        let mut connection = database().await;
+        let insert = "WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n WHERE i < 99) \
+            INSERT INTO visibility (namespace, closed, started, run, workflow, type, queue, status, execution, memo, search) \
+            SELECT x'01010101010101010101010101010101', 100 + i * 37 % 100, i, zeroblob(16), \
+            iif(i = 7, 'temporal-sys-scheduler:s', 'w'), 't', 'q', i % 4 * 30, i, x'', x'' FROM n";
+        connection.execute(insert).await.expect("inserted");
+        let (query, mut after, mut found) = (on_workflows("StartTime < 50"), None, Vec::new());
+        for _ in 0..6 {
+            let statement = list(&sqlite::DIALECT, NAMESPACE, &query, 10, after.as_ref(), None).expect("a list");
+            for row in rows(&mut connection, statement).await {
+                let (closed, started) = (row.get("closed"), row.get("started"));
+                found.push(started);
+                after = Some(After { closed, started, run: RunId::from_bytes([0; 16]), keys: Vec::new() });
+            }
+        }
+        let mut expected = Vec::from_iter((0..50_i64).filter(|started| *started != 7));
+        expected.sort_by_key(|started| -(started * 37 % 100));
+        assert_eq!(found, expected);
     }
 
     #[tokio::test]
@@ -446,6 +536,7 @@ mod tests {
             "ExecutionStatus = 'Completed'",
             "WorkflowType = 'order' GROUP BY ExecutionStatus",
             "StartTime > '2026-01-01T00:00:00Z' AND StartTime < '2026-01-02T00:00:00Z'",
+            "CloseTime < '2026-01-01T00:00:00Z'",
             "Colour = 'red'",
         ] {
             let plan = plan(query, |namespace, query| count(&sqlite::DIALECT, namespace, query, None).unwrap()).await;
