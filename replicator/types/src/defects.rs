@@ -212,6 +212,10 @@ defects! {
     BackupTasksAreNew,
     /// Writes are acknowledged to callers before the synchronous replica has them.
     PartnerIsNotWaitedFor,
+    /// A promoted replica discards its copies of the old active cluster's buffered signals.
+    PeerSignalsAreDropped,
+    /// A promoted replica goes on without delivering its copies of the old active cluster's buffered signals.
+    PeerSignalsAreNotDelivered,
     /// The quorum appoints a synchronous replica that is missing writes acknowledged before its appointment.
     PartnerIsNamedTooEarly,
     /// A cluster measures its lease from the response, rather than from the request.

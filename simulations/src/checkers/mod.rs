@@ -28,6 +28,7 @@ mod one_worker_per_attempt;
 mod only_intended_removals;
 mod only_pending_dispatched;
 mod orphans_are_closed;
+mod peer_signals_delivered;
 mod pinned_run_keeps_version;
 mod queues_match_state;
 mod replaced_run_survives;
@@ -453,6 +454,7 @@ impl Checkers {
             Box::new(latest_setting_wins::LatestSettingWins::default()),
             Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(has_old_wire)),
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
+            Box::new(peer_signals_delivered::PeerSignalsDelivered::default()),
             Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
             Box::new(side_effects_match_history::SideEffectsMatchHistory::default()),
             Box::new(closed_stays_closed::ClosedStaysClosed::new(plan.may_conflict())),

@@ -12,6 +12,7 @@ use proto::temporal::server::api::replication::v1::SyncActivityTaskAttributes;
 
 use super::failover;
 use crate::{
+    defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     ids::{ClusterId, EventId, RunId, TaskId},
     task::ReplicationTask,
@@ -98,6 +99,9 @@ impl Run {
 
 /// In the active cluster, delivers the signals of peers to the current run. Returns whether the draft has changed.
 pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
+    if planted(Defect::PeerSignalsAreNotDelivered) {
+        return false;
+    }
     let holders = draft.runs.iter().filter(|(_, run)| !run.state.local.peer_signals.is_empty());
     let holders: Vec<RunId> = holders.map(|(id, _)| *id).collect();
     let current = *draft.current;
@@ -114,6 +118,7 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
     let mut transition = draft.transition(current).expect("the current run is loaded");
     for signal in signals {
         if transition.run.state.awaits(&signal, true)
+            && !planted(Defect::PeerSignalsAreDropped)
             && let Some(attributes) = signal.attributes
         {
             failover::on_version_change(&mut transition);
