@@ -143,7 +143,9 @@ impl Matching {
         // Query responses may arrive long after a restart, so this process's ids start above those of every earlier
         // process.
         let first_id = u64::try_from(now().0).unwrap_or(0);
-        let state = |_| Mutex::new(State { queues: TaskQueues::starting_at(first_id), ..State::default() });
+        let state = |Stripe(index)| {
+            Mutex::new(State { queues: TaskQueues::one_of(Stripe::COUNT, index, first_id), ..State::default() })
+        };
         let stripes = Stripe::all().map(state).collect();
         Self { shared: Arc::new(Shared { now, stripes, wake_earlier: Notify::new(), demand_changes: Notify::new() }) }
     }

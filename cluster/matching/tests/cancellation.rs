@@ -140,6 +140,23 @@ async fn queues_behind_different_locks_are_counted_woken_and_withdrawn_from() {
     assert_eq!(matching.counts(), (2, 0, 0));
 }
 
+/// The request id of a task's start is derived from the serial.
+#[tokio::test(start_paused = true)]
+async fn offers_behind_different_locks_have_different_serials() {
+    let (matching, mut serials) = (matching(), std::collections::BTreeSet::new());
+    for _ in 0..100 {
+        for (kind, queue) in [
+            (QueueKind::Workflow, DispatchQueue::Workflow("q".into())),
+            (QueueKind::Activity, DispatchQueue::Activity("q".into())),
+        ] {
+            matching.offer(task("a", queue), 0);
+            let found = poll_task(&matching, kind).await;
+            assert!(serials.insert(found.dispatched().serial), "{found:?}");
+            found.taken();
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_poll_ends_with_nothing() {
     let matching = matching();

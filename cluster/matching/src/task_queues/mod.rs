@@ -70,13 +70,15 @@ pub struct TaskQueues {
     outputs: VecDeque<Output>,
     /// Numbers pollers, tasks and queries in arrival order.
     sequence: u64,
+    /// How many numbers after each belong to other instances.
+    skipped: u64,
 }
 
 /// Identifies a waiting poll.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct PollerId(u64);
 
-/// Identifies one offer of a task. Results for an older offer of the same task are ignored.
+/// Identifies one offer of a task, among all of its host. Results for an older offer of the same task are ignored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Serial(pub u64);
 
@@ -198,6 +200,11 @@ impl TaskQueues {
     #[must_use]
     pub fn starting_at(sequence: u64) -> Self {
         Self { sequence, ..Self::default() }
+    }
+
+    /// Like [`Self::starting_at`], for instance `index` of `count`. No two of them use the same id.
+    pub(crate) fn one_of(count: usize, index: usize, sequence: u64) -> Self {
+        Self { skipped: count as u64 - 1, ..Self::starting_at(sequence + index as u64) }
     }
 
     /// Offers a shard's task to a partition of its queue. If the same attempt is already in the same queue, nothing
@@ -712,7 +719,7 @@ impl TaskQueues {
     }
 
     fn next(&mut self) -> u64 {
-        self.sequence += 1;
+        self.sequence += 1 + self.skipped;
         self.sequence
     }
 }
