@@ -319,8 +319,12 @@ fn remove_run(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> ReceiveOut
 }
 
 /// Handle a task for a run that was removed here. If another cluster continued that run under a higher version than the
-/// current run's, the current run has lost to it. Returns whether the draft must be written first.
+/// current run's, the current run has lost to it, unless the task names it as the successor: [`follow_successor`] would
+/// make it current again. Returns whether the draft must be written first.
 pub fn supersede_by_removed_run(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
+    if incoming.successor().is_some_and(|successor| *draft.current == Some(successor)) {
+        return false;
+    }
     let version = match &incoming.kind {
         IncomingKind::History(_) | IncomingKind::Reference { .. } => incoming.version(),
         IncomingKind::Deletion { removal: Some(removal), .. } => removal.last().version,
