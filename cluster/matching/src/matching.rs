@@ -599,30 +599,31 @@ impl MatchedTask {
 
     /// Reports that the worker's start of the task is durable.
     pub fn taken(mut self) {
-        self.requeue_on_drop = false;
-        self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.release(now, &self.dispatched, true));
+        self.settle(|queues, now, task| queues.release(now, task, true));
     }
 
     /// Reports that, according to its shard, the task is finished or held by another worker. The task does not count
     /// against the queue's rate limit.
     pub fn stale(mut self) {
-        self.requeue_on_drop = false;
-        self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.release(now, &self.dispatched, false));
+        self.settle(|queues, now, task| queues.release(now, task, false));
     }
 
     /// Requeues the task after `after`, because its shard cannot respond at the moment.
     pub fn defer(mut self, after: Duration) {
+        self.settle(|queues, now, task| queues.requeue(now, task, after));
+    }
+
+    /// Reports the task's outcome to its queue.
+    fn settle(&mut self, report: impl FnOnce(&mut TaskQueues, Timestamp, &DispatchedTask)) {
         self.requeue_on_drop = false;
-        self.matching.change(Stripe::of(self.queue()), |state, now| state.queues.requeue(now, &self.dispatched, after));
+        self.matching.change(Stripe::of(self.queue()), |state, now| report(&mut state.queues, now, &self.dispatched));
     }
 }
 
 impl Drop for MatchedTask {
     fn drop(&mut self) {
         if self.requeue_on_drop {
-            self.matching.change(Stripe::of(self.queue()), |state, now| {
-                state.queues.requeue(now, &self.dispatched, Duration::ZERO)
-            });
+            self.settle(|queues, now, task| queues.requeue(now, task, Duration::ZERO));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Divides the task queues of a host among locks.
+//! Lock striping: divides the task queues of a host among locks.
 
 use replicator_types::{
     ids::NamespaceId,

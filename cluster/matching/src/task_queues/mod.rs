@@ -27,7 +27,7 @@ use crate::{
 
 /// Matches tasks and queries with polls.
 ///
-/// In a multi-host cluster each host has one instance, holding its own partitions of every queue. Work stays where it
+/// In a multi-host cluster each host has its own instances, holding its partitions of every queue. Work stays where it
 /// is; polls move. When work waits here without a poll, the poller demand is announced to the other hosts
 /// ([`poll_demand_change`](Self::poll_untold)). Their demand arrives through [`set_remote_demand`](Self::want). A poll that finds no work
 /// here is immediately redirected to a host with demand. So once all hosts know each other's demand, no poll waits on
@@ -70,7 +70,7 @@ pub struct TaskQueues {
     outputs: VecDeque<Output>,
     /// Numbers pollers, tasks and queries in arrival order.
     sequence: u64,
-    /// How many numbers after each belong to other instances.
+    /// The gap between two ids. The ids in it belong to the other stripes.
     skipped: u64,
 }
 
@@ -78,7 +78,7 @@ pub struct TaskQueues {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct PollerId(u64);
 
-/// Identifies one offer of a task, among all of its host. Results for an older offer of the same task are ignored.
+/// Identifies one offer of a task, uniquely within its host. Results for an older offer of the same task are ignored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Serial(pub u64);
 
