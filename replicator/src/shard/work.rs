@@ -51,6 +51,16 @@ impl Work {
         }
     }
 
+    /// The run that made the call or request, if this is the result of one.
+    pub(super) fn outbound_result_for(&self) -> Option<RunId> {
+        match self {
+            Self::CallCompleted(CallId { run, .. }, _) | Self::DeliveryCompleted(OutboundId { run, .. }, _) => {
+                Some(run.run)
+            }
+            _ => None,
+        }
+    }
+
     /// The runs that must be loaded before the work can be decided, besides the current run, which always is.
     pub(super) fn required_runs(&self) -> Vec<RunId> {
         match self {

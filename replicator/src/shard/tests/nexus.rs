@@ -11,7 +11,10 @@ use proto::{
     },
 };
 
-use super::world::{A, B, World, command, continue_as_new, done};
+use super::{
+    resync::{exchange, reconnect, streaming_world},
+    world::{A, B, World, command, continue_as_new, done},
+};
 use crate::{
     ids::RunId,
     io::{Call, Delivery, Failure, Outbound, Reply},
@@ -83,6 +86,28 @@ fn a_failed_start_is_retried_after_a_backoff_that_survives_a_restart() {
     assert_eq!(world.clusters[A].outbound, []);
     world.tick(400);
     assert_eq!(respond(&mut world, A, Delivery::Accepted), first);
+}
+
+/// The resync is ahead of the result, and ends its turn to read the history.
+#[test]
+fn a_request_is_not_repeated_while_its_result_cannot_be_written() {
+    let mut world = streaming_world(2);
+    let backup = world.back_up(B);
+    world.clusters[A].shard.set_endpoints(Arc::new([("shop".into(), "shop".into())].into()));
+    world.start(A, 0);
+    world.work(A, vec![operation("shop")]);
+    exchange(&mut world);
+    world.tick(5_000);
+    world.clusters[A].store.writes_left = Some(0);
+    world.restore(B, &backup);
+    reconnect(&mut world, B);
+    exchange(&mut world);
+    respond(&mut world, A, Delivery::Failed(Default::default()));
+    (0..10).for_each(|_| world.tick(100));
+    assert_eq!(world.clusters[A].outbound.len(), 0);
+    world.clusters[A].store.writes_left = None;
+    (0..30).for_each(|_| world.tick(100));
+    assert_eq!(world.clusters[A].outbound.len(), 1, "it is retried after the backoff");
 }
 
 #[test]

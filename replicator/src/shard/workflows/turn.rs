@@ -2,7 +2,7 @@
 
 use alloc::{
     boxed::Box,
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     string::String,
     vec::Vec,
 };
@@ -26,6 +26,7 @@ use crate::{
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
     workflow::{
+        MutableState,
         tasks::dispatch,
         transaction::{
             close::ClosedDraft,
@@ -145,7 +146,7 @@ impl Shard {
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
         if namespace.is_active_in(self.topology.current()) {
             turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
-            turn.outbound = self.outbound.begin(now, runs.values().map(|run| &run.state), namespace);
+            turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), namespace);
         }
         slot.runs = runs;
         slot.current = current;
@@ -308,6 +309,21 @@ impl Shard {
         };
         Some((transaction, after_commit))
     }
+}
+
+/// The runs whose calls and requests may be sent. A run with an undecided result waits for the turn that decides it:
+/// after a failed write, nothing else shows that its request has been answered.
+fn may_send<'a>(
+    runs: &'a BTreeMap<RunId, Box<Run>>,
+    parked: &VecDeque<Work>,
+    stop: Option<&StopReason>,
+) -> impl Iterator<Item = &'a MutableState> + Clone + use<'a> {
+    let stopped = match stop {
+        Some(StopReason::NeedsRead(work, _) | StopReason::NeedsWrite(work)) => Some(work),
+        _ => None,
+    };
+    let undecided: BTreeSet<RunId> = parked.iter().chain(stopped).filter_map(Work::outbound_result_for).collect();
+    runs.iter().filter(move |(id, _)| !undecided.contains(id)).map(|(_, run)| &run.state)
 }
 
 /// The offers that matching has dropped, because it gave them to a worker of the wrong version.
