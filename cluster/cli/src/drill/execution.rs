@@ -125,7 +125,11 @@ impl<'a> ActiveDrill<'a> {
         let failure = select! { biased; failure = self.restore() => failure, never = reporting => never };
         self.with_evidence(|evidence| {
             evidence.state = if failure.is_some() { State::Failed } else { state };
-            evidence.finding = failure.or(finding).map(Into::into);
+            evidence.finding = [finding, failure]
+                .into_iter()
+                .flatten()
+                .reduce(|first, then| format!("{first}; {then}"))
+                .map(Into::into);
             evidence.ended = Some(format_timestamp(self.sites.now()));
         });
         let stored = self.report().await;
@@ -152,8 +156,11 @@ impl<'a> ActiveDrill<'a> {
                 Ok(None) => {}
                 Ok(Some(failover)) => self.update_trial(index, |trial| trial.back = Some(failover)),
                 Err(why) => {
-                    let text = failure.insert(format!("namespace {}: {why}", routes[index].namespace));
-                    self.update_trial(index, |trial| trial.finding = Some(text.as_str().into()));
+                    failure = Some(format!("namespace {}: {why}", routes[index].namespace));
+                    self.update_trial(index, |trial| {
+                        let earlier = trial.finding.as_ref().map(|it| format!("{}; ", it.as_str())).unwrap_or_default();
+                        trial.finding = Some(format!("{earlier}{why}").into());
+                    });
                 }
             }
         }

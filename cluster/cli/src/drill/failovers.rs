@@ -11,7 +11,7 @@ use proto::{
 };
 use replicator_types::time::duration;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::{
     evidence::FailoverRecord,
@@ -103,14 +103,17 @@ pub(super) async fn fail_back(
         let request = AbortHandoverRequest { namespace: namespace.to_owned() };
         let aborted = FailoverServiceClient::new(sites.first()).abort_handover(request).await;
         // Only this error shows that no handover is in progress.
-        let is_idle = aborted.is_err_and(|status| status.code() == Code::FailedPrecondition);
+        let is_idle = aborted.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition);
         match sites.active(namespace).await {
             Ok(active) if active == original && is_idle => return Ok(failover),
             Ok(active) if is_idle => match hand_over(sites, namespace, &active, original, None).await {
                 Ok(moved) => failover = Some(moved),
                 Err(why) => last = why,
             },
-            Ok(_) => {}
+            Ok(_) => aborted
+                .as_ref()
+                .map_or_else(Status::message, |_| "a handover is still in progress")
+                .clone_into(&mut last),
             Err(status) => status.message().clone_into(&mut last),
         }
         sleep(Duration::from_millis(250)).await;

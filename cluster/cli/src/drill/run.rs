@@ -105,7 +105,10 @@ impl Run {
             failed += usize::from(evidence.as_ref().is_none_or(|evidence| evidence.state != State::Passed));
             let Some(every) = self.every.filter(|_| self.times.is_none_or(|times| drills < times)) else { break };
             // An interrupt also cancels the remaining drills.
-            if evidence.and_then(|evidence| evidence.finding).is_some_and(|finding| finding.as_str() == INTERRUPTED) {
+            if evidence
+                .and_then(|evidence| evidence.finding)
+                .is_some_and(|finding| finding.as_str().starts_with(INTERRUPTED))
+            {
                 break;
             }
             tokio::select! {
