@@ -13,6 +13,7 @@ mod from_temporal;
 mod outage;
 mod plan;
 mod requirements;
+mod routing;
 mod wire;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -34,14 +35,15 @@ use replicator::{
 };
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
-use tonic::{
-    Code, Request, Response, Status, async_trait,
-    codegen::BoxStream,
-    metadata::{MetadataMap, MetadataValue},
-    transport::Channel,
-};
+use tonic::{Code, Request, Response, Status, async_trait, codegen::BoxStream, transport::Channel};
 
-use self::{handovers::Driver, quorum_member::Author, requirements::Waivers};
+pub(crate) use self::routing::{FORWARDED_HEADER, forwarded};
+use self::{
+    handovers::Driver,
+    quorum_member::Author,
+    requirements::Waivers,
+    routing::{Hops, is_misrouted, misrouted},
+};
 use crate::operations::{Operations, migration::Source};
 
 /// Implements the service. Clones share all state.
@@ -55,35 +57,48 @@ pub(crate) struct Failovers {
 }
 
 impl Failovers {
-    /// Returns the namespace, and a client for its active cluster if that is another cluster.
-    fn find(
-        &self,
-        name: &str,
-        headers: &MetadataMap,
-    ) -> Result<(Arc<Namespace>, Option<FailoverServiceClient<PeerChannel>>), Status> {
+    fn resolve(&self, name: &str) -> Result<Arc<Namespace>, Status> {
         if name.is_empty() {
             return Err(Status::invalid_argument("namespace is not set"));
         }
-        let namespace = self.driver.metadata.namespaces().resolve(name)?;
+        self.driver.metadata.namespaces().resolve(name)
+    }
+
+    /// A client for the namespace's active cluster; `None` if that is this cluster.
+    fn active_peer(
+        &self,
+        namespace: &Namespace,
+        hops: Hops,
+    ) -> Result<Option<FailoverServiceClient<PeerChannel>>, Status> {
         let view = self.driver.metadata.clusters().view();
         if namespace.is_active_in(view.current()) {
-            return Ok((namespace, None));
+            return Ok(None);
         }
-        let active = &namespace.active;
-        if headers.contains_key(FORWARDED_HEADER) {
-            return Err(Status::unavailable(format!(
-                "namespace {name} is failing over to cluster {active}, try again"
-            )));
+        let Namespace { name, active, .. } = namespace;
+        if hops.from_peer {
+            return Err(misrouted(&format!("namespace {name} is failing over to cluster {active}")));
         }
         let peer = view.peers.get(active).ok_or_else(|| {
             Status::failed_precondition(format!("cluster {active}, where {name} is active, is not connected"))
         })?;
-        let channel = peer.channel.clone();
-        Ok((namespace, Some(FailoverServiceClient::new(channel))))
+        Ok(Some(FailoverServiceClient::new(peer.channel.clone())))
     }
-}
 
-impl Failovers {
+    /// A client for the host that drives the handovers of a namespace; `None` unless that is another host.
+    fn handover_owner(
+        &self,
+        namespace: &Namespace,
+        hops: Hops,
+    ) -> Result<Option<FailoverServiceClient<Channel>>, Status> {
+        match self.hosts.as_ref().map(|hosts| hosts.singleton_owner(&format!("handover {}", namespace.id))) {
+            Some(Owner::Remote(_)) if hops.from_host => {
+                Err(misrouted(&format!("the handovers of {} are moving to another host", namespace.name)))
+            }
+            Some(Owner::Remote(host)) => Ok(Some(FailoverServiceClient::new(host.channel()))),
+            Some(Owner::Local | Owner::Unassigned) | None => Ok(None),
+        }
+    }
+
     /// Hands a namespace over at the quorum's request, and logs the outcome.
     pub(crate) async fn hand_over_for_quorum(&self, namespace: NamespaceId, to: ClusterName) {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
@@ -148,24 +163,14 @@ impl Failovers {
         Ok(Box::pin(UnboundedReceiverStream::new(messages).map(Ok)))
     }
 
-    /// A client for the host that drives the handovers of a namespace; `None` unless that is another host.
-    fn handover_owner(&self, namespace: &Namespace) -> Option<FailoverServiceClient<Channel>> {
-        match self.hosts.as_ref()?.singleton_owner(&format!("handover {}", namespace.id)) {
-            Owner::Remote(host) => Some(FailoverServiceClient::new(host.channel())),
-            Owner::Local | Owner::Unassigned => None,
-        }
-    }
-}
-
-#[async_trait]
-impl FailoverService for Failovers {
-    async fn hand_over(
+    async fn route_handover(
         &self,
-        request: Request<HandOverRequest>,
+        request: HandOverRequest,
+        author: Author,
+        hops: Hops,
     ) -> Result<Response<BoxStream<HandoverProgress>>, Status> {
-        let author = Author::of(&request);
-        let (headers, _, request) = request.into_parts();
-        let (namespace, elsewhere) = self.find(&request.namespace, &headers)?;
+        let namespace = self.resolve(&request.namespace)?;
+        let elsewhere = self.active_peer(&namespace, hops)?;
         if let Some(source) = self.active_temporal(&namespace) {
             return self.take_over(source, request).await.map(Response::new);
         }
@@ -177,9 +182,9 @@ impl FailoverService for Failovers {
                 .map_err(|status| active_cluster_error(&namespace, status))?;
             return Ok(Response::new(Box::pin(stream.into_inner())));
         }
-        if let Some(mut owner) = self.handover_owner(&namespace) {
+        if let Some(mut owner) = self.handover_owner(&namespace, hops)? {
             let stream = owner
-                .hand_over(author.attach_to(forwarded(request)))
+                .hand_over(author.attach_to(hops.to_host(request)))
                 .await
                 .map_err(|status| owner_error(&namespace, status))?;
             return Ok(Response::new(Box::pin(stream.into_inner())));
@@ -207,20 +212,21 @@ impl FailoverService for Failovers {
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(messages).map(Ok))))
     }
 
-    async fn abort_handover(
+    async fn route_abort(
         &self,
-        request: Request<AbortHandoverRequest>,
+        request: AbortHandoverRequest,
+        hops: Hops,
     ) -> Result<Response<AbortHandoverResponse>, Status> {
-        let (headers, _, request) = request.into_parts();
-        let (namespace, elsewhere) = self.find(&request.namespace, &headers)?;
-        if let Some(mut owner) = self.handover_owner(&namespace) {
-            let response = owner.abort_handover(forwarded(request)).await;
+        let namespace = self.resolve(&request.namespace)?;
+        if let Some(mut owner) = self.handover_owner(&namespace, hops)? {
+            let response = owner.abort_handover(hops.to_host(request)).await;
             return response.map_err(|status| owner_error(&namespace, status));
         }
         // The namespace may have just become active elsewhere, with the switch not yet confirmed.
         if let Some(in_time) = self.driver.running.abort(namespace.id).await {
             return Ok(Response::new(AbortHandoverResponse { in_time }));
         }
+        let elsewhere = self.active_peer(&namespace, hops)?;
         if let Some(source) = self.active_temporal(&namespace) {
             let in_time = source.peer.client.abort_handover(&namespace.name, "an operator aborted it").await?;
             return Ok(Response::new(AbortHandoverResponse { in_time }));
@@ -237,13 +243,11 @@ impl FailoverService for Failovers {
         }
     }
 
-    async fn plan_failover(&self, request: Request<PlanFailoverRequest>) -> Result<Response<FailoverPlan>, Status> {
-        let (headers, _, request) = request.into_parts();
-        let to = ClusterName::from(request.to_cluster.as_str());
-        let (namespace, elsewhere) = match self.find(&request.namespace, &headers) {
+    async fn route_plan(&self, request: PlanFailoverRequest, hops: Hops) -> Result<Response<FailoverPlan>, Status> {
+        let (namespace, to) = (self.resolve(&request.namespace)?, ClusterName::from(request.to_cluster.as_str()));
+        let elsewhere = match self.active_peer(&namespace, hops) {
             // The active cluster is not connected.
             Err(status) if status.code() == Code::FailedPrecondition => {
-                let namespace = self.driver.metadata.namespaces().resolve(&request.namespace)?;
                 return Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await));
             }
             found => found?,
@@ -268,8 +272,39 @@ impl FailoverService for Failovers {
         };
         match response {
             Some(Ok(response)) => Ok(response),
-            Some(Err(status)) if !outage::is_unreachable(&status) => Err(status),
+            Some(Err(status)) if is_misrouted(&status) && !is_urgent || !outage::is_unreachable(&status) => Err(status),
             Some(Err(_)) | None => Ok(Response::new(self.plan_without_active(&namespace, &to, is_urgent).await)),
+        }
+    }
+}
+
+#[async_trait]
+impl FailoverService for Failovers {
+    async fn hand_over(
+        &self,
+        request: Request<HandOverRequest>,
+    ) -> Result<Response<BoxStream<HandoverProgress>>, Status> {
+        let (author, hops) = (Author::of(&request), Hops::of(request.metadata()));
+        hops.retry_misrouted(|| self.route_handover(request.get_ref().clone(), author.clone(), hops)).await
+    }
+
+    async fn abort_handover(
+        &self,
+        request: Request<AbortHandoverRequest>,
+    ) -> Result<Response<AbortHandoverResponse>, Status> {
+        let hops = Hops::of(request.metadata());
+        hops.retry_misrouted(|| self.route_abort(request.get_ref().clone(), hops)).await
+    }
+
+    async fn plan_failover(&self, request: Request<PlanFailoverRequest>) -> Result<Response<FailoverPlan>, Status> {
+        let (hops, request) = (Hops::of(request.metadata()), request.into_inner());
+        match hops.retry_misrouted(|| self.route_plan(request.clone(), hops)).await {
+            // No cluster considers itself active, and a forced failover still needs its plan.
+            Err(status) if is_misrouted(&status) && hops.is_first() => {
+                let (namespace, to) = (self.resolve(&request.namespace)?, request.to_cluster.as_str().into());
+                Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await))
+            }
+            result => result,
         }
     }
 
@@ -308,14 +343,6 @@ async fn stream_progress(
     }
 }
 
-/// Marks a request as forwarded. The receiver serves or rejects it and never forwards it again, because clusters may
-/// disagree about which one is active.
-pub(crate) fn forwarded<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.metadata_mut().insert(FORWARDED_HEADER, MetadataValue::from_static("true"));
-    request
-}
-
 fn owner_error(namespace: &Namespace, status: Status) -> Status {
     if std::error::Error::source(&status).is_none() {
         return status;
@@ -343,8 +370,6 @@ fn bounded(field: &str, given: Option<&prost_types::Duration>, default: Duration
     Ok(duration)
 }
 
-/// The metadata key that marks a forwarded request.
-pub(crate) const FORWARDED_HEADER: &str = "meridian-passed-on";
 const ALREADY_HANDED_OVER: &str = "is already being handed over";
 /// The default limit on the write pause. Clients wait this long for a response.
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(10);

@@ -2,6 +2,10 @@
 
 use std::fs;
 
+use proto::meridian::failover::v1::{
+    AbortHandoverRequest, HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient,
+    handover_progress::Stage,
+};
 use serde_json::{Value, json};
 use tests::{
     cli,
@@ -12,6 +16,7 @@ use tests::{
     regions::Regions,
     request, wait,
 };
+use tonic::transport::Endpoint;
 
 const HOSTS: [&str; 4] = ["history,matching,frontend"; 4];
 
@@ -113,6 +118,32 @@ async fn drills_the_console_and_recommendations_work_and_each_is_notified_once()
     regions.clusters[1].hosts.iter_mut().for_each(|(_, host)| host.kill());
     expect(&["moved a", "moved b", "moved b", "should-move a"]);
     assert_eq!(moves(&regions, 0).len(), 3);
+}
+
+/// The processes learn of a failover one after the other, some of them after the command has returned.
+#[tokio::test(flavor = "multi_thread")]
+async fn any_process_starts_a_handover_as_soon_as_the_previous_one_has_ended() {
+    let (regions, _witness) = start("regions-quorum-back-to-back", &HOSTS[..2]).await;
+    let mut clients = Vec::new();
+    for address in regions.addresses() {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
+        clients.push(FailoverServiceClient::new(endpoint.connect().await.expect("connect")));
+    }
+    for (process, to) in (0..clients.len()).flat_map(|process| [(process, "b"), (process, "a")]) {
+        let request = HandOverRequest { namespace: "default".into(), to_cluster: to.into(), ..Default::default() };
+        let mut progress = clients[process].hand_over(request).await.expect("it starts").into_inner();
+        let mut last = None;
+        while let Some(message) = progress.message().await.expect("progress") {
+            last = message.stage;
+        }
+        let Some(Stage::Ended(ended)) = last else { panic!("the last stage is {last:?}") };
+        assert_eq!(ended.result(), HandoverResult::Moved, "process {process}: {ended:?}");
+    }
+    // Whichever process would drive a handover, each finds that there is none.
+    for client in &mut clients {
+        let status = client.abort_handover(AbortHandoverRequest { namespace: "default".into() }).await.unwrap_err();
+        assert_eq!(status.message(), "namespace default is not being handed over");
+    }
 }
 
 /// Forms the quorum, and waits until `b` is the synchronous replica of the namespace.
