@@ -358,7 +358,7 @@ impl Shard {
         for namespace in changed.iter().filter_map(|id| snapshot.get(id)) {
             let (id, previous) = (namespace.id, before.get(&namespace.id));
             let is_resumed = self.update_pause(now, namespace);
-            self.update_sync_replica(namespace);
+            self.update_sync_replica(previous, namespace);
             self.update_active_cluster(now, previous, namespace);
             if is_resumed {
                 self.advance_namespace(now, id);

@@ -132,6 +132,7 @@ pub(super) struct SyncReplica {
 #[derive(Debug)]
 pub(super) struct HeldReply {
     pub(super) request: RequestId,
+    pub(super) workflow: WorkflowKey,
     pub(super) deadline: Timestamp,
     pub(super) reply: Box<Reply>,
     pub(super) awaited: Awaited,

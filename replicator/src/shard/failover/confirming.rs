@@ -21,7 +21,7 @@ use crate::{
 
 impl Shard {
     /// Updates the namespace's synchronous replica from its record.
-    pub(in crate::shard) fn update_sync_replica(&mut self, namespace: &Namespace) {
+    pub(in crate::shard) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
         let id = namespace.id;
         let is_active = namespace.is_active_in(self.topology.current());
         if is_active {
@@ -48,6 +48,12 @@ impl Shard {
                 }
             }
         }
+        // Another cluster may have been active in between. The replica then drops the signals of the earlier version.
+        if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
+            for (_, held) in self.failover.confirmations.awaiting_ack.remove(&id).into_iter().flatten() {
+                self.hold(held);
+            }
+        }
     }
 
     /// Returns the output, unless it is a reply that must wait for the synchronous replica.
@@ -67,15 +73,18 @@ impl Shard {
         }
         let deadline = self.failover.confirmations.now + CONFIRMATION_TIMEOUT;
         self.failover.confirmations.deadlines.insert((deadline, request));
-        let held = HeldReply { request, deadline, reply, awaited };
-        // The write in flight may be flushing the buffer, and may still fail.
-        let is_writing = self.workflows.get(&workflow).is_some_and(Slot::is_writing);
-        match is_writing || self.is_unreplicated(&workflow, &held.awaited) {
-            true => self.failover.confirmations.awaiting_flush.entry(workflow).or_default().push(held),
-            false => self.hold_for_ack(namespace, held),
-        }
+        self.hold(HeldReply { request, workflow, deadline, reply, awaited });
         self.release_confirmed_replies();
         None
+    }
+
+    fn hold(&mut self, held: HeldReply) {
+        // The write in flight may be flushing the buffer, and may still fail.
+        let is_writing = self.workflows.get(&held.workflow).is_some_and(Slot::is_writing);
+        match is_writing || self.is_unreplicated(&held.workflow, &held.awaited) {
+            true => self.failover.confirmations.awaiting_flush.entry(held.workflow.clone()).or_default().push(held),
+            false => self.hold_for_ack(held),
+        }
     }
 
     /// Checks after a write what is left in the workflow's event buffer. The replies that acknowledge none of it start
@@ -96,7 +105,7 @@ impl Shard {
         for held in self.failover.confirmations.awaiting_flush.remove(workflow).into_iter().flatten() {
             match self.is_unreplicated(workflow, &held.awaited) {
                 true => self.failover.confirmations.awaiting_flush.entry(workflow.clone()).or_default().push(held),
-                false => self.hold_for_ack(workflow.namespace, held),
+                false => self.hold_for_ack(held),
             }
         }
     }
@@ -111,15 +120,18 @@ impl Shard {
         }
     }
 
-    fn hold_for_ack(&mut self, namespace: NamespaceId, held: HeldReply) {
-        let watermark = self.storage.next_task_id();
+    fn hold_for_ack(&mut self, held: HeldReply) {
+        let (namespace, watermark) = (held.workflow.namespace, self.storage.next_task_id());
         self.failover.confirmations.awaiting_ack.entry(namespace).or_default().push_back((watermark, held));
     }
 
     /// Whether what a reply acknowledges may be in no replication task yet.
     fn is_unreplicated(&self, workflow: &WorkflowKey, awaited: &Awaited) -> bool {
-        match (self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()), awaited) {
-            (Some(slot), Awaited::Signal(id)) => slot.runs().any(|run| run.state.has_unreplicated_signal(id)),
+        let slot = self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some());
+        match (slot, self.namespaces.get(&workflow.namespace), awaited) {
+            (Some(slot), Some(namespace), Awaited::Signal(id)) => {
+                slot.runs().any(|run| run.state.has_unreplicated_signal(id, namespace.failover_version))
+            }
             _ => self.has_buffered_events(workflow),
         }
     }

@@ -65,6 +65,30 @@ fn a_reply_waits_for_buffered_events() {
     assert!(matches!(world.reply(A, completed), Some(Ok(_))));
 }
 
+/// `b` has gone on under its own version, so it drops the buffered signal, and acknowledges that task.
+#[test]
+fn a_signal_that_was_buffered_before_an_unseen_takeover_waits_for_its_event() {
+    let mut world = world(true);
+    world.poll(A);
+    world.set_link(false);
+    let one = signal(&mut world, "one");
+    let replica = world.namespace.sync_replica.take();
+    world.failover(B, &[B]);
+    world.signal(B, "taken over");
+    world.namespace.sync_replica = replica;
+    world.delay_writes(A, true);
+    world.failover(A, &[A, B]);
+    world.set_link(true);
+    for _ in 0..20 {
+        world.tick(20);
+        while world.deliver_frame() {}
+    }
+    check(&mut world, one, "waits");
+    world.commit_delayed(A);
+    world.exchange();
+    check(&mut world, one, "taken");
+}
+
 /// The replica had a quarantined task, and skipped it while it was disconnected.
 #[test]
 fn a_sync_replica_reports_its_quarantine_on_reconnect() {

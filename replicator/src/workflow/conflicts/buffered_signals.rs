@@ -17,6 +17,7 @@ use crate::{
     ids::{ClusterId, EventId, RunId, TaskId},
     task::ReplicationTask,
     time::Timestamp,
+    version::FailoverVersion,
     workflow::{
         EventMeta, MutableState, request,
         transaction::draft::{Draft, Run},
@@ -24,10 +25,12 @@ use crate::{
 };
 
 impl MutableState {
-    /// Whether the signal with this request id is buffered, and has not been handed to replication.
+    /// Whether the signal with this request id is buffered, and has not been handed to replication under this failover
+    /// version. A peer may have dropped it as obsolete if it has an earlier one.
     #[must_use]
-    pub fn has_unreplicated_signal(&self, id: &str) -> bool {
-        self.local.buffered.iter().any(|event| !is_replicated(event) && request_id(event) == Some(id))
+    pub fn has_unreplicated_signal(&self, id: &str, version: FailoverVersion) -> bool {
+        let is_unreplicated = |event: &HistoryEvent| !is_replicated(event) || event.version < version.0;
+        self.local.buffered.iter().any(|event| is_unreplicated(event) && request_id(event) == Some(id))
     }
 
     /// The task, which is to get this id, that replicates the buffered signals which no earlier task has.
