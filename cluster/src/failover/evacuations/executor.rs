@@ -100,7 +100,12 @@ impl Evacuator {
         let (deadline, mut backoff) = (Instant::now() + patience, INITIAL_BACKOFF);
         let result = loop {
             let result = self.attempt(terms, &planned).await;
-            let may_pass = result.as_ref().is_err_and(|status| !is_final(status));
+            // A handover that an earlier attempt began may have ended during this one.
+            let has_moved = || {
+                let namespace = self.failovers.driver.metadata.namespaces().get(&planned.namespace);
+                namespace.is_some_and(|it| it.active.as_str() == planned.to_cluster)
+            };
+            let may_pass = result.as_ref().is_err_and(|status| !is_final(status) || has_moved());
             if !may_pass
                 || deadline <= Instant::now() + backoff
                 || timeout(backoff, self.until_stopped(terms)).await.is_ok()
