@@ -55,6 +55,11 @@ impl Shard {
     }
 
     fn recover_namespace(&mut self, now: Timestamp, id: NamespaceId) {
+        // The cluster may have rejoined after the backup, and peers count on what it received then.
+        if self.has_left(id) {
+            self.failover.recoveries.interrupted.insert(id);
+            return self.timers.set(Timer::Record, now);
+        }
         let me = self.topology.current();
         let Some(known) = self.namespaces.get(&id).filter(|known| known.is_global && known.is_on(me)) else {
             return;
@@ -72,7 +77,7 @@ impl Shard {
         }
     }
 
-    /// Recovers the namespaces that this cluster left during their recovery and has rejoined. Forgets removed ones.
+    /// Recovers the namespaces that this cluster left before their recovery ended, and has rejoined. Forgets removed ones.
     fn restart_interrupted_recoveries(&mut self, now: Timestamp) {
         let is_due = |id: &NamespaceId| self.namespaces.contains_key(id) && !self.has_left(*id);
         for id in self.failover.recoveries.interrupted.iter().copied().filter(is_due).collect::<Vec<_>>() {

@@ -54,6 +54,37 @@ fn a_run_that_was_removed_since_does_not_reopen() {
     }
 }
 
+/// The shard sees only the latest namespace record, in which the cluster has already resumed the namespace.
+#[test]
+fn a_namespace_that_was_rejoined_since_is_recovered() {
+    let mut world = streaming_world(2);
+    let run = world.start(A, 0);
+    exchange(&mut world);
+    let members = world.namespace.clusters.clone();
+    let set_members = |world: &mut World, count: usize| {
+        world.namespace.clusters = members[..count].into();
+        world.deliver_namespace(&[A, B]);
+        exchange(world);
+        world.tick(5_000);
+    };
+    set_members(&mut world, 1);
+    let backup = world.back_up(B);
+    set_members(&mut world, 2);
+    world.terminate(A);
+    exchange(&mut world);
+    world.tick_far(TWO_DAYS);
+    exchange(&mut world);
+    let rejoined = world.back_up(B);
+    world.restore(B, &backup);
+    reconnect(&mut world, B);
+    resume_namespace(&mut world, B, &rejoined);
+    for _ in 0..3 {
+        exchange(&mut world);
+        world.tick(200);
+    }
+    assert!(!world.has(B, run) && !world.clusters[B].shard.is_recovering());
+}
+
 #[test]
 fn a_run_that_the_peer_never_had_is_kept() {
     let mut world = streaming_world(2);
