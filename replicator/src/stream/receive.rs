@@ -509,6 +509,9 @@ fn apply_resolution(
     let current = draft.current.filter(|current| *current != id).and_then(|current| draft.runs.get(&current));
     // A current run that is about to be suppressed does not count as a successor.
     let current = current.filter(|run| RunClock::after_batch(last) <= RunClock::from_state(&run.state));
+    // Nor does one that descends from another branch, which this cluster has not received yet.
+    let current =
+        current.filter(|it| draft.runs.get(&id).is_none_or(|run| !it.state.bypasses_successor_of(&run.state)));
     let current_start = current.map(|run| RunClock::at_start(&run.state));
     let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
     if draft.is_recovering && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {

@@ -192,6 +192,37 @@ fn a_request_id_from_an_earlier_run_names_the_same_signal_on_both_sides() {
     assert_eq!(current_signals(&world, B), "won");
 }
 
+/// `a` continues the winner's chain, which it has from `b`, before it learns from `c` that its own branch has lost.
+#[test]
+fn a_run_that_descends_from_the_winning_branch_gets_the_inputs_of_the_losing_one() {
+    let mut world = World::new(3);
+    world.start(A, 0);
+    world.deliver_all();
+    world.signal(A, "lost");
+    world.work(A, vec![continue_as_new()]);
+    world.tick(1_100);
+    world.work(A, vec![done()]);
+    world.failover(C, &[B, C]);
+    world.work(C, vec![continue_as_new()]);
+    let deliver = |world: &mut World, from: usize, to: usize| {
+        world.flush();
+        while let Some(index) = world.wires.iter().position(|wire| (wire.from, wire.to) == (from, to)) {
+            let wire = world.wires.remove(index);
+            world.deliver(&wire);
+        }
+    };
+    deliver(&mut world, C, B);
+    world.failover(B, &[A, B, C]);
+    world.signal(B, "won");
+    deliver(&mut world, B, A);
+    world.failover(A, &[A, B, C]);
+    world.tick(1_100);
+    world.work(A, vec![continue_as_new()]);
+    deliver(&mut world, C, A);
+    world.tick(1_000);
+    assert_eq!(current_signals(&world, A), "lost~");
+}
+
 fn current_signals(world: &World, cluster: usize) -> std::string::String {
     world.signals(cluster, world.current(cluster).expect("the workflow has a run").run.run)
 }

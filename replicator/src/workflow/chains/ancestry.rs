@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::record::{ChainRecord, Contribution, InputId, StartClock};
 use crate::{
     defects::{Defect, planted},
-    ids::EventId,
+    ids::{EventId, TaskId},
     time::Timestamp,
     version::FailoverVersion,
     workflow::MutableState,
@@ -22,6 +22,19 @@ impl MutableState {
     #[must_use]
     pub fn descends_from(&self, other: &Self) -> Option<bool> {
         self.descends_from_start(other, other.start_clock())
+    }
+
+    /// Whether this run, a later one of the chain, certainly does not descend from the run that the current branch of
+    /// `other` started.
+    #[must_use]
+    pub fn bypasses_successor_of(&self, other: &Self) -> bool {
+        if !self.is_same_chain(other) || other.execution.close().is_none_or(|close| close.next_run.is_none()) {
+            return false;
+        }
+        let (before, version) = (other.start_clock(), other.histories.current().versions.last().version);
+        // The successor started under the version of the close, and no earlier than this.
+        let successor = (version, if before.0 == version { TaskId(before.1.0 + 1) } else { TaskId(0) });
+        self.starts().all(|start| version < start.0) && self.chain.has_ancestor(successor) == Some(false)
     }
 
     /// Whether this run continues the run that wrote an event of `other`: `other` itself, or a base run of its resets.
