@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use replicator::{
     ids::RunKey,
-    io::QuarantinedTask,
+    io::{QuarantinedTask, RequestId},
     namespace::Namespace,
     schedule::PREFIX,
     task::{HistoryTask, TaskKind, TransferTask},
@@ -96,6 +96,7 @@ impl World {
         }
         if self.is_caught_up {
             self.skip_tasks_of_removed_runs();
+            self.unblock_sync_replicas();
         }
         let Some(reason) = self.pending_work() else {
             self.is_quiescent = true;
@@ -126,6 +127,20 @@ impl World {
             );
         }
         self.after(CHECK_INTERVAL, Event::CheckQuiescence);
+    }
+
+    /// An operator skips the quarantined tasks of runs that their sender has lost. A synchronous replica confirms
+    /// nothing of a namespace while it has one, and these worlds have no quorum to replace it.
+    fn unblock_sync_replicas(&mut self) {
+        for id in Vec::from_iter(self.nodes.keys().copied().filter(|_| self.plan.is_paired)) {
+            let lost = self.nodes[&id].core.quarantined().filter(|task| task.reason == PEER_LACKS_RUN);
+            let tasks = Vec::from_iter(lost.map(|task| task.task));
+            if !tasks.is_empty() {
+                self.coverage.exemptions.hit(Exemption::QuarantineRemainsWithoutRun);
+                let request = RequestId(self.new_id());
+                self.drive(id, |core, _| core.skip_quarantined(request, &tasks));
+            }
+        }
     }
 
     /// Counts the exemptions that apply to a whole world, and the tasks that a quiescent world leaves in quarantine.
