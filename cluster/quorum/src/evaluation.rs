@@ -61,7 +61,12 @@ impl Evaluator<'_> {
         for (name, mut members) in groups {
             members.sort_by_key(|(position, (_, governed))| (*position, &governed.name));
             let members = Vec::from_iter(members.into_iter().map(|(_, member)| member));
-            findings.extend(self.evaluate(&members).into_iter().chain(self.follow(name, &members)));
+            let first = self.evaluate(&members);
+            let is_stranded = first.as_ref().is_some_and(|finding| finding.to.is_err());
+            findings.extend(first.into_iter().chain(self.follow(name, &members)));
+            if is_stranded {
+                findings.extend(self.leave_first_behind(&members));
+            }
         }
         findings
     }
@@ -136,6 +141,16 @@ impl Evaluator<'_> {
             }
         }
         findings
+    }
+
+    /// The findings about the members of a group that are in a cluster that is down, with a first member that cannot move.
+    fn leave_first_behind(&self, members: &[Judged<'_>]) -> Vec<Finding> {
+        let cluster = &members[0].1.active_cluster;
+        let is_down = |governed: &Governed| {
+            let fault = self.fault(cluster, governed.policy.fault_timeout(), self.wall.since(governed.since));
+            governed.active_cluster == *cluster && fault.is_some_and(|(_, is_down)| is_down)
+        };
+        members[1..].iter().filter(|(_, it)| is_down(it)).filter_map(|member| self.evaluate(&[*member])).collect()
     }
 
     /// A cluster's fault, once it has lasted for `timeout`, and whether the cluster is down.

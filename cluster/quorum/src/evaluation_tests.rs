@@ -108,6 +108,8 @@ fn a_member_does_not_stay_in_a_dead_cluster_for_the_sake_of_its_group() {
     let a_lags_for_the_second = |cluster, number| grouped(number, (cluster, number) == ('a', 1));
     assert_eq!(findings("abb", "b", a_lags_for_the_second), ["n1 by force to c", "n2 by force to a"]);
     assert_eq!(findings("acb", "b", a_lags_for_the_second), ["n1 stays: a: it lags", "n2 by force to a"]);
+    let all_lag_for_the_first = |_, number| grouped(number, number == 0);
+    assert_eq!(findings("aa", "a", all_lag_for_the_first), ["n0 stays: b: it lags; c: it lags", "n1 by force to b"]);
 }
 
 #[test]
