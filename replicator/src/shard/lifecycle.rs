@@ -100,6 +100,7 @@ impl Shard {
         if self.exhausted_range.take().is_some_and(|before| before.next(false) == range) && !is_restored {
             return self.become_ready(now, false);
         }
+        self.abandon_tasks_of_closed_streams();
         self.queues.clear_stored();
         self.quarantine.clear();
         self.tombstones.clear();

@@ -228,6 +228,15 @@ impl Target {
         }
     }
 
+    /// Forgets a pending task without acknowledging it, unless an open stream has delivered it. Returns whether it did.
+    pub fn abandon(&mut self, task: TaskId) -> bool {
+        let is_abandoned = self.pending.get(&task).is_some_and(|it| !it.is_on_current_stream || !self.is_open);
+        if is_abandoned && self.pending.remove(&task).is_some_and(|it| it.is_on_current_stream) {
+            self.high_watermark = self.high_watermark.min(task);
+        }
+        is_abandoned
+    }
+
     /// Number of finished tasks of the current stream, in any order.
     #[must_use]
     pub fn done_tasks(&self) -> u64 {

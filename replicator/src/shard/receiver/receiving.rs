@@ -196,6 +196,16 @@ impl Shard {
         }
     }
 
+    /// Drops the parked tasks of closed streams, because another host may have owned the shard. If their sender was
+    /// restored, that host has resynced it without them. Any other sender delivers them again.
+    pub(in crate::shard) fn abandon_tasks_of_closed_streams(&mut self) {
+        let targets = &mut self.receiver.targets;
+        self.workflows.retain_parked(|work| {
+            let Work::Incoming(inbound) = work else { return true };
+            !inbound.task_to_ack().is_some_and(|(key, task)| targets.get_mut(&key).is_some_and(|it| it.abandon(task)))
+        });
+    }
+
     /// Records that peers' tasks are durable or needed no write.
     pub(in crate::shard) fn on_applied(&mut self, now: Timestamp, applied: &[(StreamKey, TaskId)]) {
         for (key, task) in applied {

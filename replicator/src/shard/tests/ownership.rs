@@ -3,12 +3,35 @@
 
 use std::vec;
 
-use super::world::{A, B, World, signal_call, topology, workflow};
+use super::{
+    resync::{cut, exchange, reconnect, streaming_world},
+    world::{A, B, World, signal_call, topology, workflow},
+};
 use crate::{
     ids::ShardId,
     io::{HandoverProgress, Load, Report, Request, RequestId},
     shard::Shard,
 };
+
+/// Another host may have resynced a restored sender meanwhile, which would then never get these events back.
+#[test]
+fn a_reacquired_shard_applies_no_task_of_a_closed_stream() {
+    let mut world = streaming_world(2);
+    let run = world.start(A, 0);
+    exchange(&mut world);
+    world.clusters[B].store.writes_left = Some(0);
+    world.signal(A, "one");
+    exchange(&mut world);
+    cut(&mut world, A);
+    world.clusters[B].store.writes_left = None;
+    world.clusters[B].shard.reacquire(world.now);
+    world.run_outputs(B);
+    world.tick(1_000);
+    assert_eq!(world.signals(B, run), "");
+    reconnect(&mut world, A);
+    exchange(&mut world);
+    assert_eq!(world.signals(B, run), "one");
+}
 
 /// A signal that is being written is committed and acknowledged; one that is parked behind it is left to the next host.
 #[test]

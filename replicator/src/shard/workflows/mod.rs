@@ -22,6 +22,7 @@ use alloc::{
 
 use crate::{
     ids::{NamespaceId, WorkflowKey},
+    shard::work::Work,
     time::Timestamp,
 };
 
@@ -179,6 +180,15 @@ impl Workflows {
         rest.iter().for_each(|key| self.update_size(key));
     }
 
+    /// Drops the parked work that `keep` rejects.
+    pub(super) fn retain_parked(&mut self, mut keep: impl FnMut(&Work) -> bool) {
+        for key in self.with_parked_work() {
+            let slot = self.slots.get_mut(&key).expect("it has parked work");
+            slot.parked.retain(&mut keep);
+            if slot.is_idle() { self.remove(&key) } else { self.update_size(&key) }
+        }
+    }
+
     /// Removes a slot from the cache.
     fn remove(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.slots.remove(key) {
@@ -196,7 +206,6 @@ const DEFAULT_SIZE_LIMIT: usize = 64 << 20;
 #[cfg(test)]
 mod tests {
     use super::{slot::Phase, *};
-    use crate::shard::work::Work;
     use std::{format, vec};
 
     #[test]
