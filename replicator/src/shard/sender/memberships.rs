@@ -202,7 +202,8 @@ pub(super) struct RemoteClose {
 }
 
 impl RunFootprint {
-    pub(crate) fn from_state(state: &MutableState, topology: &Topology) -> Self {
+    /// `backup_end`: if the store was restored, the task id below which all were assigned before that.
+    pub(crate) fn from_state(state: &MutableState, topology: &Topology, backup_end: Option<TaskId>) -> Self {
         let items = state.histories.all().iter().flat_map(|history| history.versions.items());
         let writers: Vec<_> = items.filter_map(|item| topology.owner(item.version)).collect();
         let (start, end) = (RunClock::at_start(state), RunClock::from_state(state));
@@ -212,8 +213,12 @@ impl RunFootprint {
             started: writers.iter().all(|other| *other == writer).then_some(start.task),
             closed: end.task,
         });
+        // A run that a peer has sent back after a restore was replicated long before its first write here.
+        let first_write = state.local.first_write_task_id;
+        let came_back =
+            topology.is_mine(start.version) && backup_end.is_some_and(|end| start.task < end && end <= first_write);
         Self {
-            start_task_id: state.local.first_write_task_id,
+            start_task_id: if came_back { TaskId(0) } else { first_write },
             close_task_id: state.local.close_replication_task_id,
             writers,
             own_close: (topology.is_mine(end.version) && !state.is_open()).then_some(end.task),

@@ -29,7 +29,8 @@ impl Shard {
     ) {
         closed.completed.extend(deletion.completed_task);
         let run = self.workflows.get(key).and_then(|slot| slot.runs.get(&deletion.run)).map(|run| &run.state);
-        let footprint = run.map(|state| RunFootprint::from_state(state, &self.topology));
+        let backup_end = self.restore.map(|restore| restore.backup_end);
+        let footprint = run.map(|state| RunFootprint::from_state(state, &self.topology, backup_end));
         let is_expired = matches!(deletion.reason, RemovalReason::Retention(_));
         let current = self.workflows.get(key).and_then(|slot| slot.current);
         let successor = current.filter(|current| is_expired && *current != deletion.run);
