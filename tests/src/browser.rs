@@ -112,8 +112,9 @@ impl Browser {
     }
 
     fn click_on(&mut self, what: &str) {
-        // A page that is still loading may not have the element yet.
-        let click = json!({"expression": format!("((it) => it ? (it.click(), true) : false)({what})")});
+        // A page that is still loading may lack the element, or the options of a list.
+        let what_if_loaded = format!("document.readyState !== 'loading' && {what}");
+        let click = json!({"expression": format!("((it) => it ? (it.click(), true) : false)({what_if_loaded})")});
         wait::until(what, || {
             let clicked = self.call("Runtime.evaluate", click.clone());
             if clicked["result"]["value"] == true { Ok(()) } else { Err(clicked) }
