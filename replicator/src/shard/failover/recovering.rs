@@ -56,9 +56,8 @@ impl Shard {
 
     fn recover_namespace(&mut self, now: Timestamp, id: NamespaceId) {
         // The cluster may have rejoined after the backup, and peers count on what it received then.
-        if self.has_left(id) {
-            self.failover.recoveries.interrupted.insert(id);
-            return self.timers.set(Timer::Record, now);
+        if self.has_left(id) && self.failover.recoveries.interrupted.insert(id) {
+            self.timers.set(Timer::Record, now);
         }
         let me = self.topology.current();
         let Some(known) = self.namespaces.get(&id).filter(|known| known.is_global && known.is_on(me)) else {
