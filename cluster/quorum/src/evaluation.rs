@@ -143,7 +143,7 @@ impl Evaluator<'_> {
         findings
     }
 
-    /// The findings about the members of a group that are in a cluster that is down, with a first member that cannot move.
+    /// If a group's first member cannot leave a cluster that is down, evaluates the other members there one by one.
     fn leave_first_behind(&self, members: &[Judged<'_>]) -> Vec<Finding> {
         let cluster = &members[0].1.active_cluster;
         let is_down = |governed: &Governed| {

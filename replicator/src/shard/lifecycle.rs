@@ -211,7 +211,7 @@ impl Shard {
     /// Drops all state that depends on owning the shard, and reacquires it under a new range.
     ///
     /// Requests whose write has an unknown outcome get an error that says so; their callers learn the outcome by
-    /// retrying. Parked work waits until the shard is reacquired.
+    /// retrying. Parked work waits until the shard is reacquired; the tasks of closed streams are then dropped.
     pub(super) fn on_ownership_lost(&mut self, now: Timestamp, outcome: CommitOutcome) {
         self.report(Report::OwnershipLost { outcome });
         for (id, in_flight) in self.storage.take_writes() {

@@ -17,8 +17,8 @@
 //! 4. then makes every peer request a resync, because some peers may have more of this cluster's writes than others.
 //!
 //! A cluster that is permanently gone sends nothing. The shard does not wait for a cluster that an operator has removed
-//! from the namespace or disconnected. If this cluster itself is removed, it writes no events until it has rejoined and
-//! recovered.
+//! from the namespace or disconnected. If this cluster itself is removed, or was no member at the time of the backup, it
+//! writes no events until it has rejoined and recovered.
 
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;

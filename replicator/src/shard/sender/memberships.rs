@@ -179,7 +179,7 @@ impl Absence {
 
 /// The facts about a removed run that determine which clusters may have a copy.
 pub(crate) struct RunFootprint {
-    /// The shard's next task id when the run was first written here.
+    /// The shard's next task id when the run was first written here. Zero if any peer may have had the run before.
     start_task_id: TaskId,
     /// The replication task that carries the run's close, if this cluster wrote it.
     close_task_id: TaskId,
@@ -202,7 +202,7 @@ pub(super) struct RemoteClose {
 }
 
 impl RunFootprint {
-    /// `backup_end`: if the store was restored, the task id below which all were assigned before that.
+    /// `backup_end`: after a restore of the store, an upper bound of the task ids that were assigned before it.
     pub(crate) fn from_state(state: &MutableState, topology: &Topology, backup_end: Option<TaskId>) -> Self {
         let items = state.histories.all().iter().flat_map(|history| history.versions.items());
         let writers: Vec<_> = items.filter_map(|item| topology.owner(item.version)).collect();

@@ -24,8 +24,8 @@ impl MutableState {
         self.descends_from_start(other, other.start_clock())
     }
 
-    /// Whether this run, a later one of the chain, certainly does not descend from the run that the current branch of
-    /// `other` started.
+    /// The current branch of `other` may have ended by starting a successor. Returns whether this is a later run of the
+    /// same chain that certainly does not descend from that successor.
     #[must_use]
     pub fn bypasses_successor_of(&self, other: &Self) -> bool {
         if !self.is_same_chain(other) || other.execution.close().is_none_or(|close| close.next_run.is_none()) {
