@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use proto::temporal::api::history::v1::HistoryEvent;
 use serde_json::Value;
 
-use crate::{reading, routes::POOL, tree};
+use crate::{reading::read_from_history_file, routes::POOL, tree};
 
 /// The events of a history file.
 ///
@@ -23,9 +23,9 @@ pub fn read_history_file(bytes: &[u8]) -> Result<Vec<HistoryEvent>, String> {
     let Value::Array(events) = root else { return Err("the file is not a history: it has no list `events`".into()) };
     let kind = POOL.get_message_by_name("temporal.api.history.v1.HistoryEvent").expect("the API has events");
     let read = |(index, event): (usize, Value)| {
-        // The Web UI can write payloads as the values that they encode.
-        let event = reading::read(&kind, event.clone(), false)
-            .or_else(|error| reading::read(&kind, event, true).map_err(|_| error));
+        // The HTTP API writes payloads in shorthand.
+        let event = read_from_history_file(&kind, event.clone(), false)
+            .or_else(|error| read_from_history_file(&kind, event, true).map_err(|_| error));
         let event = event.map_err(|error| error.within(index.to_string()).within("events").to_string())?;
         event.transcode_to().map_err(|error| format!("events.{index}: {error}"))
     };
@@ -66,6 +66,23 @@ mod tests {
                 [(1, EventType::TimerFired)]
             );
         }
+    }
+
+    /// One run with payloads of every encoding, as Temporal's Web UI 2.54 exports it.
+    const ENCODED: &str = include_str!("../samples/web-ui-encoded.json");
+    const HUMAN_READABLE: &str = include_str!("../samples/web-ui-human-readable.json");
+
+    #[test]
+    fn both_exports_of_the_web_ui_have_the_same_events() {
+        let encoded = read_history_file(ENCODED.as_bytes()).unwrap();
+        assert_eq!(encoded.len(), 10);
+        assert_eq!(read_history_file(HUMAN_READABLE.as_bytes()).unwrap(), encoded);
+    }
+
+    #[test]
+    fn a_damaged_payload_is_not_taken_for_shorthand() {
+        let error = read_history_file(ENCODED.replace("NDI=", "N?I=").as_bytes()).unwrap_err();
+        assert!(error.starts_with("events.6.activityTaskCompletedEventAttributes.result.payloads.0: "), "{error}");
     }
 
     #[test]

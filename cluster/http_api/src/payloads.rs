@@ -30,6 +30,27 @@ pub(crate) fn expand(value: Value) -> Result<Value, String> {
     Ok(json!({"metadata": metadata, "data": BASE64_STANDARD.encode(value.to_string())}))
 }
 
+/// The full form of a value in a history file that has the fields of a payload; `None` for any other value.
+///
+/// The Web UI's "Human Readable" export writes a payload whose data is JSON without base64, and leaves the others as they are.
+pub(crate) fn from_history_file(value: &Value) -> Option<Value> {
+    let encoding = value.get("metadata")?.get("encoding").filter(|it| it.is_string())?;
+    let mut fields = value.as_object().filter(|fields| has_only_payload_fields(fields))?.clone();
+    // `binary/plain` is valid base64 too, but not of a text.
+    if bytes(encoding).is_some_and(|name| name.is_ascii()) {
+        return Some(fields.into());
+    }
+    for entry in fields.get_mut("metadata")?.as_object_mut()?.values_mut() {
+        if let Value::String(text) = entry {
+            *text = BASE64_STANDARD.encode(&text);
+        }
+    }
+    if let Some(data) = fields.remove("data").filter(|_| encoding.as_str().map(str::as_bytes) != Some(NULL)) {
+        fields.insert("data".into(), BASE64_STANDARD.encode(data.to_string()).into());
+    }
+    Some(fields.into())
+}
+
 /// Returns the shorthand of a payload, if it is lossless. A `binary/null` payload stays in full form, as in Temporal's
 /// server, so that it is not mistaken for JSON's null.
 pub(crate) fn shorten(payload: &Value) -> Option<Value> {
@@ -61,9 +82,11 @@ fn is_full_form(value: &Value) -> bool {
         Some(data) => bytes(data).is_some(),
         None => encoding == NULL,
     };
-    has_data
-        && metadata.values().all(|value| bytes(value).is_some())
-        && fields.keys().all(|name| ["metadata", "data", "externalPayloads"].contains(&name.as_str()))
+    has_data && metadata.values().all(|value| bytes(value).is_some()) && has_only_payload_fields(fields)
+}
+
+fn has_only_payload_fields(fields: &Map<String, Value>) -> bool {
+    fields.keys().all(|name| ["metadata", "data", "externalPayloads"].contains(&name.as_str()))
 }
 
 /// Decodes a base64 string, in either alphabet.

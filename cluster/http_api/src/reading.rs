@@ -39,7 +39,16 @@ impl fmt::Display for FieldError {
 
 /// Read a message.
 pub(crate) fn read(kind: &MessageDescriptor, tree: Value, has_shorthand: bool) -> Result<DynamicMessage, FieldError> {
-    Reader { has_shorthand, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
+    Reader { has_shorthand, is_history_file: false, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
+}
+
+/// Like [`read`], for a message of a history file.
+pub(crate) fn read_from_history_file(
+    kind: &MessageDescriptor,
+    tree: Value,
+    has_shorthand: bool,
+) -> Result<DynamicMessage, FieldError> {
+    Reader { has_shorthand, is_history_file: true, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
 }
 
 /// The field of a message with this JSON name or protobuf name.
@@ -54,6 +63,7 @@ pub(crate) fn is_well_known_type(kind: &MessageDescriptor) -> bool {
 
 struct Reader {
     has_shorthand: bool,
+    is_history_file: bool,
     /// How many more messages are allowed. Each takes a hundred times as much space in memory as in a body.
     left: Cell<usize>,
 }
@@ -66,6 +76,12 @@ impl Reader {
         self.left.set(left);
         if is_well_known_type(kind) {
             return parsed(kind, tree);
+        }
+        if self.is_history_file
+            && kind.full_name() == PAYLOAD
+            && let Some(payload) = payloads::from_history_file(&tree)
+        {
+            return parsed(kind, payload);
         }
         let tree = match kind.full_name() {
             PAYLOAD if self.has_shorthand => {
