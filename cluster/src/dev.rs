@@ -106,6 +106,7 @@ impl Plan {
                 authorization: None,
                 audit: None,
                 cluster_tokens: BTreeMap::new(),
+                temporal_api_keys: BTreeMap::new(),
                 notifications: Vec::new(),
                 cluster: Cluster {
                     name,

@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use authorization::ApiKeys;
 use frontend::{AccessControl, AllowedDestinations, Limits};
 use membership::Socket;
 use replicator::{time::Timestamp, workflow::transaction::limits};
@@ -65,6 +66,8 @@ pub struct Ports {
     pub host: String,
     /// Access control for the public port.
     pub access_control: AccessControl,
+    /// The current API keys for Temporal clusters.
+    pub api_keys: ApiKeys,
     /// The socket for gossip with the other processes of the cluster; `None` if there are none.
     pub gossip: Option<Arc<dyn Socket>>,
     /// The release that the process runs.
@@ -89,6 +92,7 @@ impl Ports {
             certificates: Arc::new(BTreeMap::new),
             host: host(),
             access_control: AccessControl::default(),
+            api_keys: ApiKeys::default(),
             gossip: None,
             release: Release::current(),
         }

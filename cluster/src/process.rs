@@ -205,6 +205,8 @@ impl Member {
         let gossip = listeners.gossip.zip(config.host);
         ports.gossip = gossip.map(|(socket, host)| security.gossip(socket, host.gossip_address(), ports.seed));
         ports.access_control = access_control::build(&config, &ports).instrument(span.clone()).await?;
+        ports.api_keys = access_control::secrets::load_and_watch(&config.temporal_api_keys, &ports)
+            .map_err(|problem| Failed(problem.to_string()))?;
         let start =
             async { Cluster::start_on(promotion::open(&config, &ports.spawn).await?, &config, ports.clone()).await };
         let cluster = start.instrument(span.clone()).await;

@@ -184,12 +184,14 @@ impl Base {
         };
         let shards = config.persistence.num_history_shards;
         let hosts = config.host.map(|_| Hosts::new(membership.clone(), shards, ports.connect_internal.clone()));
+        let api_keys = ports.api_keys.clone();
         let metadata_ports = metadata::Ports {
             store: store.clone(),
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
             dial: ports.connect.clone(),
             sign: sign(&config.cluster.name, ports.access_control.cluster_tokens.clone()),
+            api_key: Arc::new(move |address| api_keys.header_value(address)),
             seed: entropy.next_u64(),
             notify_hosts: hosts.clone().map(|hosts| inside::change_notifier(hosts, ports.spawn.clone())),
         };

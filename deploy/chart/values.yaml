@@ -86,6 +86,12 @@ server:
     notifications: []
     # A secret with a key for each other cluster and witness: its name. The value is the token that the two share.
     clusterTokens: {existingSecret: ""}
+    # Credentials for the Temporal cluster of a migration, if it requires any:
+    #   address: temporal.example:7233
+    #   apiKeySecret: {name: temporal, key: token}
+    #   tls: {serverName: temporal.example, caSecret: temporal-ca, secret: temporal-client}
+    # Any key of `tls` turns TLS on. `caSecret` has ca.crt, and `secret` a client certificate in tls.crt and tls.key.
+    temporal: {}
     dcRedirectionPolicy: all-apis-forwarding
   # Such as `frontend.rps: [{value: 5000}]`. A change restarts nothing.
   dynamicConfig: {}

@@ -78,6 +78,18 @@ class Chart(unittest.TestCase):
         self.assertEqual(config["notifications"], [signed, {"command": command}])
         self.assertEqual((config["audit"], config["clusterTokens"]), (audit, {"west": f"{self.folder}/tokens/west"}))
 
+    def test_credentials_for_temporal_reach_the_server(self):
+        address, secret = "temporal.example:7233", {"name": "temporal", "key": "token"}
+        temporal = {"address": address, "apiKeySecret": secret, "tls": {"caSecret": "ca", "secret": "client"}}
+        values = ["--set-json", json.dumps({"server": {"config": {"temporal": temporal}}})]
+        (self.folder / "temporal").mkdir()
+        (self.folder / "temporal/api-key").write_text("a.b.c")
+        for arguments, peers in [(["--set", HOST], 1), ([*PAIR, "currentCluster=east"], 2)]:
+            config = self.configured(rendered(*arguments, *values), "history")["global"]
+            self.assertEqual(config["temporalAPIKeys"], {address: f"{self.folder}/temporal/api-key"})
+            self.assertEqual(len(config["tls"]["remoteClusters"]), peers)
+            self.assertEqual(set(config["tls"]["remoteClusters"][address]), {"client", "server"})
+
     def test_a_witness_needs_no_database(self):
         objects = rendered(*THREE, "currentCluster=witness")
         kinds = sorted(read["kind"] for read in objects)
@@ -146,7 +158,7 @@ class Chart(unittest.TestCase):
     def certificates(self):
         """Secrets as the pods see them."""
         run(REPOSITORY / "deploy/tls/certificates.sh", self.folder)
-        for section in ["frontend", "internode"]:
+        for section in ["frontend", "internode", "temporal", "temporal-ca"]:
             secret = self.folder / "tls" / section
             secret.mkdir(parents=True, exist_ok=True)
             for name, file in [("tls.crt", "a.pem"), ("tls.key", "a.key"), ("ca.crt", "ca.pem")]:

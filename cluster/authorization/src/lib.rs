@@ -4,7 +4,8 @@
 //! refreshed periodically. The token lists [`permissions`]: a role in a namespace, or cluster-wide. Names in
 //! certificates may have permissions, too. A [`Guard`] combines all of this. An operator may have an external
 //! authorizer decide instead of the roles ([`DecisionCache`]). Clusters may authenticate each other with shared secrets
-//! ([`ClusterTokens`]). The time and the responses of other services are passed in as arguments.
+//! ([`ClusterTokens`]), and present [`ApiKeys`] to Temporal. The time and the responses of other services are passed in as
+//! arguments.
 //!
 //! The modules are in reading order.
 
@@ -19,9 +20,11 @@ mod guard;
 
 mod decisions;
 
+mod api_keys;
 mod cluster_tokens;
 
 pub use crate::{
+    api_keys::ApiKeys,
     claims::{Caller, Claims, Role},
     cluster_tokens::ClusterTokens,
     decisions::{Decision, DecisionCache, DecisionRequest},

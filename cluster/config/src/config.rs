@@ -49,6 +49,8 @@ pub struct Config {
     pub audit: Option<Audit>,
     /// Files with the secrets shared with other clusters, by cluster name.
     pub cluster_tokens: BTreeMap<String, PathBuf>,
+    /// Files with the API keys of Temporal clusters, by address.
+    pub temporal_api_keys: BTreeMap<String, PathBuf>,
     /// The targets that are notified of failovers.
     pub notifications: Vec<NotificationTarget>,
     /// This cluster's identity.
@@ -96,7 +98,7 @@ impl Config {
         root.finish(report);
         let (
             (frontend, ports),
-            Global { metrics, membership, tls, authorization, audit, cluster_tokens, notifications },
+            Global { metrics, membership, tls, authorization, audit, cluster_tokens, temporal_api_keys, notifications },
         ) = (listening?, global?);
         let gossip_keys = membership.gossip_keys.clone();
         let host = match services.zip(ports) {
@@ -132,6 +134,7 @@ impl Config {
             authorization,
             audit,
             cluster_tokens,
+            temporal_api_keys,
             notifications,
             cluster: cluster?,
             dynamic: dynamic?,

@@ -20,6 +20,8 @@ pub(crate) struct Global {
     pub(crate) audit: Option<Audit>,
     /// Files with the secrets shared with other clusters, by cluster name.
     pub(crate) cluster_tokens: BTreeMap<String, PathBuf>,
+    /// Files with the API keys of Temporal clusters, by address.
+    pub(crate) temporal_api_keys: BTreeMap<String, PathBuf>,
     /// The targets that are notified of failovers.
     pub(crate) notifications: Vec<NotificationTarget>,
 }
@@ -30,7 +32,9 @@ impl Global {
         let authorization = global.section("authorization", report);
         let authorization = authorization.and_then(|section| Authorization::read(section, report));
         let audit = global.section("audit", report).and_then(|section| Audit::read(section, report));
-        let tokens = global.section("clusterTokens", report).and_then(|section| read_cluster_tokens(section, report));
+        let tokens = global.section("clusterTokens", report);
+        let tokens = tokens.and_then(|it| read_files(it, "the file with the secrets that both clusters have", report));
+        let api_keys = global.section("temporalAPIKeys", report).and_then(|section| read_api_keys(section, report));
         let notifications = NotificationTarget::read_all(&mut global, report);
         let membership = global.section("membership", report);
         let membership = membership.and_then(|section| Membership::read(section, services, report));
@@ -45,16 +49,25 @@ impl Global {
             authorization: authorization?,
             audit: audit?,
             cluster_tokens: tokens?,
+            temporal_api_keys: api_keys?,
             notifications: notifications?,
         })
     }
 }
 
-/// Reads the names of other clusters, each with the file of the secrets that it shares with this one.
-fn read_cluster_tokens(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, PathBuf>> {
+fn read_api_keys(section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, PathBuf>> {
+    if let Some(invalid) = section.names().find(|name| !address::can_be_dialled(name)) {
+        report.problem(section.path(invalid), "is not an address; host:port is required");
+        return None;
+    }
+    read_files(section, "the file with the API key", report)
+}
+
+/// Reads a section in which each key names a file. `what` describes the file.
+fn read_files(mut section: Section<'_>, what: &str, report: &mut Report) -> Option<BTreeMap<String, PathBuf>> {
     let (names, mut all) = (section.names().collect::<Vec<_>>(), Some(BTreeMap::new()));
     for name in names {
-        let file = section.required_text(name, "the file with the secrets that both clusters have", report);
+        let file = section.required_text(name, what, report);
         match (file, &mut all) {
             (Some(file), Some(all)) => _ = all.insert(name.to_owned(), file.into()),
             _ => all = None,
@@ -131,6 +144,16 @@ mod tests {
     }
 
     #[test]
+    fn api_keys_are_by_address() {
+        let (global, lines) = read("global", "{temporalAPIKeys: {'t.example:7233': t.key}}", read_single_process);
+        assert_eq!((global.unwrap().temporal_api_keys["t.example:7233"].to_str(), lines), (Some("t.key"), vec![]));
+        check(
+            "{temporalAPIKeys: {active: t.key}}",
+            "! global.temporalAPIKeys.active: is not an address; host:port is required",
+        );
+    }
+
+    #[test]
     fn listen_address() {
         check(
             "{metrics: {prometheus: {listenAddress: 9090}}}",
@@ -167,6 +190,7 @@ mod tests {
             authorization: None,
             audit: None,
             cluster_tokens: BTreeMap::new(),
+            temporal_api_keys: BTreeMap::new(),
             notifications: Vec::new(),
         }
     }

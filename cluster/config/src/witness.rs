@@ -54,7 +54,7 @@ impl Witness {
     fn read(mut root: Section<'_>, report: &mut Report) -> Option<Self> {
         let log = root.section("log", report).and_then(|log| Log::read(log, report));
         let global = root.section("global", report).and_then(|mut global| {
-            for key in ["authorization", "audit", "metrics", "notifications"] {
+            for key in ["authorization", "audit", "metrics", "notifications", "temporalAPIKeys"] {
                 global.refused(key, "a witness does not have this", report);
             }
             Global::read(global, None, report)

@@ -47,6 +47,7 @@ fn cluster_a() {
             authorization: None,
             audit: None,
             cluster_tokens: BTreeMap::new(),
+            temporal_api_keys: BTreeMap::new(),
             notifications: vec![],
             cluster: Cluster {
                 name: "a".into(),
@@ -91,6 +92,7 @@ fn cluster_b() {
             authorization: None,
             audit: None,
             cluster_tokens: BTreeMap::new(),
+            temporal_api_keys: BTreeMap::new(),
             notifications: vec![],
             cluster: Cluster {
                 name: "b".into(),

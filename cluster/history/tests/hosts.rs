@@ -193,6 +193,7 @@ impl World {
         let store: Arc<dyn Store> = Arc::new(store);
         let ports = metadata::Ports {
             sign: Arc::new(|_, _| {}),
+            api_key: Arc::new(|_| None),
             store: store.clone(),
             clock: Arc::new(now),
             spawn: spawner(),

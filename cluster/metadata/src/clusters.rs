@@ -21,14 +21,14 @@ use replicator_types::{
 };
 use store::{ClusterRecord, Unavailable};
 use tokio::sync::Mutex;
-use tonic::Status;
+use tonic::{Request, Status};
 use uuid::Uuid;
 
 use crate::{
     documents,
     introduction::{Introduction, ShardCounts},
     peer::{Peer, PeerChannel, TemporalPeer, is_address},
-    ports::Ports,
+    ports::{Ports, add_api_key},
     status::{cluster_not_found, unavailable},
     temporal_tags,
 };
@@ -384,10 +384,15 @@ impl Clusters {
     }
 
     /// Asks the cluster at an address to describe the cluster with this name, or itself if the name is empty.
-    pub(crate) async fn describe(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
+    ///
+    /// # Errors
+    ///
+    /// The error of the call.
+    pub async fn describe(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
         let mut peer = AdminServiceClient::new((self.ports.dial)(address));
-        let call = peer.describe_cluster(DescribeClusterRequest { cluster_name: name.to_owned() });
-        let response = tokio::time::timeout(DESCRIBE_TIMEOUT, call).await;
+        let mut request = Request::new(DescribeClusterRequest { cluster_name: name.to_owned() });
+        add_api_key(&self.ports.api_key, address, request.metadata_mut());
+        let response = tokio::time::timeout(DESCRIBE_TIMEOUT, peer.describe_cluster(request)).await;
         response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within 10 s"))).map(|a| a.into_inner())
     }
 
@@ -400,8 +405,8 @@ impl Clusters {
         let name = ClusterName::from(response.cluster_name.as_str());
         let is_new = join.connection && !self.view().peers.contains_key(&name);
         is_new.then(|| {
-            let channel = PeerChannel::new((self.ports.dial)(&join.address), self.ports.signature(&name));
-            (name, channel)
+            let signature = self.ports.admin_signature(&name, &join.address);
+            (name, PeerChannel::new((self.ports.dial)(&join.address), signature))
         })
     }
 
@@ -601,9 +606,9 @@ fn build(
                     Some(peer) => peer.unsigned.clone(),
                     None => (ports.dial)(&record.cluster_address),
                 };
-                let signature = ports.signature(&name);
-                let channel = PeerChannel::new(unsigned.clone(), signature.clone());
+                let channel = PeerChannel::new(unsigned.clone(), ports.signature(&name));
                 let address = record.cluster_address.clone();
+                let signature = ports.admin_signature(&name, &address);
                 let introduction = own.introduction(id, shard_count);
                 let temporal = server.map(|server| match known.and_then(|peer| peer.temporal.clone()) {
                     Some(connected) => TemporalPeer { server, ..connected },

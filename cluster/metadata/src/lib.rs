@@ -42,7 +42,7 @@ pub use introduction::{Guard, Introduction};
 pub use named_peers::name_peers;
 pub use namespaces::Namespaces;
 pub use nexus_endpoints::NexusEndpoints;
-pub use peer::{Peer, PeerChannel, Signature, TemporalPeer};
+pub use peer::{Peer, PeerChannel, Signature, TemporalPeer, is_address};
 pub use ports::{Ports, Sign};
 pub use pull::SkippedMessage;
 pub use restore::{Arbiter, Ruling};

@@ -76,7 +76,7 @@ impl Names {
         if ours.id().is_some_and(|id| self.is_same(peer, id)) {
             return Ok(());
         }
-        let channel = self.clusters.view().peers.get(peer).map(|peer| peer.channel.clone());
+        let channel = self.clusters.view().peers.get(peer).map(Peer::admin_channel);
         let response = match channel {
             Some(channel) => look_up(channel, name, peer).await,
             None => Err(Status::unavailable("it is not connected")),
@@ -141,7 +141,7 @@ impl Names {
                 if ours.state == NamespaceState::Deleted || !needs_check || self.is_same(&peer.name, ours.id) {
                     continue;
                 }
-                match look_up(peer.channel.clone(), &ours.name, &peer.name).await {
+                match look_up(peer.admin_channel(), &ours.name, &peer.name).await {
                     Ok(theirs) => {
                         let claim = NameClaim::from_namespace(&ours, here);
                         if theirs.as_ref().is_some_and(|theirs| theirs.is_same(&claim)) {

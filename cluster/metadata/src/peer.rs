@@ -73,10 +73,11 @@ pub struct Peer {
     pub address: String,
     /// How many shards it has.
     pub shard_count: u32,
-    /// The shared channel to it.
+    /// The shared channel to it. Its calls carry no API key of this cluster.
     pub channel: PeerChannel,
     /// The same channel, without signing.
     pub(crate) unsigned: Channel,
+    /// For this cluster's own calls.
     pub(crate) signature: Signature,
     /// The identity that this cluster sends with every call.
     pub introduction: Introduction,
@@ -97,6 +98,11 @@ pub struct TemporalPeer {
 }
 
 impl Peer {
+    /// A channel for admin calls without an introduction.
+    pub(crate) fn admin_channel(&self) -> PeerChannel {
+        PeerChannel::new(self.unsigned.clone(), self.signature.clone())
+    }
+
     /// A client of its admin service. Responses may be as large as Temporal allows.
     #[must_use]
     pub fn admin(&self) -> AdminServiceClient<InterceptedService<Channel, Introduced>> {

@@ -4,7 +4,10 @@ use std::{future::Future, pin::Pin, sync::Arc};
 
 use replicator_types::{time::Timestamp, version::ClusterName};
 use store::{Spawner, Store};
-use tonic::{metadata::MetadataMap, transport::Channel};
+use tonic::{
+    metadata::{MetadataMap, MetadataValue},
+    transport::Channel,
+};
 
 use crate::peer::Signature;
 
@@ -16,6 +19,9 @@ pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
 /// Adds this cluster's credentials to a call to another cluster.
 pub type Sign = Arc<dyn Fn(&ClusterName, &mut MetadataMap) + Send + Sync>;
+
+/// Returns the `authorization` header for this cluster's own calls to an address, if it has an API key for it.
+pub type ApiKey = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
 
 /// Notifies the other hosts of this cluster that the metadata has changed. Waits until each has received that or is
 /// currently unreachable.
@@ -34,6 +40,8 @@ pub struct Ports {
     pub dial: Dial,
     /// Signs calls to peers.
     pub sign: Sign,
+    /// Authenticates this cluster to Temporal.
+    pub api_key: ApiKey,
     /// Seeds the ids of new namespaces; different at every start.
     pub seed: u64,
     /// Notifies the other hosts; `None` when there are none.
@@ -41,9 +49,20 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Signs calls to a cluster.
+    /// Signs calls to a cluster, which may be forwarded ones.
     pub(crate) fn signature(&self, to: &ClusterName) -> Signature {
         Signature::new(to.clone(), self.sign.clone())
+    }
+
+    /// Signs this cluster's own calls, and adds its API key. A forwarded call must not get the key, or its caller would
+    /// have an administrator's rights.
+    pub(crate) fn admin_signature(&self, to: &ClusterName, address: &str) -> Signature {
+        let (sign, api_key, address) = (self.sign.clone(), self.api_key.clone(), address.to_owned());
+        let sign = move |to: &ClusterName, headers: &mut MetadataMap| {
+            sign(to, headers);
+            add_api_key(&api_key, &address, headers);
+        };
+        Signature::new(to.clone(), Arc::new(sign))
     }
 
     /// Notifies the other hosts of a durable change.
@@ -51,5 +70,13 @@ impl Ports {
         if let Some(notify_hosts) = &self.notify_hosts {
             notify_hosts().await;
         }
+    }
+}
+
+/// Adds the API key for an address to a call, if there is one.
+pub(crate) fn add_api_key(api_key: &ApiKey, address: &str, headers: &mut MetadataMap) {
+    if let Some(Ok(mut value)) = api_key(address).map(MetadataValue::try_from) {
+        value.set_sensitive(true);
+        headers.insert("authorization", value);
     }
 }

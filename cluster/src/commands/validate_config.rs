@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use authorization::{ApiKeys, ClusterTokens};
 use cli::{CommandResult, Output, Text};
 use config::{LoadError, Notice, Problem};
 use serde::Serialize;
@@ -82,7 +83,8 @@ impl ValidateConfig {
         let (config, notices) = config::load(&self.file, self.services.get())?;
         let mut problems = Security::load(&config).err().unwrap_or_default();
         problems.extend(access_control::guard(&config).err());
-        problems.extend(access_control::cluster_tokens::load(&config.cluster_tokens).err());
+        problems.extend(access_control::secrets::load::<ClusterTokens>(&config.cluster_tokens).err());
+        problems.extend(access_control::secrets::load::<ApiKeys>(&config.temporal_api_keys).err());
         findings.add(&self.file, problems, notices);
         if let Some(dynamic) = &config.dynamic {
             let (problems, notices) = match DynamicConfig::load(&config) {
@@ -97,7 +99,7 @@ impl ValidateConfig {
     fn check_witness(&self, findings: &mut Findings) -> Result<(), LoadError> {
         let (witness, notices) = config::load_witness(&self.file)?;
         let mut problems = Security::of(&witness.tls, None).err().unwrap_or_default();
-        problems.extend(access_control::cluster_tokens::load(&witness.cluster_tokens).err());
+        problems.extend(access_control::secrets::load::<ClusterTokens>(&witness.cluster_tokens).err());
         findings.add(&self.file, problems, notices);
         Ok(())
     }

@@ -24,7 +24,7 @@ use crate::{
     dev::Overrides,
     failover::quorum_member::{self, Parts, Service, Transport},
     network::{
-        access_control::cluster_tokens,
+        access_control::secrets,
         security::{self, Security},
     },
     observability::metrics::Metrics,
@@ -46,8 +46,8 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
     })?;
     let mut ports = Ports::real(span.clone());
     ports.connect = overrides.connector(security.to_peers());
-    let tokens = cluster_tokens::load_and_watch(&witness.cluster_tokens, &ports)
-        .map_err(|problem| Failed(problem.to_string()))?;
+    let tokens =
+        secrets::load_and_watch(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
     let store = store.map_err(|failed| Failed(failed.to_string()))?;
     let routes = start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, &ports);

@@ -19,6 +19,20 @@ remoteClusters:
 {{- end }}
 {{- end }}
 
+{{/* The keys of `global.tls` for the Temporal cluster of a migration. */}}
+{{- define "meridian.temporalTls" -}}
+{{- with (.Values.server.config.temporal).tls -}}
+{{- $client := pick . "serverName" }}
+{{- if .caSecret }}{{ $_ := set $client "rootCaFiles" (list "/etc/meridian/tls/temporal-ca/ca.crt") }}{{ end -}}
+remoteClusters:
+  {{ $.Values.server.config.temporal.address | quote }}:
+    client: {{ set $client "forceTLS" true | toJson }}
+    {{- if .secret }}
+    server: {{- include "meridian.certificate" "temporal" | nindent 6 }}
+    {{- end }}
+{{- end }}
+{{- end }}
+
 {{- define "meridian.clusterTokens" -}}
 {{- if (.Values.server.config.clusterTokens).existingSecret -}}
 clusterTokens:
@@ -35,6 +49,13 @@ clusterTokens:
 {{- with $server.tls.frontend.secret }}{{ $_ := set $all "tls/frontend" (dict "secretName" .) }}{{ end }}
 {{- with and (include "meridian.apart" .) $server.tls.internode.secret }}{{ $_ := set $all "tls/internode" (dict "secretName" .) }}{{ end }}
 {{- with ($server.config.clusterTokens).existingSecret }}{{ $_ := set $all "tokens" (dict "secretName" .) }}{{ end }}
+{{- with $server.config.temporal }}
+{{- with (.tls).secret }}{{ $_ := set $all "tls/temporal" (dict "secretName" .) }}{{ end }}
+{{- with (.tls).caSecret }}{{ $_ := set $all "tls/temporal-ca" (dict "secretName" .) }}{{ end }}
+{{- with .apiKeySecret }}
+{{- $_ := set $all "temporal" (dict "secretName" .name "items" (list (dict "key" .key "path" "api-key"))) }}
+{{- end }}
+{{- end }}
 {{- range $index, $receiver := $server.config.notifications }}
 {{- with .signingSecret }}
 {{- $_ := set $all (print "notifications/" $index) (dict "secretName" .name "items" (list (dict "key" .key "path" "secret"))) }}

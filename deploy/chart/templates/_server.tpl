@@ -36,6 +36,10 @@ global:
     {{- end }}
   {{- end }}
   {{- include "meridian.clusterTokens" . | nindent 2 }}
+  {{- if ($config.temporal).apiKeySecret }}
+  temporalAPIKeys:
+    {{ $config.temporal.address | quote }}: /etc/meridian/temporal/api-key
+  {{- end }}
   tls:
     {{- if and $apart $tls.internode.secret }}
     internode:
@@ -46,7 +50,9 @@ global:
         rootCaFiles: [/etc/meridian/tls/internode/ca.crt]
         serverName: {{ required "server.tls.internode.serverName is missing: a name in the certificate of the processes" $tls.internode.serverName | quote }}
     {{- end }}
-    {{- include "meridian.publicTls" . | nindent 4 }}
+    {{- with mergeOverwrite (include "meridian.publicTls" . | fromYaml) (include "meridian.temporalTls" . | fromYaml) }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 services:
   frontend: {rpc: {grpcPort: {{ $service.port }}, {{ if $apart }}membershipPort: 6933, {{ end }}httpPort: {{ $service.httpPort }}, bindOnIP: 0.0.0.0}}
   {{- if $apart }}

@@ -48,6 +48,7 @@ fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> C
         authorization: None,
         audit: None,
         cluster_tokens: BTreeMap::new(),
+        temporal_api_keys: BTreeMap::new(),
         notifications: Vec::new(),
         cluster: config::Cluster {
             name: name.into(),

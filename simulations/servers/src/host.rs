@@ -379,6 +379,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         certificates: Arc::new(Default::default),
         host: "simulated".to_owned(),
         access_control: Default::default(),
+        api_keys: Default::default(),
         gossip: None,
         release: Release::current(),
     }

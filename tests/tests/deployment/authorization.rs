@@ -6,7 +6,9 @@ use serde_json::{Value, json};
 use tests::{
     certificates::{Authority, Environment},
     cli::{self, Outcome},
-    hook, provision,
+    hook,
+    pair::{self, Keep},
+    provision,
     sdk::{Language, Sdk},
     secured::{self, Secured},
     tokens::Issuer,
@@ -280,4 +282,36 @@ fn the_servers_run_an_administrators_drills_without_a_token() {
         assert_eq!(ended["last_result"], "passed", "{drill}");
     }
     assert!(run(&reader, "doctor").ok().starts_with("No findings"));
+}
+
+/// Here `a` stands for Temporal: it shares no secret with `b`, and serves replication only to an administrator.
+#[test]
+fn an_api_key_is_sent_with_replication_calls_and_not_with_forwarded_ones() {
+    let (issuer, file) = (Issuer::new("api-key-keys"), provision::scratch("api-key").join("key"));
+    let [mut a, mut b] = pair::start_with_global("api-key", Keep::OnDisk, "");
+    pair::join(&a, &b);
+    pair::register(&a, "default");
+    fs::write(&file, issuer.token(&["default:write"])).expect("write the key");
+    let api_keys = format!("temporalAPIKeys: {{'{}': '{}'}}", a.address(0), file.display());
+    for (server, more) in [(&mut a, issuer.configuration()), (&mut b, api_keys)] {
+        let _ = server.stop();
+        server.configure(|text| text.replace("global:\n", &format!("global:\n  {more}\n")));
+        server.restart();
+    }
+    let anonymous = Environment::default().and("TEMPORAL_TLS", "false");
+    let writer = anonymous.clone().and("TEMPORAL_API_KEY", &issuer.token(&["default:write"]));
+    let start = |address: &str, caller: &Environment, id: &str| {
+        cli::temporal_with(caller, &["workflow", "start", "--type=T", "--task-queue=q", "-w", id, "--address", address])
+    };
+    let _ = start(a.address(0), &writer, "one").ok();
+    let is_replicated = || {
+        cli::temporal(b.address(0), &["workflow", "describe", "-w", "one", "--grpc-meta=xdc-redirection=false"]).success
+    };
+    assert!(!is_replicated(), "the first key has too few rights");
+
+    fs::write(&file, issuer.token(&["temporal-system:admin"])).expect("replace the key");
+    wait::until_eq(&true, is_replicated);
+    let refused = start(b.address(0), &anonymous, "two").refused();
+    assert!(refused.contains("unauthorized"), "{refused}");
+    let _ = start(b.address(0), &writer, "two").ok();
 }

@@ -78,6 +78,7 @@ async fn open(folder: &Path, name: &str, id: i64) -> (Metadata, Arc<dyn Store>) 
         spawn,
         dial: Arc::new(dial),
         sign: Arc::new(|_, _| {}),
+        api_key: Arc::new(|_| None),
         seed: id as u64,
         notify_hosts: None,
     };

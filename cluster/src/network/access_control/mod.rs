@@ -2,8 +2,8 @@
 
 mod audit;
 mod authorizer;
-pub(crate) mod cluster_tokens;
 mod keys;
+pub(crate) mod secrets;
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(crate) async fn build(config: &Config, ports: &Ports) -> Result<AccessContro
         guard,
         authorizer: authorizer.map(|authorizer| Arc::new(HttpAuthorizer::new(authorizer, ports.now.clone())) as _),
         audit: audit.map(|audit| Arc::new(audit) as _),
-        cluster_tokens: cluster_tokens::load_and_watch(&config.cluster_tokens, ports).map_err(failed)?,
+        cluster_tokens: secrets::load_and_watch(&config.cluster_tokens, ports).map_err(failed)?,
     })
 }
 

@@ -198,6 +198,7 @@ pub fn own(name: &str, id: i64, address: impl ToString) -> LocalCluster {
 pub fn ports(store: Arc<MemoryStore>, seed: u64) -> Ports {
     Ports {
         sign: Arc::new(|_, _| {}),
+        api_key: Arc::new(|_| None),
         store,
         clock: Arc::new(|| Timestamp::from_millis(1_000)),
         spawn: Arc::new(|work| drop(tokio::spawn(work))),

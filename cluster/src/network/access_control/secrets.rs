@@ -1,4 +1,4 @@
-//! Reads the secrets that this cluster shares with others, at startup and periodically.
+//! Reads the secrets that this cluster presents to others, at startup and periodically.
 
 use std::{
     collections::BTreeMap,
@@ -7,12 +7,37 @@ use std::{
     time::Duration,
 };
 
-use authorization::ClusterTokens;
+use authorization::{ApiKeys, ClusterTokens};
 use config::Problem;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::ports::Ports;
+
+/// Secrets that come from one file for each cluster. Clones share them.
+pub(crate) trait Secrets: Clone + Default + Send + 'static {
+    /// The configuration key that lists the files.
+    const KEY: &'static str;
+
+    /// Replaces a cluster's secrets by those of its file.
+    fn replace(&self, cluster: &str, text: &str) -> Result<(), String>;
+}
+
+impl Secrets for ClusterTokens {
+    const KEY: &'static str = "global.clusterTokens";
+
+    fn replace(&self, name: &str, text: &str) -> Result<(), String> {
+        self.set(name, text)
+    }
+}
+
+impl Secrets for ApiKeys {
+    const KEY: &'static str = "global.temporalAPIKeys";
+
+    fn replace(&self, address: &str, text: &str) -> Result<(), String> {
+        self.set(address, text)
+    }
+}
 
 /// The last result of reading each file: its contents, or the error.
 type LastReads = BTreeMap<String, Result<String, String>>;
@@ -22,16 +47,16 @@ type LastReads = BTreeMap<String, Result<String, String>>;
 /// # Errors
 ///
 /// The problem with the first unusable file.
-pub(crate) fn load(files: &BTreeMap<String, PathBuf>) -> Result<(ClusterTokens, LastReads), Problem> {
-    let (tokens, mut last_reads) = (ClusterTokens::default(), LastReads::new());
+pub(crate) fn load<S: Secrets>(files: &BTreeMap<String, PathBuf>) -> Result<(S, LastReads), Problem> {
+    let (secrets, mut last_reads) = (S::default(), LastReads::new());
     for (cluster, file) in files {
-        let result = read(&tokens, cluster, file);
+        let result = read(&secrets, cluster, file);
         if let Err(problem) = &result {
-            return Err(Problem::new(format!("global.clusterTokens.{cluster}"), problem.clone()));
+            return Err(Problem::new(format!("{}.{cluster}", S::KEY), problem.clone()));
         }
         last_reads.insert(cluster.clone(), result);
     }
-    Ok((tokens, last_reads))
+    Ok((secrets, last_reads))
 }
 
 /// Reads the files, and starts polling them for changes.
@@ -39,12 +64,12 @@ pub(crate) fn load(files: &BTreeMap<String, PathBuf>) -> Result<(ClusterTokens, 
 /// # Errors
 ///
 /// As [`load`].
-pub(crate) fn load_and_watch(files: &BTreeMap<String, PathBuf>, ports: &Ports) -> Result<ClusterTokens, Problem> {
-    let (tokens, mut last_reads) = load(files)?;
+pub(crate) fn load_and_watch<S: Secrets>(files: &BTreeMap<String, PathBuf>, ports: &Ports) -> Result<S, Problem> {
+    let (secrets, mut last_reads) = load::<S>(files)?;
     if files.is_empty() {
-        return Ok(tokens);
+        return Ok(secrets);
     }
-    let (files, shared) = (files.clone(), tokens.clone());
+    let (files, shared) = (files.clone(), secrets.clone());
     (ports.spawn)(Box::pin(async move {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -63,14 +88,15 @@ pub(crate) fn load_and_watch(files: &BTreeMap<String, PathBuf>, ports: &Ports) -
             }
         }
     }));
-    Ok(tokens)
+    Ok(secrets)
 }
 
-/// Loads the secrets of a file into `tokens`. Returns the file's contents.
-fn read(tokens: &ClusterTokens, cluster: &str, file: &Path) -> Result<String, String> {
+/// Loads a file into `secrets`. Returns the file's contents.
+fn read(secrets: &impl Secrets, cluster: &str, file: &Path) -> Result<String, String> {
     let problem = |text: String| format!("{} {text}", file.display());
-    let text = fs::read_to_string(file).map_err(|error| problem(format!("cannot be read: {error}")))?;
-    tokens.set(cluster, &text).map_err(problem)?;
+    let bytes = fs::read(file).map_err(|error| problem(format!("cannot be read: {error}")))?;
+    let text = config::decode_text(bytes).map_err(problem)?;
+    secrets.replace(cluster, &text).map_err(problem)?;
     Ok(text)
 }
 
@@ -84,7 +110,7 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_used_is_named_with_its_key() {
         let files = [("b".to_owned(), PathBuf::from("/nowhere/secrets"))].into();
-        let problem = load(&files).expect_err("there is no such file").to_string();
+        let problem = load::<ClusterTokens>(&files).expect_err("there is no such file").to_string();
         let expected =
             "global.clusterTokens.b: /nowhere/secrets cannot be read: No such file or directory (os error 2)";
         assert_eq!(problem, expected);
