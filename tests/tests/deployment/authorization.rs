@@ -11,6 +11,7 @@ use tests::{
     provision,
     sdk::{Language, Sdk},
     secured::{self, Secured},
+    server::Server,
     tokens::Issuer,
     wait,
 };
@@ -314,4 +315,36 @@ fn an_api_key_is_sent_with_replication_calls_and_not_with_forwarded_ones() {
     let refused = start(b.address(0), &anonymous, "two").refused();
     assert!(refused.contains("unauthorized"), "{refused}");
     let _ = start(b.address(0), &writer, "two").ok();
+}
+
+/// Here `source` stands for Temporal Cloud, which denies its customers the operator service.
+#[test]
+fn an_import_names_what_it_may_not_read_and_takes_search_attributes_from_the_runs() {
+    let issuer = Issuer::new("import-denied-keys");
+    let authorizer = hook::start(|question| {
+        let is_allowed =
+            question.body.contains(r#""allowedByRoles":true"#) || !question.body.contains("OperatorService/");
+        (200, json!({"result": is_allowed}).to_string())
+    });
+    let external = format!("authorizer: external, external: {{url: 'http://{authorizer}/'}}");
+    let source =
+        secured::alone_without_tls("import-denied", &issuer.configuration().replace("authorizer: default", &external));
+    let (token, admin) = (issuer.token(&[]), issuer.token(&["temporal-system:admin"]));
+    let admin = Environment::default().and("TEMPORAL_TLS", "false").and("TEMPORAL_API_KEY", &admin);
+    let _ = ask(&source, &admin, "operator namespace create -n shop").ok();
+    let _ = ask(&source, &admin, "operator search-attribute create -n shop --name Stage --type Int").ok();
+    let _ = ask(&source, &admin, "workflow start -n shop --type T --task-queue q --search-attribute Stage=3").ok();
+
+    let target = Server::meridian("import-denied-target", 1, &[]);
+    let import = format!("import -n shop --from {} --from-api-key {token} --activate -o json", source.address());
+    let refused = cli::meridian_at(target.address(0), &import);
+    assert!(!refused.success && refused.err.contains("something is not carried"), "{refused:?}");
+    let expected = ["the Nexus endpoints", "the search attributes that no run has"];
+    let expected = expected.map(|what| format!("{what}, if there are any: permission denied"));
+    assert_eq!(
+        cli::meridian_at(target.address(0), &format!("{import} --force")).json()["not_carried"],
+        json!(expected)
+    );
+    let count = cli::temporal(target.address(0), &["workflow", "count", "-n", "shop", "-q", "Stage > 2"]).ok();
+    assert_eq!(count.trim(), "Total: 1");
 }

@@ -176,9 +176,15 @@ impl Import {
         let closed_since = last_pass.map(|time| Timestamp::from(time) - OVERLAP).or_else(first_pass);
         let tally =
             Pass { temporal, meridian, namespace, tally: Default::default() }.run(&self.source, closed_since).await?;
-        settings::copy_all(temporal, meridian, namespace, &tally.queues).await?;
+        let mut denied = settings::copy_all(temporal, meridian, namespace, &tally.queues).await?;
+        if denied.0.remove(settings::SEARCH_ATTRIBUTES) {
+            settings::add_search_attributes(meridian, namespace, tally.search_attributes).await?;
+            denied.0.insert("the search attributes that no run has");
+        }
+        let open = temporal.client.open_without_events(namespace).await;
         let mut not_carried =
-            temporal.client.open_without_events(namespace).await.map_err(temporal.failed("list what is open"))?;
+            denied.record(temporal, "standalone executions and batch jobs", open)?.unwrap_or_default();
+        not_carried.extend(denied.0.iter().map(|what| format!("{what}, if there are any: permission denied")));
         if MAX_QUEUES <= tally.queues.len() {
             not_carried.push(format!("the settings of task queues beyond the first {MAX_QUEUES}"));
         }

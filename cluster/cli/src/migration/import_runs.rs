@@ -1,6 +1,9 @@
 //! One pass of an import: copies the runs that have changed since the last.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -13,7 +16,11 @@ use proto::{
         workflowservice::v1::DescribeWorkflowExecutionRequest,
     },
 };
-use replicator_types::{schedule::decide::format_time, time::Timestamp};
+use replicator_types::{
+    schedule::decide::format_time,
+    search::{builtin, value},
+    time::Timestamp,
+};
 use temporal_client::with_retries;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status};
@@ -41,6 +48,8 @@ pub(super) struct Tally {
     pub(super) refused: (i64, Vec<String>),
     /// The task queues that the runs use.
     pub(super) queues: BTreeSet<String>,
+    /// Their custom search attributes, with the types. Temporal limits the number.
+    pub(super) search_attributes: BTreeMap<String, i32>,
 }
 
 impl Pass<'_> {
@@ -76,6 +85,12 @@ impl Pass<'_> {
     async fn copy(&self, listed: &WorkflowExecutionInfo, known: i64) -> Result<bool, Failed> {
         let run = listed.execution.clone().unwrap_or_default();
         self.note_queue(&listed.task_queue);
+        let attributes = listed.search_attributes.iter().flat_map(value::each);
+        let custom = attributes.filter(|(name, ..)| !builtin::is_reserved(name));
+        self.tally
+            .borrow_mut()
+            .search_attributes
+            .extend(custom.map(|(name, kind, _)| (name.into(), kind.to_wire().into())));
         if listed.close_time.is_some() && 0 < known && listed.history_length <= known {
             self.tally.borrow_mut().unchanged += 1;
             return Ok(false);

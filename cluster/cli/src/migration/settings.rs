@@ -38,25 +38,77 @@ fn or_unused<T: Default>(result: Result<T, Status>) -> Result<T, Status> {
     })
 }
 
+/// The kinds of settings that the caller may not read. Only a system administrator may list Nexus endpoints, for example,
+/// and Temporal Cloud denies the operator service.
+#[derive(Debug, Default)]
+pub(super) struct Denied(pub(super) BTreeSet<&'static str>);
+
+impl Denied {
+    /// The result of reading `what` from a side; `None` if that was denied.
+    pub(super) fn record<T>(
+        &mut self,
+        side: &Side,
+        what: &'static str,
+        read: Result<T, Status>,
+    ) -> Result<Option<T>, Failed> {
+        match read {
+            Err(status) if status.code() == Code::PermissionDenied => {
+                self.0.insert(what);
+                Ok(None)
+            }
+            read => read.map(Some).map_err(side.failed(&format!("read {what}"))),
+        }
+    }
+
+    /// Fails if anything was denied.
+    pub(super) fn check(self) -> Result<(), Failed> {
+        match self.0.is_empty() {
+            true => Ok(()),
+            false => Err(Failed(format!("permission denied to read {}", Vec::from_iter(self.0).join(" and ")))),
+        }
+    }
+}
+
 /// Registers the custom search attributes that the target lacks.
-pub(super) async fn copy_search_attributes(from: &Side, to: &Side, namespace: &str) -> Result<(), Failed> {
-    let list = async |side: &Side| {
-        let request = operator::ListSearchAttributesRequest { namespace: namespace.into() };
-        let listed = call!(side, operator.list_search_attributes(request));
-        Ok(listed.map_err(side.failed("list the search attributes"))?.custom_attributes)
-    };
-    let (mut search_attributes, known) = (list(from).await?, list(to).await?);
-    search_attributes.retain(|name, _| !known.contains_key(name));
-    if !search_attributes.is_empty() {
-        let request = operator::AddSearchAttributesRequest { namespace: namespace.into(), search_attributes };
+pub(super) async fn copy_search_attributes(from: &Side, to: &Side, namespace: &str) -> Result<Denied, Failed> {
+    let mut denied = Denied::default();
+    if let Some(wanted) = denied.record(from, SEARCH_ATTRIBUTES, search_attributes(from, namespace).await)? {
+        add_search_attributes(to, namespace, wanted).await?;
+    }
+    Ok(denied)
+}
+
+/// Registers those of these search attributes that a side lacks.
+pub(super) async fn add_search_attributes(
+    to: &Side,
+    namespace: &str,
+    mut wanted: BTreeMap<String, i32>,
+) -> Result<(), Failed> {
+    let known = search_attributes(to, namespace).await.map_err(to.failed("list the search attributes"))?;
+    wanted.retain(|name, _| !known.contains_key(name));
+    if !wanted.is_empty() {
+        let request = operator::AddSearchAttributesRequest { namespace: namespace.into(), search_attributes: wanted };
         call!(to, operator.add_search_attributes(request)).map_err(to.failed("register the search attributes"))?;
     }
     Ok(())
 }
 
-/// Gives the target the same workflow rules.
-pub(super) async fn copy_rules(from: &Side, to: &Side, namespace: &str) -> Result<(), Failed> {
-    let (wanted, known) = (rules(from, namespace).await?, rules(to, namespace).await?);
+async fn search_attributes(side: &Side, namespace: &str) -> Result<BTreeMap<String, i32>, Status> {
+    let request = operator::ListSearchAttributesRequest { namespace: namespace.into() };
+    Ok(call!(side, operator.list_search_attributes(request))?.custom_attributes)
+}
+
+/// Copies what can move in both directions: search attributes and workflow rules.
+pub(super) async fn copy_definitions(from: &Side, to: &Side, namespace: &str) -> Result<Denied, Failed> {
+    let mut denied = copy_search_attributes(from, to, namespace).await?;
+    if let Some(wanted) = denied.record(from, "the workflow rules", rules(from, namespace).await)? {
+        set_rules(to, namespace, wanted).await?;
+    }
+    Ok(denied)
+}
+
+async fn set_rules(to: &Side, namespace: &str, wanted: Vec<WorkflowRule>) -> Result<(), Failed> {
+    let known = rules(to, namespace).await.map_err(to.failed("list the workflow rules"))?;
     let is_in = |rules: &[WorkflowRule], rule: &WorkflowRule| rules.iter().any(|other| other.spec == rule.spec);
     for spec in known.iter().filter(|rule| !is_in(&wanted, rule)).filter_map(|rule| rule.spec.as_ref()) {
         let request = api::DeleteWorkflowRuleRequest { namespace: namespace.into(), rule_id: spec.id.clone() };
@@ -75,12 +127,11 @@ pub(super) async fn copy_rules(from: &Side, to: &Side, namespace: &str) -> Resul
     Ok(())
 }
 
-async fn rules(side: &Side, namespace: &str) -> Result<Vec<WorkflowRule>, Failed> {
+async fn rules(side: &Side, namespace: &str) -> Result<Vec<WorkflowRule>, Status> {
     let (mut request, mut rules) =
         (api::ListWorkflowRulesRequest { namespace: namespace.into(), ..Default::default() }, Vec::new());
     loop {
-        let page = or_unused(call!(side, workflows.list_workflow_rules(request)))
-            .map_err(side.failed("list the workflow rules"))?;
+        let page = or_unused(call!(side, workflows.list_workflow_rules(request)))?;
         rules.extend(page.rules);
         request.next_page_token = page.next_page_token;
         if request.next_page_token.is_empty() {
@@ -92,8 +143,9 @@ async fn rules(side: &Side, namespace: &str) -> Result<Vec<WorkflowRule>, Failed
 /// Creates in Temporal the Nexus endpoints that it lacks. It finds them by name, although their ids differ.
 pub(super) async fn return_endpoints(meridian: &Side, temporal: &Side) -> Result<(), Failed> {
     let name = |endpoint: &Endpoint| endpoint.spec.as_ref().map(|spec| spec.name.clone());
-    let known: BTreeSet<_> = endpoints(temporal).await?.iter().map(name).collect();
-    for endpoint in endpoints(meridian).await?.into_iter().filter(|endpoint| !known.contains(&name(endpoint))) {
+    let list = async |side: &Side| endpoints(side).await.map_err(side.failed("list the Nexus endpoints"));
+    let known: BTreeSet<_> = list(temporal).await?.iter().map(name).collect();
+    for endpoint in list(meridian).await?.into_iter().filter(|endpoint| !known.contains(&name(endpoint))) {
         let request = operator::CreateNexusEndpointRequest { spec: endpoint.spec };
         match call!(temporal, operator.create_nexus_endpoint(request)) {
             // It serves a namespace that Temporal does not have.
@@ -104,12 +156,11 @@ pub(super) async fn return_endpoints(meridian: &Side, temporal: &Side) -> Result
     Ok(())
 }
 
-async fn endpoints(side: &Side) -> Result<Vec<Endpoint>, Failed> {
+async fn endpoints(side: &Side) -> Result<Vec<Endpoint>, Status> {
     let (mut request, mut endpoints) =
         (operator::ListNexusEndpointsRequest { page_size: 100, ..Default::default() }, Vec::new());
     loop {
-        let page = or_unused(call!(side, operator.list_nexus_endpoints(request)))
-            .map_err(side.failed("list the Nexus endpoints"))?;
+        let page = or_unused(call!(side, operator.list_nexus_endpoints(request)))?;
         endpoints.extend(page.endpoints);
         request.next_page_token = page.next_page_token;
         if request.next_page_token.is_empty() {
@@ -125,21 +176,23 @@ pub(super) async fn copy_all(
     meridian: &Side,
     namespace: &str,
     queues: &BTreeSet<String>,
-) -> Result<(), Failed> {
-    copy_search_attributes(temporal, meridian, namespace).await?;
-    copy_rules(temporal, meridian, namespace).await?;
+) -> Result<Denied, Failed> {
+    let mut denied = copy_definitions(temporal, meridian, namespace).await?;
+    let deployments = denied.record(temporal, "the worker deployments", deployments(temporal, namespace).await)?;
+    let endpoints = denied.record(temporal, "the Nexus endpoints", endpoints(temporal).await)?;
     let mut request = ImportSettingsRequest {
         namespace: namespace.into(),
-        deployments: deployments(temporal, namespace).await.map_err(temporal.failed("read the worker deployments"))?,
-        endpoints: endpoints(temporal).await?,
+        deployments: deployments.unwrap_or_default(),
+        endpoints: endpoints.unwrap_or_default(),
         queues: BTreeMap::new(),
     };
     for name in queues {
         let settings =
-            task_queue(temporal, namespace, name).await.map_err(temporal.failed("read a task queue's settings"))?;
-        request.queues.extend((settings != Queues::default()).then(|| (name.clone(), settings)));
+            denied.record(temporal, "the task queue settings", task_queue(temporal, namespace, name).await)?;
+        request.queues.extend(settings.filter(|it| *it != Queues::default()).map(|it| (name.clone(), it)));
     }
-    meridian.migrations().import_settings(request).await.map(drop).map_err(meridian.failed("store the settings"))
+    meridian.migrations().import_settings(request).await.map_err(meridian.failed("store the settings"))?;
+    Ok(denied)
 }
 
 async fn deployments(side: &Side, namespace: &str) -> Result<BTreeMap<String, Deployment>, Status> {
@@ -228,3 +281,6 @@ async fn task_queue(side: &Side, namespace: &str, name: &str) -> Result<Queues, 
     settings.build_ids = Some(ids).filter(|ids| *ids != BuildIds::default());
     Ok(settings)
 }
+
+/// How [`Denied`] names the definitions of search attributes.
+pub(super) const SEARCH_ATTRIBUTES: &str = "the search attributes";

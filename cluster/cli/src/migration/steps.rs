@@ -68,7 +68,7 @@ impl Clusters {
         if self.temporal.existing_namespace(name).await?.active() == self.temporal_name() {
             let published = self.temporal.client.publish_task_queue_settings(name).await;
             published.map_err(self.temporal.failed("publish the settings of the task queues"))?;
-            settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?;
+            settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?.check()?;
         }
         let mut request = CopyNextRunsRequest {
             namespace: name.into(),
@@ -160,7 +160,7 @@ impl Clusters {
         let copy = copy.filter(|copy| copy.is_complete);
         let copy = copy.ok_or_else(|| Failed("its runs have not been copied: run `meridian migrate copy`".into()))?;
         check_copied(&copy.failed, copy.failed_runs)?;
-        settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?;
+        settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?.check()?;
         self.fail_over(name, [self.temporal_name(), self.name()], limits).await
     }
 
@@ -172,8 +172,7 @@ impl Clusters {
         if !namespace.clusters().contains(&self.temporal_name()) {
             return Err(Failed("its migration is finished, so Temporal lacks what has happened since".into()));
         }
-        settings::copy_search_attributes(&self.meridian, &self.temporal, name).await?;
-        settings::copy_rules(&self.meridian, &self.temporal, name).await?;
+        settings::copy_definitions(&self.meridian, &self.temporal, name).await?.check()?;
         settings::return_endpoints(&self.meridian, &self.temporal).await?;
         // Temporal also acknowledges tasks that it has not applied.
         self.verify(name, false).await?;
