@@ -50,9 +50,7 @@ impl Address {
         let Self { address, api_key, encryption } = self;
         let operator = OperatorInterceptor::new(api_key.as_deref())?;
         let client = encryption.client()?;
-        // With TLS, an address without a port defaults to the HTTPS port.
-        let is_bare = client.is_some() && !address.contains(':');
-        let whole = if is_bare { format!("{address}:443") } else { address.clone() };
+        let whole = self.with_port();
         let endpoint = dial::endpoint(&whole).map_err(|_| {
             let origin = self.origin();
             Failed(format!("{origin} {address:?} is not host:port, with a port from 1 to 65535"))
@@ -73,6 +71,12 @@ impl Address {
                 Ok((channel, operator))
             }
         }
+    }
+
+    /// The address to dial. With TLS, one without a port defaults to the HTTPS port.
+    pub(crate) fn with_port(&self) -> String {
+        let is_bare = self.encryption.is_enabled() && !self.address.contains(':');
+        if is_bare { format!("{}:443", self.address) } else { self.address.clone() }
     }
 
     /// The source of the address: the option or its environment variable.

@@ -104,7 +104,7 @@ impl Encryption {
         }
     }
 
-    fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.tls
             || self.tls_cert_path.is_some()
             || self.tls_ca_path.is_some()

@@ -446,6 +446,8 @@ pub(crate) static OTHERS: [Service; 21] = {
         Service {
             name: "meridian.migration.v1.MigrationService",
             rows: &[
+                // It dials an address of the caller's choice, like `AddOrUpdateRemoteCluster`.
+                local("DescribeSource", Cluster, ADMIN),
                 local("CopyNextRuns", Name(1), ADMIN),
                 local("CopyRuns", Name(1), ADMIN),
                 local("ImportNamespace", Cluster, ADMIN),

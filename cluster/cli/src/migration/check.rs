@@ -164,7 +164,7 @@ fn problems(theirs: &DescribeClusterResponse, ours: &DescribeClusterResponse) ->
     problems
 }
 
-fn problem<const N: usize>(text: impl Into<String>, configuration: [String; N]) -> Problem {
+pub(super) fn problem<const N: usize>(text: impl Into<String>, configuration: [String; N]) -> Problem {
     Problem { text: text.into().into(), configuration: configuration.map(Into::into).into() }
 }
 

@@ -4,6 +4,7 @@ use std::{fs, path::PathBuf, process::ExitCode};
 
 use super::{
     check::Clusters,
+    reachability::PeerAddresses,
     report::{self, NamespaceReport, Report, recorded},
     side::{Side, Source},
     steps::known_address,
@@ -79,7 +80,11 @@ impl Migrate {
         let namespaces = self.namespaces(&clusters).await?;
         let steps = self.step.map_or_else(|| vec![Step::Copy, Step::Verify, Step::Switch], |step| vec![step]);
         let mut report = match steps[0] {
-            Step::Check | Step::Copy => clusters.check(&namespaces, &self.source).await?,
+            Step::Check | Step::Copy => {
+                let mut report = clusters.check(&namespaces, &self.source).await?;
+                clusters.check_reachability(&self.peer_addresses(&clusters).await, &mut report).await?;
+                report
+            }
             _ => Report {
                 namespaces: namespaces.iter().map(|name| NamespaceReport::new(name)).collect(),
                 ..clusters.empty_report()
@@ -91,7 +96,7 @@ impl Migrate {
             return Ok(if is_ready { ExitCode::SUCCESS } else { ExitCode::from(EXIT_NOT_READY) });
         }
         match steps[0] {
-            Step::Copy => self.connect(&clusters).await?,
+            Step::Copy => clusters.connect(&self.peer_addresses(&clusters).await).await?,
             Step::Finish if !self.yes && !confirm("Remove Temporal from these namespaces? There is no way back.") => {
                 return Err(Failed("nothing was changed; use --yes to skip the confirmation".into()));
             }
@@ -145,14 +150,18 @@ impl Migrate {
         Ok(all.iter().map(|namespace| namespace.name().to_owned()).collect())
     }
 
-    async fn connect(&self, clusters: &Clusters) -> Result<(), Failed> {
-        let own = match &self.advertise {
-            Some(address) => address.clone(),
-            None => known_address(&clusters.meridian, clusters.name())
-                .await?
-                .map_or_else(|| self.address.address.clone(), |it| it.0),
+    /// The addresses of the options, or else those that Meridian has on record, or else those that the command uses.
+    async fn peer_addresses(&self, clusters: &Clusters) -> PeerAddresses {
+        let choose = async |option: &Option<String>, name: &str, side: &Side| {
+            // `check` needs no right to list the clusters.
+            let known = known_address(&clusters.meridian, name).await.ok().flatten();
+            let known = known.and_then(|(address, is_connected)| is_connected.then_some(address));
+            option.clone().or(known).unwrap_or_else(|| side.address.with_port())
         };
-        clusters.connect([self.from_advertise.as_ref().unwrap_or(&clusters.temporal.address.address), &own]).await
+        PeerAddresses {
+            temporal: choose(&self.from_advertise, clusters.temporal_name(), &clusters.temporal).await,
+            meridian: choose(&self.advertise, clusters.name(), &clusters.meridian).await,
+        }
     }
 
     async fn stored_report(&self, meridian: &Side) -> Result<Report, Failed> {

@@ -8,6 +8,7 @@ mod report;
 mod settings;
 
 mod check;
+mod reachability;
 mod steps;
 
 mod import;

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     check::Clusters,
+    reachability::PeerAddresses,
     report,
     settings::{self, call},
     side::{Side, Source},
@@ -34,7 +35,14 @@ use crate::{
 impl Clusters {
     /// Connects the clusters in both directions, at the addresses by which they reach each other, and waits for the streams.
     /// Temporal sends a new peer only what it writes after a stream has opened.
-    pub(super) async fn connect(&self, [temporal, meridian]: [&str; 2]) -> Result<(), Failed> {
+    pub(super) async fn connect(&self, addresses: &PeerAddresses) -> Result<(), Failed> {
+        self.open_streams(addresses).await.map_err(|failed| match self.credentials_advice(addresses) {
+            Some(advice) => Failed(format!("{failed}; {advice}")),
+            None => failed,
+        })
+    }
+
+    async fn open_streams(&self, PeerAddresses { temporal, meridian }: &PeerAddresses) -> Result<(), Failed> {
         for (side, peer, address) in
             [(&self.meridian, self.temporal_name(), temporal), (&self.temporal, self.name(), meridian)]
         {
@@ -245,7 +253,7 @@ impl Clusters {
         &self.ours.cluster_name
     }
 
-    fn temporal_name(&self) -> &str {
+    pub(super) fn temporal_name(&self) -> &str {
         &self.theirs.cluster_name
     }
 }

@@ -4,14 +4,15 @@ mod copying;
 mod importing;
 pub(super) mod verifying;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hosts::is_moved;
 use metadata::TemporalPeer;
 use proto::{
     meridian::{
         migration::v1::{
-            self as wire, migration_service_client::MigrationServiceClient, migration_service_server::MigrationService,
+            self as wire, describe_source_response::Outcome, migration_service_client::MigrationServiceClient,
+            migration_service_server::MigrationService,
         },
         routing::v1::Record,
     },
@@ -23,7 +24,8 @@ use replicator::{
     namespace::Namespace,
     routing::{self, Entry},
 };
-use tonic::{Request, Response, Status, async_trait, transport::Channel};
+use tokio::time::timeout;
+use tonic::{Code, Request, Response, Status, async_trait, transport::Channel};
 
 use super::{Operations, failure_status, routing::host_response};
 
@@ -75,6 +77,25 @@ impl Operations {
 
 #[async_trait]
 impl MigrationService for Operations {
+    async fn describe_source(
+        &self,
+        request: Request<wire::DescribeSourceRequest>,
+    ) -> Result<Response<wire::DescribeSourceResponse>, Status> {
+        let address = request.into_inner().address;
+        if !metadata::is_address(&address) {
+            return Err(Status::invalid_argument(format!("address {address:?} is not host:port")));
+        }
+        let outcome = match timeout(SOURCE_TIMEOUT, self.metadata.clusters().describe(&address, "")).await {
+            Ok(Ok(source)) => Outcome::ClusterId(source.cluster_id),
+            Ok(Err(status)) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => {
+                Outcome::Denied(status.message().into())
+            }
+            Ok(Err(status)) => Outcome::Unreachable(status.message().into()),
+            Err(_) => Outcome::Unreachable(format!("no response within {} s", SOURCE_TIMEOUT.as_secs())),
+        };
+        Ok(Response::new(wire::DescribeSourceResponse { outcome: Some(outcome) }))
+    }
+
     async fn copy_next_runs(
         &self,
         request: Request<wire::CopyNextRunsRequest>,
@@ -195,6 +216,8 @@ fn not_applied(failure: Failure) -> Status {
     }
 }
 
+/// Shorter than the CLI waits, so that it learns which of the two clusters is silent.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_RUNS: usize = 1000;
 const MAX_STEPS: usize = 100;
 const MAX_STEP_BYTES: usize = 2000;
