@@ -10,7 +10,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from . import activities, faults, moves, schedules
+from . import activities, faults, moves, schedules, secured
 from .pair import Pair
 from .temporal import PROGRAMS
 
@@ -26,13 +26,15 @@ SCENARIOS = {
     "schedules": schedules.schedules,
     "partition": faults.partition,
     "bulk": faults.bulk,
+    "credentials": secured.credentials,
 }
 
 
 async def run(options, folder):
     async with contextlib.AsyncExitStack() as cleanup:
         try:
-            await SCENARIOS[options.scenario](Pair(folder, cleanup, options))
+            kind = secured.SecuredPair if options.secured or options.scenario == "credentials" else Pair
+            await SCENARIOS[options.scenario](kind(folder, cleanup, options))
         except Exception:  # noqa: BLE001
             traceback.print_exc()
             print(f"The logs and databases are in {folder}.", flush=True)
@@ -56,6 +58,7 @@ def main():
     parser.add_argument("--shards", type=int, default=8, help="of Temporal; Meridian has 4")
     parser.add_argument("--lanes", type=int, choices=(1, 2), default=1, help="of Temporal's streams")
     parser.add_argument("--several-processes", action="store_true", help="run Meridian as four processes on PostgreSQL")
+    parser.add_argument("--secured", action="store_true", help="require mTLS and tokens; only 1.32 and one process")
     parser.add_argument("--runs", type=int, default=300, help="for bulk")
     parser.add_argument(
         "--inputs-per-run", type=int, default=1000, help="for partition: when a ledger continues as new"

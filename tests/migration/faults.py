@@ -73,7 +73,7 @@ async def holdups(pair):
     await until("the check", is_named)
     refusal = (await pair.migrate(code=1))["namespaces"][0]["steps"][-1]
     expect(refusal["name"] == "switch" and "(lonely)" in refusal["outcome"], f"the last step is {refusal}")
-    imported = await pair.meridian("import", f"--from={pair.temporal.address}", code=1)
+    imported = await pair.meridian("import", *pair.source(), code=1)
     expect("already has a namespace" in imported, imported)
     plan = await pair.meridian("failover", NAMESPACE, f"--to={MERIDIAN}", "--plan", code=3)
     expect("(lonely)" in plan, plan)

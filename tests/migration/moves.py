@@ -91,15 +91,16 @@ async def import_namespace(pair):
     problems = (await pair.migrate("check", code=3))["problems"]
     expect("  enableGlobalNamespace: true" in problems[0]["configuration"], f"the check says {problems}")
     application, load = await begin(pair)
-    command = ["import", f"--from={pair.temporal.address}"]
-    first = await pair.json(*command)
+    first = await pair.json("import", *pair.source(f"{NAMESPACE}:read"))
+    denied = ["the Nexus endpoints, if there are any: permission denied"] if pair.options.secured else []
     expect(
-        first["copied_runs"] > 10 and not first["is_active"] and first["not_carried"] == [], f"the first pass: {first}"
+        first["copied_runs"] > 10 and not first["is_active"] and first["not_carried"] == denied,
+        f"the first pass: {first}",
     )
     await load.send_more(TEMPORAL)
     await load.stop()
     await application.stop_workers()
-    last = await pair.json(*command, "--activate")
+    last = await pair.json("import", *pair.source(), "--activate")
     print(f"first pass: {first}\nlast pass: {last}", flush=True)
     expect(last["is_active"] and last["unchanged_runs"] > 5 and last["not_carried"] == [], f"the last pass: {last}")
     await pair.temporal.stop()

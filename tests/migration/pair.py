@@ -48,7 +48,8 @@ class Pair:
         self.temporal = temporal.Temporal(folder, cleanup, options)
         self.port, self.proxy_port = machine.reserve_ports(cleanup)
         self.process = None
-        self.clients = {}
+        self.clients, self.client_options = {}, {}
+        self.forwarding, self.global_section = "noop", {}
         self.network = Network(lambda: {TEMPORAL: self.temporal.process.pid, MERIDIAN: self.process.pid})
 
     def address(self, side):
@@ -58,7 +59,9 @@ class Pair:
         (self.folder / "dynamic.yaml").write_text("frontend.workerVersioningRuleAPIs: [{value: true}]\n")
         self.clients[TEMPORAL] = await self.temporal.create(is_global)
         await (self.start_processes() if self.options.several_processes else self.start_meridian())
-        self.clients[MERIDIAN] = await until("Meridian", lambda: temporal.connect(self.address(MERIDIAN)))
+        self.clients[MERIDIAN] = await until(
+            "Meridian", lambda: temporal.connect(self.address(MERIDIAN), **self.client_options)
+        )
         proxy = await self.network.listen(self.temporal.proxy_port, TEMPORAL, self.temporal.port)
         self.cleanup.callback(proxy.close)
 
@@ -79,8 +82,9 @@ class Pair:
             proxy=f"127.0.0.1:{self.proxy_port}",
             version=2,
             increment=10,
-            forwarding="noop",
+            forwarding=self.forwarding,
         )
+        config += f"global: {json.dumps(self.global_section)}\n"
         (self.folder / "meridian.yaml").write_text(config + DYNAMIC_CONFIG)
         with (self.folder / "meridian.log").open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(
@@ -116,8 +120,12 @@ class Pair:
     async def json(self, *words, code=0):
         return json.loads(await self.meridian(*words, "-ojson", code=code))
 
+    def source(self, permission=None):
+        """The options with which a command calls Temporal. The permission matters only to an authorizer."""
+        return [f"--from={self.temporal.address}"]
+
     def migration(self, *words):
-        source = [f"--from={self.temporal.address}", f"--from-advertise=127.0.0.1:{self.temporal.proxy_port}"]
+        source = [*self.source(), f"--from-advertise=127.0.0.1:{self.temporal.proxy_port}"]
         return ["migrate", *words, f"--namespace={NAMESPACE}", *source]
 
     async def migrate(self, *words, code=0):

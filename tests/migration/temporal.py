@@ -89,22 +89,33 @@ class Temporal:
             "--sqlite-pragma=journal_mode=wal",
             "--sqlite-pragma=synchronous=off",
         ]
-        settings = {**SETTINGS, "history.EnableReplicationTaskTieredProcessing": self.options.lanes == 2}
-        command += [f"--dynamic-config-value={key}={json.dumps(value)}" for key, value in settings.items()]
+        command += [f"--dynamic-config-value={key}={json.dumps(value)}" for key, value in self.settings().items()]
+        await self.launch(command)
+        return await until("Temporal", lambda: connect(self.address))
+
+    def settings(self):
+        return {**SETTINGS, "history.EnableReplicationTaskTieredProcessing": self.options.lanes == 2}
+
+    async def launch(self, command):
         with (self.folder / "temporal.log").open("ab") as log:
             self.process = await asyncio.create_subprocess_exec(
-                *machine.END_WITH_PARENT, *command, env=machine.ENVIRONMENT, stdin=DEVNULL, stdout=log, stderr=log
+                *machine.END_WITH_PARENT,
+                *command,
+                cwd=self.folder,
+                env=machine.ENVIRONMENT,
+                stdin=DEVNULL,
+                stdout=log,
+                stderr=log,
             )
         self.cleanup.push_async_callback(machine.kill, self.process)
-        return await until("Temporal", lambda: connect(self.address))
 
     async def stop(self):
         await machine.kill(self.process)
 
 
-async def connect(address):
+async def connect(address, **options):
     try:
-        client = await Client.connect(address)
+        client = await Client.connect(address, **options)
     except RuntimeError as error:
         raise Failed(error) from error
     await client.workflow_service.get_cluster_info(GetClusterInfoRequest())
