@@ -268,6 +268,7 @@ impl Recovery {
             hosts: base.hosts.clone(),
             frontend: frontend.clone(),
             quorum: engine.quorum.clone(),
+            transport: engine.transport.clone(),
             evacuations: documents.evacuations.clone(),
             drills: drills.clone(),
             settings: doctor::static_settings(config),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use authorization::ClusterTokens;
 use config::Witness;
-use proto::meridian::quorum::v1::member_service_server::MemberServiceServer;
+use proto::meridian::{
+    doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
+};
 use quorum::{MemberId, Peer};
 use replicator::entropy::Entropy;
 use store::{Store, Unavailable, sqlite};
@@ -28,6 +30,7 @@ use crate::{
         security::{self, Security},
     },
     observability::metrics::Metrics,
+    operations::doctor::WitnessFacts,
     ports::Ports,
     process, starting,
 };
@@ -46,6 +49,8 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
     })?;
     let mut ports = Ports::real(span.clone());
     ports.connect = overrides.connector(security.to_peers());
+    let certificates = security.clone();
+    ports.certificates = Arc::new(move || certificates.expiries());
     let tokens =
         secrets::load_and_watch(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
@@ -114,11 +119,10 @@ pub async fn start_on(
     (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_service_status("", ServingStatus::Serving).await;
-    let members = InterceptedService::new(
-        MemberServiceServer::new(service),
-        RequireClusterToken { tokens, name: name.to_owned() },
-    );
-    Ok(Routes::new(members).add_service(health_service))
+    let guard = RequireClusterToken { tokens, name: name.to_owned() };
+    let members = InterceptedService::new(MemberServiceServer::new(service), guard.clone());
+    let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
+    Ok(Routes::new(members).add_service(doctor).add_service(health_service))
 }
 
 /// Rejects callers that do not present a cluster's secret, if any secrets are configured.

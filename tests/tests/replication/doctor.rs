@@ -8,10 +8,10 @@ use serde_json::Value;
 use tests::{
     certificates::Authority,
     cli::{self, meridian_at},
-    pair,
+    pair::{self, Keep},
     process::Process,
     provision,
-    quorum::Quorum,
+    quorum::{Quorum, Witness},
     sdk::{Language, Sdk},
     secured,
     server::Server,
@@ -123,6 +123,26 @@ fn a_certificate_that_expires_soon_is_found_from_the_other_cluster() {
         wait::until("the finding", || Some(doctor()).filter(|it| it.contains("WARNING (certificates)")).ok_or("none"));
     assert!(found.contains("of cluster b expires at") && !found.contains("of cluster a"), "{found}");
     println!("{found}");
+}
+
+#[test]
+fn a_certificate_of_a_witness_that_expires_soon_is_found() {
+    let authority = Authority::new("doctor-witness-authority");
+    authority.issue_expiring("w", "w");
+    let folder = authority.folder().display();
+    let tls = format!(
+        "tls: {{remoteClusters: {{localhost: {{client: {{rootCaFiles: [{folder}/ca.pem], serverName: w}}}}}}}}"
+    );
+    let [a, b] = pair::start_with_global("doctor-witness", Keep::OnDisk, &tls);
+    pair::join(&a, &b);
+    let _ = meridian_at(a.address(0), "quorum add b").ok();
+    let tls =
+        format!("global: {{tls: {{frontend: {{server: {{certFile: {folder}/w.pem, keyFile: {folder}/w.key}}}}}}}}");
+    let witness = Witness::start_with("doctor-witness-w", &tls);
+    // Only that host name is called with TLS.
+    let add = format!("quorum add --witness {}", witness.address().replace("127.0.0.1", "localhost"));
+    wait::until("it to join", || Some(meridian_at(a.address(0), &add)).filter(|it| it.success).ok_or("refused"));
+    finds(b.address(0), "certificates", "of witness w expires at");
 }
 
 #[test]

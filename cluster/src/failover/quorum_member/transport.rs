@@ -91,7 +91,8 @@ impl Transport {
         self.greet(&name, address).await
     }
 
-    fn channel(&self, name: &str, address: &str) -> PeerChannel {
+    /// A signed channel to a member.
+    pub(crate) fn channel(&self, name: &str, address: &str) -> PeerChannel {
         self.peer(name).map_or_else(|| self.dial(name, address), |peer| peer.channel)
     }
 

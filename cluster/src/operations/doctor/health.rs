@@ -126,6 +126,11 @@ fn evacuations(seen: &Observations) -> Vec<Finding> {
     findings.collect()
 }
 
+/// Whether this cluster is in contact with a member of the quorum.
+pub(super) fn is_heard(seen: &Observations, member: &MemberStatus) -> bool {
+    member.name == seen.here || member.heard.is_some_and(|ago| duration(Some(&ago)) < MAX_SILENCE)
+}
+
 fn quorum(seen: &Observations) -> Vec<Finding> {
     let (quorum, mut findings) = (&seen.quorum, Vec::new());
     let Some(decisions) = quorum.decisions.as_ref().filter(|_| !quorum.members.is_empty()) else { return findings };
@@ -134,10 +139,9 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
             decisions.namespaces.iter().filter(|it| it.policy.as_ref().is_some_and(|policy| is_concerned(it, policy)));
         Vec::from_iter(all.map(|it| it.name.clone()))
     };
-    let automatic = names(&|_, policy| policy.mode() == Mode::Automatic);
+    let automatic = seen.automatic();
     let status = |finding| Finding { command: "meridian quorum status".into(), ..finding };
-    let is_heard =
-        |it: &&MemberStatus| it.name == seen.here || it.heard.is_some_and(|ago| duration(Some(&ago)) < MAX_SILENCE);
+    let is_heard = |member: &&MemberStatus| is_heard(seen, member);
     let voters = Vec::from_iter(quorum.members.iter().filter(|it| it.is_voter));
     let (heard, silent): (Vec<&MemberStatus>, Vec<_>) = voters.iter().copied().partition(is_heard);
     if quorum.leader.is_empty() && silent.len() < heard.len() {

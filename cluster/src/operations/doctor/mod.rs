@@ -5,6 +5,7 @@
 mod health;
 mod observations;
 mod preparedness;
+mod process;
 #[cfg(test)]
 mod tests;
 
@@ -12,9 +13,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use config::{Config, Redirection};
 use frontend::Frontend;
-use futures_util::{StreamExt, future::join_all, stream};
+use futures_util::{
+    StreamExt,
+    future::{join, join_all},
+    stream,
+};
 use hosts::Hosts;
-use metadata::Peer;
+use metadata::PeerChannel;
 use proto::meridian::{
     doctor::v1::{
         DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, doctor_service_client::DoctorServiceClient,
@@ -33,9 +38,13 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
 use self::observations::{FORWARDING_KEY, Observations, Skew};
+pub(crate) use self::process::WitnessFacts;
 use super::{drills::Drills, status::Lags};
 use crate::{
-    failover::{quorum_member::Quorum, readiness::Inspector},
+    failover::{
+        quorum_member::{Quorum, Transport},
+        readiness::Inspector,
+    },
     ports::Ports,
     storage::documents::Document,
 };
@@ -47,6 +56,8 @@ pub(crate) struct Doctor {
     pub(crate) hosts: Option<Hosts>,
     pub(crate) frontend: Frontend,
     pub(crate) quorum: Quorum,
+    /// Reaches the witnesses.
+    pub(crate) transport: Transport,
     pub(crate) evacuations: Document<Evacuations>,
     pub(crate) drills: Drills,
     /// See [`static_settings`].
@@ -86,9 +97,8 @@ impl Doctor {
     async fn facts(&self) -> Result<Facts, Status> {
         let mut facts = Facts {
             replication: Some(self.replication().await?),
-            certificates: (self.ports.certificates)().into_iter().map(|(key, expiry)| (key, expiry.into())).collect(),
             settings: self.settings.clone().into_iter().chain((self.ports.settings)()).collect(),
-            ..Facts::default()
+            ..process::facts(&self.ports)
         };
         for (namespace, queue) in self.frontend.polled_queues() {
             if let Some(namespace) = self.lags.metadata.namespaces().get_by_id(namespace) {
@@ -114,15 +124,11 @@ impl Doctor {
         Ok(Facts { time: Some((self.ports.now)().into()), ..facts })
     }
 
-    async fn facts_of(&self, peer: &Peer) -> Option<(String, Facts, Skew)> {
-        let (sent, mut client) = ((self.ports.now)(), DoctorServiceClient::new(peer.channel.clone()));
+    async fn facts_of(&self, name: &str, channel: PeerChannel) -> Option<(String, Facts, Skew)> {
+        let (sent, mut client) = ((self.ports.now)(), DoctorServiceClient::new(channel));
         let facts = timeout(PEER_TIMEOUT, client.get_facts(GetFactsRequest {})).await.ok()?.ok()?.into_inner();
         let theirs = facts.time.map_or(sent, Timestamp::from);
-        Some((
-            peer.name.to_string(),
-            facts,
-            Skew { ahead: theirs.since((self.ports.now)()), behind: sent.since(theirs) },
-        ))
+        Some((name.to_owned(), facts, Skew { ahead: theirs.since((self.ports.now)()), behind: sent.since(theirs) }))
     }
 
     /// What this cluster knows without calling another.
@@ -151,9 +157,15 @@ impl Doctor {
     async fn observe_all(&self, seen: &mut Observations, max_drill_age: Duration) -> Result<(), Status> {
         let view = self.lags.metadata.clusters().view();
         let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
-        for (name, facts, skew) in join_all(peers.map(|peer| self.facts_of(peer))).await.into_iter().flatten() {
-            seen.facts.insert(name.clone(), facts);
-            seen.skews.insert(name, skew);
+        let peers = join_all(peers.map(|peer| self.facts_of(peer.name.as_str(), peer.channel.clone())));
+        let witnesses =
+            join_all(seen.witnesses().map(|it| self.facts_of(&it.name, self.transport.channel(&it.name, &it.address))));
+        let (peers, witnesses) = join(peers, witnesses).await;
+        for (responses, by_name) in [(peers, &mut seen.facts), (witnesses, &mut seen.witness_facts)] {
+            for (name, facts, skew) in responses.into_iter().flatten() {
+                by_name.insert(name.clone(), facts);
+                seen.skews.insert(name, skew);
+            }
         }
         seen.facts.insert(seen.here.clone(), self.facts().await?);
         let members =

@@ -10,7 +10,7 @@ use proto::meridian::{
     doctor::v1::{Facts, Finding, Severity},
     evacuation::v1::Evacuations,
     failover::v1::UnmetRequirement,
-    quorum::v1::GetQuorumResponse,
+    quorum::v1::{GetQuorumResponse, Member, Mode},
     status::v1::PeerStatus,
 };
 use replicator::{ids::NamespaceId, namespace::Namespace, time::Timestamp};
@@ -24,6 +24,8 @@ pub(super) struct Observations {
     pub(super) namespaces: Vec<Arc<Namespace>>,
     /// Of itself, and of the peers that were asked and have responded.
     pub(super) facts: BTreeMap<String, Facts>,
+    /// Of the witnesses that were asked and have responded.
+    pub(super) witness_facts: BTreeMap<String, Facts>,
     /// The number of tasks in its own quarantine.
     pub(super) quarantined: BTreeMap<NamespaceId, usize>,
     pub(super) quorum: GetQuorumResponse,
@@ -36,7 +38,7 @@ pub(super) struct Observations {
     pub(super) max_drill_age: Duration,
 }
 
-/// At least how far a peer's clock is from this cluster's.
+/// At least how far the clock of a peer or witness is from this cluster's.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Skew {
     pub(super) ahead: Duration,
@@ -52,6 +54,26 @@ impl Observations {
     /// The names of the namespaces that all of these clusters have.
     pub(super) fn shared_by(&self, clusters: &[&str]) -> Vec<String> {
         self.names(|it| clusters.iter().all(|cluster| it.is_on(&(*cluster).into())))
+    }
+
+    pub(super) fn witnesses(&self) -> impl Iterator<Item = &Member> {
+        self.quorum.decisions.iter().flat_map(|it| &it.members).filter(|member| member.is_witness)
+    }
+
+    pub(super) fn is_witness(&self, name: &str) -> bool {
+        self.witnesses().any(|witness| witness.name == name)
+    }
+
+    /// The names of the namespaces with automatic failover.
+    pub(super) fn automatic(&self) -> Vec<String> {
+        let governed = self.quorum.decisions.iter().flat_map(|it| &it.namespaces);
+        let automatic = governed.filter(|it| it.policy.as_ref().is_some_and(|policy| policy.mode() == Mode::Automatic));
+        automatic.map(|it| it.name.clone()).collect()
+    }
+
+    /// The names of the namespaces whose failover depends on a cluster or a witness.
+    pub(super) fn dependents_of(&self, member: &str) -> Vec<String> {
+        if self.is_witness(member) { self.automatic() } else { self.shared_by(&[member]) }
     }
 
     /// The replication from each cluster to each of its peers.

@@ -12,7 +12,10 @@ use cli::{
 use proto::meridian::doctor::v1::Finding;
 use replicator::time::Timestamp;
 
-use super::observations::{FORWARDING_KEY, Observations, critical, warning};
+use super::{
+    health::is_heard,
+    observations::{FORWARDING_KEY, Observations, critical, warning},
+};
 
 pub(super) fn check(seen: &Observations) -> Vec<Finding> {
     [unchecked, requirements, workers, forwarding, clocks, certificates, settings, drills]
@@ -25,12 +28,15 @@ fn unchecked(seen: &Observations) -> Vec<Finding> {
     let connected =
         seen.links().filter(|(from, peer)| **from == seen.here && peer.connected && peer.temporal.is_none());
     let silent = connected.map(|(_, peer)| &peer.cluster_name).filter(|name| !seen.facts.contains_key(*name));
-    let advice = "It runs an earlier release, or is overloaded.";
-    silent
-        .map(|name| {
-            warning("peers", name, seen.shared_by(&[name]), format!("Cluster {name} could not be checked."), advice)
-        })
-        .collect()
+    // A witness that the quorum does not hear either has a finding already.
+    let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && is_heard(seen, it));
+    let witnesses = witnesses.map(|it| &it.name).filter(|name| !seen.witness_facts.contains_key(*name));
+    let finding = |check, kind, name: &String| {
+        let advice = "It runs an earlier release, or is overloaded, or rejects new connections.";
+        warning(check, name, seen.dependents_of(name), format!("{kind} {name} could not be checked."), advice)
+    };
+    let clusters = silent.map(|name| finding("peers", "Cluster", name));
+    clusters.chain(witnesses.map(|name| finding("quorum", "Witness", name))).collect()
 }
 
 /// One finding for each requirement of a handover that a cluster does not meet.
@@ -112,30 +118,33 @@ fn forwarding(seen: &Observations) -> Vec<Finding> {
 }
 
 fn clocks(seen: &Observations) -> Vec<Finding> {
-    let findings = seen.skews.iter().filter_map(|(cluster, skew)| {
+    let findings = seen.skews.iter().filter_map(|(member, skew)| {
         let (by, direction) =
             [(skew.ahead, "ahead of"), (skew.behind, "behind")].into_iter().find(|(by, _)| MAX_SKEW < *by)?;
-        let text = format!(
-            "The clock of {cluster} is {} {direction} that of {}, so timers would shift at a failover.",
-            format_duration(by),
-            seen.here
-        );
-        Some(warning("clocks", cluster, seen.shared_by(&[cluster]), text, "Synchronize the clocks with NTP."))
+        let effect = match seen.is_witness(member) {
+            true => "the quorum's decisions have wrong times while it leads",
+            false => "timers would shift at a failover",
+        };
+        let text =
+            format!("The clock of {member} is {} {direction} that of {}, so {effect}.", format_duration(by), seen.here);
+        Some(warning("clocks", member, seen.dependents_of(member), text, "Synchronize the clocks with NTP."))
     });
     findings.collect()
 }
 
 fn certificates(seen: &Observations) -> Vec<Finding> {
-    let all = seen.facts.iter().flat_map(|(cluster, facts)| {
-        facts.certificates.iter().map(move |(key, it)| (cluster, key, Timestamp::from(it)))
-    });
-    let finding = |(cluster, key, expiry): (&String, &String, Timestamp)| {
+    let all =
+        seen.facts.iter().chain(&seen.witness_facts).flat_map(|(member, facts)| {
+            facts.certificates.iter().map(move |(key, it)| (member, key, Timestamp::from(it)))
+        });
+    let finding = |(member, key, expiry): (&String, &String, Timestamp)| {
         let (namespaces, advice) =
-            (seen.shared_by(&[cluster]), "Replace its files; they are reloaded without a restart.");
-        let text = |verb| format!("The certificate {key} of cluster {cluster} {verb} at {}.", format_timestamp(expiry));
+            (seen.dependents_of(member), "Replace its files; they are reloaded without a restart.");
+        let kind = if seen.is_witness(member) { "witness" } else { "cluster" };
+        let text = |verb| format!("The certificate {key} of {kind} {member} {verb} at {}.", format_timestamp(expiry));
         match expiry <= seen.now {
-            true => critical("certificates", cluster, namespaces, text("has expired"), advice),
-            false => warning("certificates", cluster, namespaces, text("expires"), advice),
+            true => critical("certificates", member, namespaces, text("has expired"), advice),
+            false => warning("certificates", member, namespaces, text("expires"), advice),
         }
     };
     all.filter(|(_, _, expiry)| expiry.since(seen.now) < MIN_VALIDITY).map(finding).collect()

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use proto::meridian::{
     doctor::v1::{Facts, TaskQueues},
     evacuation::v1::{Evacuation, Evacuations, Move},
+    quorum::v1::{Decisions, GetQuorumResponse, Governed, Member, MemberStatus, Mode, Policy},
     status::v1::{GetReplicationStatusResponse, PeerStatus},
 };
 use replicator::{
@@ -129,4 +130,38 @@ fn a_split_group_follows_its_first_member() {
         Arc::make_mut(&mut seen.namespaces[0]).active = "b".into();
     });
     assert_eq!(split, ["Warning groups shop,bank [meridian failover shop --to a]"]);
+}
+
+#[test]
+fn a_fault_of_a_witness_concerns_the_namespaces_with_automatic_failover() {
+    let with_witness = |fault: fn(&mut Observations)| {
+        findings(|seen| {
+            let policy = Some(Policy { mode: Mode::Automatic.into(), ..Policy::default() });
+            let decisions = Some(Decisions {
+                members: vec![Member { name: "w".into(), is_witness: true, ..Member::default() }],
+                namespaces: vec![Governed { name: "shop".into(), policy, ..Governed::default() }],
+                ..Decisions::default()
+            });
+            let heard = Some(proto_duration(Duration::ZERO));
+            let voter = |name: &str| MemberStatus { name: name.into(), is_voter: true, heard, ..Default::default() };
+            let members = ["a", "b", "w"].map(voter).into();
+            seen.quorum = GetQuorumResponse { decisions, members, leader: "w".into(), ..Default::default() };
+            seen.witness_facts.insert("w".into(), Facts::default());
+            fault(seen);
+        })
+    };
+    assert_eq!(with_witness(|_| {}), [""; 0]);
+    assert_eq!(with_witness(|seen| seen.witness_facts.clear()), ["Warning quorum shop []"]);
+    let skewed = with_witness(|seen| {
+        seen.skews.insert("w".into(), Skew { ahead: Duration::from_secs(60), ..Skew::default() });
+    });
+    assert_eq!(skewed, ["Warning clocks shop []"]);
+    let expiring = with_witness(|seen| {
+        seen.witness_facts
+            .get_mut("w")
+            .unwrap()
+            .certificates
+            .insert("key".into(), Timestamp::from_millis(9_000).into());
+    });
+    assert_eq!(expiring, ["Warning certificates shop []"]);
 }
