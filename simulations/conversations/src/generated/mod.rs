@@ -277,6 +277,31 @@ mod tests {
     }
 
     #[test]
+    fn omitted_events_fill_a_frame() {
+        assert_no_violation(
+            "set blob 20000000 & start & signal large input=x*16800000 & reset 3 & decide & update u wait_policy=ACCEPTED \
+             & wait 11s & decide accept u & reset 4 & signal extra",
+        );
+    }
+
+    #[test]
+    fn a_start_that_waits_for_a_rival_is_retried_with_backoff() {
+        assert_no_violation(
+            "start & decide child parent_close_policy=ABANDON & move b & decide done & start & decide child & wait 11s \
+             & on kid decide done & wait 11s",
+        );
+    }
+
+    #[test]
+    fn a_run_may_continue_a_branch_that_is_not_current() {
+        assert_no_violation(
+            "start & wait 1s & cut a b & decide continue & move b & decide continue input=1 \
+             & at a namespace hear failover_version=2 replication_config.active_cluster_name=b & move a & signal won \
+             & join a b & reset 3",
+        );
+    }
+
+    #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {
             let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| CORPUS.openings(seed)));

@@ -94,7 +94,8 @@ fn check_turns(tasks: &[ReplicationTask]) -> Verdict {
             "a turn ends when others wait",
         )?;
         let has_more = turns[number + 1..].iter().any(|later| namespace(&later[0]) == namespace(&turn[0]));
-        let bytes: usize = turn.iter().map(|task| prost::Message::encoded_len(task) + MAX_TASK_OVERHEAD).sum();
+        let bytes: usize =
+            turn.iter().map(|task| prost::Message::encoded_len(task).max(event_bytes(task)) + MAX_TASK_OVERHEAD).sum();
         require(number == 0 || !has_more || TURN_BYTES <= bytes, "a turn is not cut short")?;
     }
     Ok(())
@@ -108,10 +109,11 @@ fn namespace(task: &ReplicationTask) -> &str {
     }
 }
 
-/// The bytes of a task's own events.
+/// The bytes of a task's own events. Omitted events count: the sender holds them, and the peer will fetch them.
 fn event_bytes(task: &ReplicationTask) -> usize {
     let Some(Attributes::HistoryTaskAttributes(it)) = &task.attributes else { return 0 };
-    it.events.iter().chain(&it.events_batches).map(|blob| blob.data.len()).sum()
+    let omitted = task.meridian.as_ref().and_then(|ours| ours.omitted?.bytes.try_into().ok());
+    omitted.unwrap_or_else(|| it.events.iter().chain(&it.events_batches).map(|blob| blob.data.len()).sum())
 }
 
 const MAX_FRAME_TASKS: usize = 128;

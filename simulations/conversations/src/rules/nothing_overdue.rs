@@ -138,7 +138,10 @@ fn waits_for_rival(context: Context<'_>, run: &MutableState, external: &PendingE
     let ExternalKind::Child(child) = &external.kind else { return false };
     let is_rival = |holder: &MutableState| {
         let start = &holder.execution.start.attributes;
-        holder.execution.is_running()
+        // The next retry finds the id free.
+        let has_just_closed =
+            holder.execution.close().is_some_and(|close| context.testbed.now.since(close.time).as_millis() < 10_500);
+        (holder.execution.is_running() || has_just_closed)
             && holder.run.workflow.workflow.as_str() == child.attributes.workflow_id
             && start.parent_initiated_event_version < external.version.0
             && start.parent_workflow_execution.as_ref().is_some_and(|parent| {

@@ -246,9 +246,13 @@ fn check_event(context: Context<'_>, run: &MutableState, event: &HistoryEvent) -
             earlier("started_event_id").map_or(Ok(()), |it| it.some_are_in(&fields, "timer_id"))
         }
         Some(E::WorkflowExecutionStartedEventAttributes(start)) if start.initiator() as i32 == 1 => {
-            // After a conflict, the previous run may have a different close event.
+            // After a conflict, the previous run may have a different close event, with another successor or none.
+            let starts_it = |end: &Fields| {
+                end.get("new_execution_run_id")
+                    .is_some_and(|(_, id)| id.as_str() == Some(&start.original_execution_run_id))
+            };
             let before = last_of(&run.run.workflow, &start.continued_execution_run_id)
-                .filter(|end| end.get("backoff_start_interval").is_some());
+                .filter(|end| end.get("backoff_start_interval").is_some() && starts_it(end));
             before.map_or(Ok(()), |it| it.are_in(&fields, "user_metadata event_group_markers identity", Duration::ZERO))
         }
         Some(E::StartChildWorkflowExecutionInitiatedEventAttributes(_)) => {
