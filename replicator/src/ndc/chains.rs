@@ -3,11 +3,19 @@
 //! A run that closed by itself is not suppressed, but the state that it passed on is lost, and so are its inputs. Each run
 //! that is marked here gets its own reapplication task, which carries the loss one step further.
 
-use super::{RunClock, predecessors::MAX_PREDECESSORS};
+use super::{
+    RunClock,
+    effects::{Effect, effect},
+    predecessors::MAX_PREDECESSORS,
+};
 use crate::{
     defects::{Defect, planted},
     divergence::Suppression,
+    history::event::HistoryEvent,
     ids::{EventId, RunId},
+    task::ExpiredBranch,
+    time::Timestamp,
+    version::{FailoverVersion, VersionHistory, VersionHistoryItem},
     workflow::{
         MutableState,
         transaction::draft::{Draft, Need},
@@ -27,6 +35,22 @@ pub(super) fn lose_successor(draft: &mut Draft<'_>, source: RunId, successor: Ru
         mark_lost(draft, successor, winner);
     }
     Ok(())
+}
+
+/// The conflict that stays unresolved if a losing event of `source` started a run here, which retention has removed since.
+pub(super) fn expired_successor(
+    draft: &Draft<'_>,
+    source: RunId,
+    event: &HistoryEvent,
+) -> Option<(RunId, ExpiredBranch)> {
+    let Some(Effect::StartedRun(successor)) = effect(event) else { return None };
+    let (state, version) = (&draft.runs[&source].state, FailoverVersion(event.version));
+    let has_expired = draft.absent.contains(&successor)
+        && draft.topology.is_mine(version)
+        && Timestamp::from(event.event_time?) + draft.namespace.retention <= draft.now;
+    let winner = state.local.suppressed_by.map_or(state.last_write_version(), |winner| winner.version);
+    let start = |version| VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version });
+    Some((successor, ExpiredBranch::between(&start(winner), &start(version)).filter(|_| has_expired)?))
 }
 
 /// Mark the runs that led to `source`, if it has lost. Returns the oldest of them whose inputs are still pending, and

@@ -23,6 +23,7 @@ use crate::{
     },
     ids::{EventId, RunId},
     namespace::ClosedRuns,
+    task::ExpiredBranch,
     version::FailoverVersion,
     workflow::{
         chains::reset,
@@ -58,6 +59,8 @@ pub enum ReapplyOutcome {
         duplicates: usize,
         /// Number of inputs that can no longer be reapplied.
         discarded: usize,
+        /// The runs that the losing events started, and whose inputs retention has removed.
+        expired: Vec<(RunId, ExpiredBranch)>,
     },
 }
 
@@ -146,7 +149,8 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
     clear_pending(draft, source, &pending);
     let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
     run.changes.is_bookkeeping |= reapplied == 0 || current != Some(source);
-    Ok(ReapplyOutcome::Done { source, target: current, reapplied, duplicates, discarded })
+    let expired = events.iter().filter_map(|event| chains::expired_successor(draft, source, event)).collect();
+    Ok(ReapplyOutcome::Done { source, target: current, reapplied, duplicates, discarded, expired })
 }
 
 /// Clear the pending events if the active cluster could do nothing more with them. Otherwise a promotion would reapply

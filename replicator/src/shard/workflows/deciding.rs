@@ -500,7 +500,16 @@ impl Turn {
             ReapplyOutcome::AwaitsWriter => self.awaits_writer = Some(true),
             ReapplyOutcome::Needs(need) => self.stop = Some(StopReason::NeedsRead(Work::Task(task), need)),
             ReapplyOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
-            ReapplyOutcome::Done { source, target: into, reapplied: given, duplicates: known, discarded: lost } => {
+            ReapplyOutcome::Done {
+                source,
+                target: into,
+                reapplied: given,
+                duplicates: known,
+                discarded: lost,
+                expired,
+            } => {
+                self.expired_branches
+                    .extend(expired.into_iter().filter(|_| !planted(Defect::ExpiredBranchIsNotReported)));
                 self.awaits_writer.get_or_insert(false);
                 let from = RunKey { workflow: draft.key.clone(), run: source };
                 self.reports.push(Report::Reapplied { from, into, given, known, lost });
