@@ -52,17 +52,6 @@ impl MutableState {
         all
     }
 
-    /// The number of callbacks that count towards the run's limit: those from events, including buffered events.
-    pub(in crate::workflow) fn callback_count(&self) -> usize {
-        let buffered = self.local.buffered.iter().map(|event| match &event.attributes {
-            Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => {
-                a.attached_completion_callbacks.len()
-            }
-            _ => 0,
-        });
-        self.callbacks.table.len() + buffered.sum::<usize>()
-    }
-
     /// The replication task that tells one peer, or all, which callbacks have finished; `None` if none has.
     #[must_use]
     pub fn callback_sync_task(&self, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
@@ -155,6 +144,19 @@ impl Transition<'_> {
 }
 
 impl Run {
+    /// The number of callbacks that count towards the run's limit: those of events, buffered or not, and of admitted
+    /// updates.
+    pub(in crate::workflow) fn callback_count(&self) -> usize {
+        let buffered = self.state.local.buffered.iter().map(|event| match &event.attributes {
+            Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a)) => {
+                a.attached_completion_callbacks.len()
+            }
+            _ => 0,
+        });
+        let admitted = self.updates.admitted.iter().map(|update| update.completion_callbacks.len());
+        self.state.callbacks.table.len() + buffered.chain(admitted).sum::<usize>()
+    }
+
     /// Complete the callbacks that only a losing branch or run had accepted: those of the workflow get this run's outcome,
     /// and those of `updates` fail. `close` is the event that closed this run. It can have no further event, so only this
     /// cluster knows of them.

@@ -95,11 +95,7 @@ fn check_callbacks(draft: &Draft<'_>, run: Option<&Run>, more: usize) -> Result<
     if more == 0 {
         return Ok(());
     }
-    let has = run.map_or(0, |run| {
-        let admitted = run.updates.admitted.iter().map(|update| update.completion_callbacks.len());
-        run.state.callback_count() + admitted.sum::<usize>()
-    });
-    draft.check_callback_limit(has, more)?;
+    draft.check_callback_limit(run.map_or(0, Run::callback_count), more)?;
     draft.require_feature(Feature::UpdateCallbacks)
 }
 

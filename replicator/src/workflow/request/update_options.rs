@@ -123,7 +123,7 @@ pub(in crate::workflow) fn attach(
     }
     let links = if options.attach_links { start.links.clone() } else { Vec::new() };
     let callbacks = if options.attach_completion_callbacks { start.completion_callbacks.clone() } else { Vec::new() };
-    draft.check_callback_limit(draft.runs[&run].state.callback_count(), callbacks.len())?;
+    draft.check_callback_limit(draft.runs[&run].callback_count(), callbacks.len())?;
     if options.attach_request_id || !links.is_empty() {
         let attached_request_id = if options.attach_request_id { start.request_id.clone() } else { Default::default() };
         let attributes = WorkflowExecutionOptionsUpdatedEventAttributes {
