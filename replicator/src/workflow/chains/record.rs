@@ -77,7 +77,8 @@ impl ChainRecord {
     /// not reach back that far. Runs that a reset abandoned may count as earlier runs.
     #[must_use]
     pub fn has_ancestor(&self, start: StartClock) -> Option<bool> {
-        let record = self.0.as_ref().filter(|record| record.known_since.is_none_or(|since| clock(since) <= start))?;
+        let record =
+            self.of_earlier_runs().filter(|record| record.known_since.is_none_or(|since| clock(since) <= start))?;
         Some(record.ancestors.iter().any(|last| last.version == start.0.0 && start <= clock(*last)))
     }
 
@@ -93,9 +94,28 @@ impl ChainRecord {
         self.0.as_ref().and_then(|record| record.settings).unwrap_or_default()
     }
 
+    /// When a reset last reopened this child workflow after its close.
+    #[must_use]
+    pub fn reopen_time(&self) -> Option<Timestamp> {
+        self.0.as_ref()?.reopen_time.map(Timestamp)
+    }
+
+    /// Sets [`Self::reopen_time`] for a run that a reset creates. `None` keeps that of its base run.
+    pub fn set_reopen_time(&mut self, time: Option<Timestamp>) {
+        if let Some(time) = time {
+            Arc::make_mut(self.0.get_or_insert_default()).reopen_time = Some(time.0);
+        }
+    }
+
+    /// The record, unless it knows no earlier run.
+    fn of_earlier_runs(&self) -> Option<&wire::ChainRecord> {
+        self.0.as_deref().filter(|record| !record.ancestors.is_empty())
+    }
+
     /// The record for the successor of a run that has this record and closes at `now`.
     pub(in crate::workflow) fn extended(&self, run: &Contribution, now: Timestamp) -> Self {
-        let mut record = self.0.as_deref().cloned().unwrap_or_else(|| wire::ChainRecord {
+        let mut record = self.of_earlier_runs().cloned().unwrap_or_else(|| wire::ChainRecord {
+            reopen_time: self.reopen_time().map(|time| time.0),
             known_since: run.starts.first().filter(|_| !run.is_first).copied().map(run_start),
             ..wire::ChainRecord::default()
         });
@@ -201,6 +221,14 @@ mod tests {
         assert_eq!([(1, 10), (1, 21)].map(|start| record.has_ancestor(start_clock(start))), [None, Some(false)]);
         let long = chain(ChainRecord::default(), (1..=65).map(|version| (version, 5)));
         assert_eq!([(1, 5), (2, 5)].map(|start| long.has_ancestor(start_clock(start))), [None, Some(true)]);
+    }
+
+    #[test]
+    fn the_reopen_time_is_inherited_and_says_nothing_of_ancestors() {
+        let mut reopened = ChainRecord::default();
+        reopened.set_reopen_time(Some(Timestamp(7)));
+        assert_eq!(reopened.has_ancestor(start_clock((1, 10))), None);
+        assert_eq!(chain(reopened, [(1, 10), (1, 20)]).reopen_time(), Some(Timestamp(7)));
     }
 
     fn chain(record: ChainRecord, starts: impl IntoIterator<Item = (i64, i64)>) -> ChainRecord {

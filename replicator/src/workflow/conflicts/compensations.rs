@@ -57,20 +57,16 @@ impl Draft<'_> {
         self.compensate(source, event, (&child.namespace_id, execution(&child.workflow_id, "")), request);
     }
 
-    /// Tell the parent of `source` that this close has lost. A parent in another namespace has other versions, and
-    /// keeps what it has recorded.
+    /// Tell the parent of `source` that this close has lost.
     pub fn retract_close(&mut self, source: RunId, close: &HistoryEvent) {
         let start = self.runs[&source].state.execution.start.clone();
         let start = &start.attributes;
         let Some(parent) = start.parent_workflow_execution.clone() else { return };
-        if crate::ids::NamespaceId::parse(&start.parent_workflow_namespace_id).is_ok_and(|id| id == self.key.namespace)
-        {
-            let request = What::RetractClose(RetractClose {
-                initiated_event_id: start.parent_initiated_event_id,
-                initiated_event_version: start.parent_initiated_event_version,
-            });
-            self.compensate(source, close, (&start.parent_workflow_namespace_id, parent), request);
-        }
+        let request = What::RetractClose(RetractClose {
+            initiated_event_id: start.parent_initiated_event_id,
+            initiated_event_version: start.parent_initiated_event_version,
+        });
+        self.compensate(source, close, (&start.parent_workflow_namespace_id, parent), request);
     }
 
     fn compensate(&mut self, source: RunId, cause: &HistoryEvent, to: (&str, WorkflowExecution), request: What) {

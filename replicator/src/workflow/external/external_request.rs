@@ -79,7 +79,9 @@ pub fn build_request(
         ExternalKind::Child(child) if external.is_after_close => {
             let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
             let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
-            (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(CloseChild { asks }))
+            let close = state.execution.close().filter(|_| state.last_write_version() < namespace.failover_version);
+            let request = CloseChild { asks, parent_close_time: close.map(|close| close.time.into()) };
+            (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(request))
         }
         ExternalKind::Child(child @ Child { attributes, started: Some((_, run)), restart: None, .. }) => {
             let ask = AskChild { parent_history: history_for_adoption(state, child) };
@@ -112,7 +114,7 @@ pub fn build_request(
                 && schedules::is_initiated_by_schedule(cancel.workflow_task_completed_event_id) =>
         {
             let to = cancel.workflow_execution.clone().unwrap_or_default();
-            (to, errand::What::CloseChild(CloseChild { asks: false }))
+            (to, errand::What::CloseChild(CloseChild { asks: false, parent_close_time: None }))
         }
         ExternalKind::Cancel(cancel) => {
             let to = cancel.workflow_execution.clone().unwrap_or_default();

@@ -1,6 +1,10 @@
 //! Handles the requests that undo what another workflow's losing branch did to this one (`conflicts/compensations.rs`).
 
-use alloc::vec::Vec;
+use alloc::{
+    collections::BTreeSet,
+    string::{String, ToString},
+    vec::Vec,
+};
 
 use proto::{
     meridian::errand::v1::{CloseOrphan, Errand, RetractClose, Sender, StartChild},
@@ -18,14 +22,14 @@ use crate::{
         HistoryBatch,
         event::{self, Attributes, ExternalEvent, HistoryEvent},
     },
-    ids::{EventId, RunId},
+    ids::{EventId, NamespaceId, RunId},
     io::{Failure, Report, Request, Response},
     time::Timestamp,
     version::{FailoverVersion, Feature, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         chains::reset,
-        conflicts::{compensations::ORPHAN_REASON, failover},
+        conflicts::{compensations::ORPHAN_REASON, failover, rebuild},
         identity::SERVER,
         transaction::draft::{Draft, Need},
     },
@@ -108,7 +112,7 @@ pub(super) fn is_orphan_termination(event: &HistoryEvent) -> bool {
 
 /// A child's close has lost. If this run recorded it, it forks before that event and waits for the child again. That is
 /// possible only while no worker has acted on the close, and the run has no event of the present version: a version has
-/// one branch.
+/// one branch. A parent that has closed applies its parent close policy again.
 pub(super) fn retract_close(
     draft: &mut Draft<'_>,
     request: &Request,
@@ -121,9 +125,15 @@ pub(super) fn retract_close(
         event_id: EventId(body.initiated_event_id),
         version: FailoverVersion(body.initiated_event_version),
     };
-    let Some(id) = request.run.and_then(|run| draft.resolve(Some(run))) else {
-        return wait_for_writer(draft, errand, from).map(Handled::Replied);
-    };
+    let parent = request.run.and_then(|run| draft.resolve(Some(run)));
+    if let Some(closed) = parent.filter(|run| !draft.runs[run].state.is_open()) {
+        return repeat_close_policy(draft, closed, from);
+    }
+    // Another namespace has other versions, so this run keeps what it has recorded.
+    if NamespaceId::parse(&from.namespace_id).ok() != Some(draft.key.namespace) {
+        return done;
+    }
+    let Some(id) = parent else { return wait_for_writer(draft, errand, from).map(Handled::Replied) };
     let run = &draft.runs[&id];
     let state = &run.state;
     let is_unwritten = state.newest_version() < draft.namespace.failover_version && state.local.buffered.is_empty();
@@ -143,6 +153,36 @@ pub(super) fn retract_close(
     let Some(batches) = read.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
     if let Some(shared) = batches_before_close(state, batches, initiated.event_id, FailoverVersion(from.version)) {
         fork(draft, id, shared)?;
+    }
+    done
+}
+
+/// Restore a closed parent's request to close the sender. This cluster may have completed that request on the branch that
+/// has lost.
+fn repeat_close_policy(draft: &mut Draft<'_>, mut parent: RunId, from: &Sender) -> Result<Handled, Failure> {
+    let done = Ok(Handled::Replied(Response::Done));
+    // A reset passes the children on.
+    let mut visited = BTreeSet::from([parent]);
+    while let Some(next) = draft.runs[&parent].state.local.reset_run.filter(|next| visited.insert(*next)) {
+        if !draft.runs.contains_key(&next) {
+            return if draft.absent.contains(&next) { done } else { Ok(Handled::Needs(Need::Run(next))) };
+        }
+        parent = next;
+    }
+    let run = draft.runs.get_mut(&parent).expect("the run is loaded");
+    let Some(child) = from.execution.as_ref().filter(|_| !run.state.is_open()) else { return done };
+    if run.changes.is_touched() {
+        return Ok(Handled::AfterWrite);
+    }
+    let range = reset::required_range(run);
+    let Some(batches) = draft.loaded_ranges.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
+    let at_close = rebuild::replay(run.state.run.clone(), range.branch, String::new(), batches);
+    let at_close = at_close.map_err(|error| Failure::InvalidArgument(error.to_string()))?.pending_externals;
+    for initiated in at_close.children_with_id(&from.namespace_id, &child.workflow_id) {
+        if let (Some(request), None) = (at_close.table.get(&initiated), run.state.pending_externals.child(initiated)) {
+            run.state.pending_externals.table.insert(initiated, request.clone());
+            run.note_bookkeeping();
+        }
     }
     done
 }

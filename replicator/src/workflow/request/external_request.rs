@@ -199,6 +199,10 @@ fn close_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: Clos
         return compensation::wait_for_writer(draft, errand, from);
     }
     let Some(run) = draft.resolve(None).filter(is_child) else { return Ok(Response::Done) };
+    // The child has been closed since its parent's close, so the policy is fulfilled.
+    if body.parent_close_time.is_some_and(|closed| Some(closed.into()) <= draft.runs[&run].state.chain.reopen_time()) {
+        return Ok(Response::Done);
+    }
     if body.asks {
         let attributes = WorkflowExecutionCancelRequestedEventAttributes {
             external_workflow_execution: from.execution.clone(),

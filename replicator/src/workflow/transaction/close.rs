@@ -331,6 +331,7 @@ impl ClosedDraft {
             let base = changes.base.clone().filter(|_| index == 0);
             if base.is_some() {
                 written_batch.start_request_id = state.execution.start.request_id.clone();
+                written_batch.chain_record = state.chain.encode();
             }
             let history_task =
                 HistoryReplicationTask { written: now, batch: written_batch, new_run, base, is_past: false, to: None };

@@ -235,7 +235,7 @@ fn check_history_task(context: Context<'_>, run: &MutableState, history_task: &H
     let begins = history_task.batch.first == EventId::FIRST || history_task.base.is_some();
     let request = if begins { &run.execution.start.request_id } else { "" };
     same("the request of its start", &*history_task.batch.start_request_id, request)?;
-    let record = if history_task.batch.first == EventId::FIRST { run.chain.encode() } else { Default::default() };
+    let record = if begins { run.chain.encode() } else { Default::default() };
     same("its chain record", &history_task.batch.chain_record, &record)?;
     if let Some(base) = &history_task.base {
         same(

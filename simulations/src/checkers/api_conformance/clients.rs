@@ -252,6 +252,12 @@ fn check_external_request<'a>(exchange: &Exchange<'a>, external: &Errand, after:
         (&start.parent_workflow_execution, start.parent_initiated_event_id) == (&from.execution, from.event_id);
     match &external.what {
         Some(What::Cancel(_)) => is_cancelled(exchange, after),
+        // A promoted cluster repeats the request, which must not close what an operator has reopened since.
+        Some(What::CloseChild(close))
+            if close.parent_close_time.is_some_and(|time| Some(time.into()) <= after.chain.reopen_time()) =>
+        {
+            same("its status", after.execution.status(), Status::Running)
+        }
         Some(What::CloseChild(close)) if is_parent && close.asks => is_cancelled(exchange, after),
         Some(What::CloseChild(_)) if is_parent => same("its status", after.execution.status(), Status::Terminated),
         Some(What::CloseOrphan(close)) if is_parent && start.parent_initiated_event_version == from.version => {
