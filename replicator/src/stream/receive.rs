@@ -150,8 +150,7 @@ fn receive_signals(
     versions: &VersionHistory,
     signals: &[HistoryEvent],
 ) -> ReceiveOutcome {
-    let is_active = draft.namespace.is_active_in(draft.topology.current());
-    let Some(run) = draft.runs.get_mut(&id) else {
+    let Some(run) = draft.runs.get(&id) else {
         return ReceiveOutcome::MissingEvents { after: None, before: None };
     };
     if let Some(missing @ ReceiveOutcome::MissingEvents { .. }) = check_activity_branch(run, versions) {
@@ -160,9 +159,10 @@ fn receive_signals(
     if run.changes.is_touched() && !run.changes.passive {
         return ReceiveOutcome::AfterWrite;
     }
-    if !run.keep_peer_signals(signals, is_active) {
+    if !draft.keep_peer_signals(id, signals) {
         return ReceiveOutcome::Duplicate;
     }
+    let run = draft.runs.get_mut(&id).expect("it was just read");
     (run.changes.changed, run.changes.passive) = (true, true);
     ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
 }

@@ -3,7 +3,7 @@
 use std::vec;
 
 use super::handovers::damage_tasks;
-use super::world::{A, B, World, signal_call, workflow};
+use super::world::{A, B, C, World, signal_call, workflow};
 use crate::io::{Call, Failure, Request, RequestId, Response};
 
 /// Two clusters that both have a run, whose workflow task is still pending if `is_worked_on`. `b` is the synchronous
@@ -65,7 +65,7 @@ fn a_reply_waits_for_buffered_events() {
     assert!(matches!(world.reply(A, completed), Some(Ok(_))));
 }
 
-/// `b` has gone on under its own version, so it drops the buffered signal, and acknowledges that task.
+/// `b` has gone on under its own version, so the signal that it acknowledges is on a losing branch.
 #[test]
 fn a_signal_that_was_buffered_before_an_unseen_takeover_waits_for_its_event() {
     let mut world = world(true);
@@ -87,6 +87,29 @@ fn a_signal_that_was_buffered_before_an_unseen_takeover_waits_for_its_event() {
     world.commit_delayed(A);
     world.exchange();
     check(&mut world, one, "taken");
+}
+
+/// `c` has taken over, and only `a` does not know.
+#[test]
+fn a_replica_keeps_the_signal_of_a_deposed_cluster_until_its_event_arrives() {
+    let mut world = World::new(3);
+    let run = world.start(A, 0);
+    world.poll(A);
+    world.deliver_all();
+    world.set_sync_replica(Some(B));
+    world.namespace.sync_replica = None;
+    world.failover(C, &[B, C]);
+    world.tick(300);
+    world.signal(C, "taken over");
+    world.deliver_to(B);
+    signal(&mut world, "one");
+    world.deliver_to(B);
+    assert_eq!(world.state(B, run).local.peer_signals.len(), 1);
+    world.deliver_namespace(&[A]);
+    world.deliver_to(B);
+    assert_eq!(world.state(B, run).local.peer_signals, []);
+    world.deliver_all();
+    assert_eq!(world.signals(B, run).matches("one").count(), 1);
 }
 
 /// The replica had a quarantined task, and skipped it while it was disconnected.

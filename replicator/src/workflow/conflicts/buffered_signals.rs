@@ -69,34 +69,49 @@ impl MutableState {
         Some(ReplicationTask::SyncActivity { written: now, scheduled: EventId::FIRST, attributes, to })
     }
 
-    /// Whether a peer's signal may have to be delivered by this cluster. A standby that has seen the run close, or go on
-    /// under a higher version, knows that the active cluster has either delivered the signal or never confirmed it.
-    fn awaits(&self, signal: &HistoryEvent, is_active: bool) -> bool {
+    fn lacks(&self, signal: &HistoryEvent) -> bool {
         request_id(signal).is_some_and(|id| !self.has_signal_request(id))
-            && (is_active || self.is_open() && self.last_write_version().0 <= signal.version)
     }
 }
 
-impl Run {
-    /// Keeps the signals that a peer has buffered. Returns whether any was new.
-    pub(crate) fn keep_peer_signals(&mut self, signals: &[HistoryEvent], is_active: bool) -> bool {
-        let (before, state) = (self.state.local.peer_signals.len(), &mut self.state);
-        for signal in signals {
-            let is_kept = state.local.peer_signals.iter().any(|kept| request_id(kept) == request_id(signal));
-            if !is_kept && state.awaits(signal, is_active) {
-                state.local.peer_signals.push(signal.clone());
+impl Draft<'_> {
+    /// Keeps the signals that a peer has buffered for a loaded run. Returns whether any was new.
+    pub(crate) fn keep_peer_signals(&mut self, id: RunId, signals: &[HistoryEvent]) -> bool {
+        let needed = Vec::from_iter(signals.iter().filter(|signal| self.must_keep(&self.runs[&id], signal)));
+        let kept = &mut self.runs.get_mut(&id).expect("the run is loaded").state.local.peer_signals;
+        let before = kept.len();
+        for signal in needed {
+            if kept.iter().all(|known| request_id(known) != request_id(signal)) {
+                kept.push(signal.clone());
             }
         }
-        before < state.local.peer_signals.len()
+        before < kept.len()
     }
 
     /// Drops the signals of peers that replicated events have made obsolete.
-    pub(in crate::workflow) fn drop_obsolete_peer_signals(&mut self, is_active: bool) {
-        let mut signals = core::mem::take(&mut self.state.local.peer_signals);
-        let before = signals.len();
-        signals.retain(|signal| self.state.awaits(signal, is_active));
-        self.changes.changed |= signals.len() < before;
-        self.state.local.peer_signals = signals;
+    pub(in crate::workflow) fn drop_obsolete_peer_signals(&mut self, id: RunId) {
+        let run = &self.runs[&id];
+        let signals = &run.state.local.peer_signals;
+        if !signals.iter().all(|signal| self.must_keep(run, signal)) {
+            let kept = signals.iter().filter(|signal| self.must_keep(run, signal)).cloned().collect();
+            let run = self.runs.get_mut(&id).expect("it was just read");
+            (run.state.local.peer_signals, run.changes.changed) = (kept, true);
+        }
+    }
+
+    /// Whether this cluster may have to deliver a peer's signal, or have its only other copy.
+    fn must_keep(&self, run: &Run, signal: &HistoryEvent) -> bool {
+        let version = FailoverVersion(signal.version);
+        let is_awaited = || match version < run.state.last_write_version() {
+            false => run.state.is_open(),
+            // Until the writer learns of the failover, it takes an acknowledgement for a confirmation. It then flushes the
+            // signal to a losing branch, from which it is reapplied.
+            true => {
+                let mut losing = run.changes.backfill.iter().flat_map(|(_, batch)| batch.events());
+                !self.has_all_writes_of(version) && losing.all(|event| request_id(event) != request_id(signal))
+            }
+        };
+        run.state.lacks(signal) && (self.namespace.is_active_in(self.topology.current()) || is_awaited())
     }
 }
 
@@ -120,7 +135,7 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
     let Some(current) = current.filter(|run| draft.runs[run].state.execution.is_running()) else { return true };
     let mut transition = draft.transition(current).expect("the current run is loaded");
     for signal in signals {
-        if transition.run.state.awaits(&signal, true)
+        if transition.run.state.lacks(&signal)
             && !planted(Defect::PeerSignalsAreDropped)
             && let Some(attributes) = signal.attributes
         {

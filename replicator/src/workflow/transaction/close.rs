@@ -123,9 +123,8 @@ impl Draft<'_> {
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
-        let is_active = self.namespace.is_active_in(self.topology.current());
+        self.drop_obsolete_peer_signals(id);
         let mut transition = self.transition(id).expect("a key of the map");
-        transition.run.drop_obsolete_peer_signals(is_active);
         if !transition.run.changes.passive {
             transition.flush_buffered();
             if transition.run.changes.needs_workflow_task {
