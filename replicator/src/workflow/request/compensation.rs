@@ -159,32 +159,32 @@ pub(super) fn retract_close(
 
 /// Restore a closed parent's request to close the sender. This cluster may have completed that request on the branch that
 /// has lost.
-fn repeat_close_policy(draft: &mut Draft<'_>, mut parent: RunId, from: &Sender) -> Result<Handled, Failure> {
-    let done = Ok(Handled::Replied(Response::Done));
-    // A reset passes the children on.
-    let mut visited = BTreeSet::from([parent]);
-    while let Some(next) = draft.runs[&parent].state.local.reset_run.filter(|next| visited.insert(*next)) {
-        if !draft.runs.contains_key(&next) {
-            return if draft.absent.contains(&next) { done } else { Ok(Handled::Needs(Need::Run(next))) };
+fn repeat_close_policy(draft: &mut Draft<'_>, parent: RunId, from: &Sender) -> Result<Handled, Failure> {
+    let child = from.execution.as_ref().map_or("", |child| &child.workflow_id);
+    let (mut next, mut visited) = (Some(parent), BTreeSet::new());
+    while let Some(id) = next.filter(|id| !draft.absent.contains(id) && visited.insert(*id)) {
+        let Some(run) = draft.runs.get_mut(&id) else { return Ok(Handled::Needs(Need::Run(id))) };
+        if run.state.is_open() {
+            break;
         }
-        parent = next;
-    }
-    let run = draft.runs.get_mut(&parent).expect("the run is loaded");
-    let Some(child) = from.execution.as_ref().filter(|_| !run.state.is_open()) else { return done };
-    if run.changes.is_touched() {
-        return Ok(Handled::AfterWrite);
-    }
-    let range = reset::required_range(run);
-    let Some(batches) = draft.loaded_ranges.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
-    let at_close = rebuild::replay(run.state.run.clone(), range.branch, String::new(), batches);
-    let at_close = at_close.map_err(|error| Failure::InvalidArgument(error.to_string()))?.pending_externals;
-    for initiated in at_close.children_with_id(&from.namespace_id, &child.workflow_id) {
-        if let (Some(request), None) = (at_close.table.get(&initiated), run.state.pending_externals.child(initiated)) {
-            run.state.pending_externals.table.insert(initiated, request.clone());
-            run.note_bookkeeping();
+        if run.changes.is_touched() {
+            return Ok(Handled::AfterWrite);
+        }
+        let range = reset::required_range(run);
+        let Some(batches) = draft.loaded_ranges.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
+        let at_close = rebuild::replay(run.state.run.clone(), range.branch, String::new(), batches);
+        let at_close = at_close.map_err(|error| Failure::InvalidArgument(error.to_string()))?.pending_externals;
+        let mut requests = at_close.children_with_id(&from.namespace_id, child).peekable();
+        // A run that a reset has ended passed its children on.
+        next = run.state.local.reset_run.filter(|_| requests.peek().is_none());
+        for event in requests {
+            if let (Some(request), None) = (at_close.table.get(&event), run.state.pending_externals.child(event)) {
+                run.state.pending_externals.table.insert(event, request.clone());
+                run.note_bookkeeping();
+            }
         }
     }
-    done
+    Ok(Handled::Replied(Response::Done))
 }
 
 /// The batches before the one that recorded the child's close under `version`, if the run can continue from there.
