@@ -124,6 +124,7 @@ impl World {
                 may_route: self.plan.has_versions || self.plan.has_build_ids || self.plan.has_rule,
                 may_be_unreplicated,
                 has_programs: true,
+                max_admitted_callbacks: 0,
             },
         };
         if let Err((invariant, finding)) = self.checkers.observe(&Observation::Replied { exchange: &exchange }) {

@@ -302,6 +302,11 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_counts_only_the_tasks_that_fit_into_its_memory() {
+        assert_no_violation("start & repeat 7 signal s input=x*400000 & reset 4 & reset 4 request_id=- & again");
+    }
+
+    #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {
             let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| CORPUS.openings(seed)));

@@ -59,6 +59,8 @@ pub(crate) struct Past {
     pub(super) pending: BTreeMap<RequestId, PendingRequest>,
     /// The workflows in which a caller has deleted a run.
     pub(crate) deleted: BTreeSet<WorkflowKey>,
+    /// How many callbacks the updates of each workflow have had.
+    update_callbacks: BTreeMap<WorkflowKey, usize>,
     /// The runs that each cluster has removed.
     removed: BTreeSet<(usize, RunId)>,
     /// The clusters whose store was restored.
@@ -73,6 +75,8 @@ pub(crate) struct Past {
 
 /// A request that has no response yet.
 pub(super) struct PendingRequest {
+    /// How many callbacks the updates of its workflow had had by then.
+    update_callbacks: usize,
     pub(super) at: usize,
     pub(super) request: Request,
     pub(super) time: Timestamp,
@@ -155,9 +159,22 @@ impl Past {
                 let is_conflict = self.pending.values().any(|other| starts_conflict(&other.request, request));
                 let writes = if has_concurrent || here.shard.is_writing() { 2 } else { 0 };
                 let before = here.run(&request.workflow, target_run(request)).cloned();
+                if let Call::Update(update) | Call::UpdateWithStart(_, update) = &request.call {
+                    let callbacks = update.request.as_ref().map_or(0, |it| it.completion_callbacks.len());
+                    *self.update_callbacks.entry(request.workflow.clone()).or_default() += callbacks;
+                }
+                let update_callbacks = self.update_callbacks.get(&request.workflow).copied().unwrap_or_default();
                 self.pending.insert(
                     *id,
-                    PendingRequest { at, request: (*request).clone(), time: now, before, writes, commits: 0 },
+                    PendingRequest {
+                        at,
+                        request: (*request).clone(),
+                        time: now,
+                        before,
+                        writes,
+                        commits: 0,
+                        update_callbacks,
+                    },
                 );
                 self.last.extend(is_conflict.then_some((Disturbance::Corruption, now)));
                 is_conflict.then_some(Disturbance::Forgery)
@@ -282,6 +299,7 @@ impl PendingRequest {
             may_route: testbed.settings.routing != Default::default(),
             may_be_unreplicated: record.members().count() < 2,
             has_programs: false,
+            max_admitted_callbacks: self.update_callbacks,
         };
         Some(Exchange {
             call,

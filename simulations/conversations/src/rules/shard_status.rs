@@ -196,8 +196,10 @@ fn check<'a>(
         !status.has_gap || context.past.had(&[Disturbance::ConfigChange, Disturbance::Restore]),
         "tasks are kept for a peer",
     )?;
+    let stored_bytes: i64 = here.states().map(|run| run.local.history_size).sum();
     require(
         status.uncounted_through.is_none()
+            || MIN_CACHED_BYTES < stored_bytes
             || context.past.had(&[Disturbance::ConfigChange, Disturbance::Restart, Disturbance::ChannelFault]),
         "it has counted all tasks",
     )?;
@@ -279,3 +281,6 @@ fn check_caught_up(context: Context<'_>) -> Verdict {
     }
     Ok(())
 }
+
+/// A shard counts the tasks that it has in memory: 8 MiB, less the overhead of their rows.
+const MIN_CACHED_BYTES: i64 = 8_000_000;

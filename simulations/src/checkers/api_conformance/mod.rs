@@ -72,6 +72,8 @@ pub struct ClusterContext<'a> {
     pub may_be_unreplicated: bool,
     /// Whether the workers run the simulator's own programs.
     pub has_programs: bool,
+    /// At most this many callbacks belong to admitted updates of the workflow, which are not stored.
+    pub max_admitted_callbacks: usize,
 }
 
 /// Stateless.

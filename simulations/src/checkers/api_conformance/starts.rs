@@ -233,8 +233,10 @@ fn check_id_in_use<'a>(
     let callbacks = if attach.attach_completion_callbacks { start.completion_callbacks.len() } else { 0 };
     let has_capacity = callbacks == 0 || before.callbacks.table.len() + callbacks <= exchange.context.limits.callbacks;
     let may_join = uses && has_capacity && (attach.attach_request_id || !attach.attach_completion_callbacks);
-    // Buffered callbacks count, too.
-    if callbacks == 0 || before.local.buffered.is_empty() {
+    // Buffered callbacks count, too, and those of admitted updates.
+    let at_most = before.callbacks.table.len() + callbacks + exchange.context.max_admitted_callbacks;
+    let is_capacity_known = has_capacity == (at_most <= exchange.context.limits.callbacks);
+    if callbacks == 0 || before.local.buffered.is_empty() && is_capacity_known {
         exchange.succeeds(is_repeated || begins || may_join)?;
     }
     same("whether a run starts", exchange.current.is_some_and(|current| current.run != before.run), begins)?;
