@@ -286,6 +286,11 @@ impl<'a> Context<'a> {
         self.events(run, EventId::FIRST).find(|event| event.event_id == id)
     }
 
+    /// Whether the cluster has more events than a shard keeps in memory for replication: 8 MiB, less the rows' overhead.
+    fn may_exceed_task_cache(self) -> bool {
+        8_000_000 < self.here().states().map(|run| run.local.history_size).sum::<i64>()
+    }
+
     /// The events of a run from `first` on, without buffered events.
     fn events(self, run: &MutableState, first: EventId) -> impl Iterator<Item = &'a HistoryEvent> + use<'a> {
         let all = simulations::checkers::history(run, &self.here().store);

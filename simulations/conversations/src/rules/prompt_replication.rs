@@ -66,7 +66,10 @@ impl Rule for PromptReplication {
                     Load::PeerHistory { .. } => {
                         require(had(&[Partition, NamespaceChange]), "a peer has sent all events")
                     }
-                    Load::Backlog { .. } => require(had(&[Restart, NamespaceChange]), "new tasks are in memory"),
+                    Load::Backlog { .. } => require(
+                        had(&[Restart, NamespaceChange]) || context.may_exceed_task_cache(),
+                        "new tasks are in memory",
+                    ),
                     Load::Runs { .. } => require(had(&[NamespaceChange]), "no peer needs a resync"),
                     _ => Ok(()),
                 }

@@ -196,10 +196,9 @@ fn check<'a>(
         !status.has_gap || context.past.had(&[Disturbance::ConfigChange, Disturbance::Restore]),
         "tasks are kept for a peer",
     )?;
-    let stored_bytes: i64 = here.states().map(|run| run.local.history_size).sum();
     require(
         status.uncounted_through.is_none()
-            || MIN_CACHED_BYTES < stored_bytes
+            || context.may_exceed_task_cache()
             || context.past.had(&[Disturbance::ConfigChange, Disturbance::Restart, Disturbance::ChannelFault]),
         "it has counted all tasks",
     )?;
@@ -281,6 +280,3 @@ fn check_caught_up(context: Context<'_>) -> Verdict {
     }
     Ok(())
 }
-
-/// A shard counts the tasks that it has in memory: 8 MiB, less the overhead of their rows.
-const MIN_CACHED_BYTES: i64 = 8_000_000;
