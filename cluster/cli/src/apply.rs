@@ -78,7 +78,10 @@ impl Apply {
                 let keep = if desired.order.is_empty() { vec!["order".to_owned()] } else { Vec::new() };
                 let request = SetPolicyRequest { namespace, policy: Some(desired), reason, keep };
                 let doing = format!("set the policy of namespace {}", policy.namespace);
-                client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
+                let set = client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
+                if !set.get_ref().notice.is_empty() {
+                    write_note(&format!("meridian: namespace {}: {}", policy.namespace, set.get_ref().notice));
+                }
             }
             applied.policies.push(Line { namespace: policy.namespace.into(), mode: name(mode), changed: !is_same });
         }

@@ -250,9 +250,6 @@ fn the_quorum_moves_a_group_as_one_and_gives_an_evacuated_cluster_nothing() {
             meridian_at(&at_a, &format!("policy {name} --mode automatic --detection fast --returns --minimum-stay 1s"))
                 .ok();
     }
-    // By the time that this is decided, a has taken its leases.
-    let _ = meridian_at(&at_a, "replication verify bank").ok();
-    let _ = meridian_at(&at_a, "policy shop --mode automatic").ok();
     let failovers = || {
         let journal = meridian_at(&at_b, "quorum journal -o json").json();
         let moves = journal["deeds"].as_array().expect("deeds").iter().filter(|it| it["deed"] == "moved");

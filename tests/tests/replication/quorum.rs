@@ -22,6 +22,15 @@ fn start(address: &str, id: &str) -> cli::Outcome {
 }
 
 #[test]
+fn a_policy_that_the_active_cluster_has_not_accepted_comes_with_a_warning() {
+    let mut quorum = Quorum::start("quorum-unleased");
+    let _ = quorum.at_b(&["policy", "shop", "--mode", "recommend"]).ok();
+    quorum.a.kill();
+    let set = wait::until("a leader", || Some(quorum.at_b(&AUTOMATIC)).filter(|it| it.success).ok_or("none yet"));
+    assert!(set.err.contains("takes effect once cluster a has accepted a lease"), "{set:?}");
+}
+
+#[test]
 fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     let mut quorum = Quorum::start("quorum-replaces");
     let _ = quorum.at_a(&AUTOMATIC).ok();

@@ -95,6 +95,9 @@ const MAX_STEP_DOWNS: u32 = 3;
 /// How long after a refusal the decision that caused it may reach this process.
 const DECISION_DELAY: Duration = Duration::from_millis(250);
 
+/// A healthy cluster accepts a lease within a tick and a round of consensus.
+const FIRST_LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How long a call waits for a host to run the member, or for this host to learn a decision.
 const LOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -394,5 +397,15 @@ impl Quorum {
             version: namespace.failover_version,
         };
         self.propose(requester, reason, action, false).await
+    }
+
+    /// Waits briefly until the active cluster has accepted a lease, if the namespace's policy requires one. Before that, the
+    /// quorum cannot take the namespace from it. Returns whether the policy is in effect.
+    async fn await_first_lease(&self, namespace: NamespaceId) -> bool {
+        let is_in_effect = |state: &Arc<LeaseState>| {
+            let governed = state.decisions.namespaces.get(&namespace);
+            governed.is_none_or(|it| !state.decisions.is_leased(it) || it.ownership != Ownership::Unleased)
+        };
+        timeout(FIRST_LEASE_TIMEOUT, self.watch().wait_for(is_in_effect)).await.is_ok_and(|state| state.is_ok())
     }
 }

@@ -238,6 +238,9 @@ impl QuorumService for Service {
         }
         let encoded = (&policy).into();
         self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
+        if !self.quorum.await_first_lease(namespace.id).await {
+            notice = format!("automatic failover takes effect once cluster {} has accepted a lease", namespace.active);
+        }
         let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
         Ok(Response::new(SetPolicyResponse { policy: Some(encoded), governed, notice }))
     }
