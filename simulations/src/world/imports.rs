@@ -24,7 +24,7 @@ use crate::{
     trace::name,
 };
 
-type Verdict = Result<(), (&'static str, Finding)>;
+type Verdict<T = ()> = Result<T, (&'static str, Finding)>;
 
 /// The cluster that imports: one shard, over a store without faults.
 pub(super) struct Importer {
@@ -73,11 +73,13 @@ impl Importer {
 
     fn pass(&mut self, source: &Cluster, now: Timestamp, is_deleted: &dyn Fn(&WorkflowKey) -> bool) -> Verdict {
         self.drain(now)?;
-        let originals = Vec::from_iter(source.states.values().filter(|state| is_ordinary(state)));
+        let mut originals = Vec::from_iter(source.states.values().filter(|state| is_ordinary(state)));
         let mut left = originals.clone();
         while !left.is_empty() {
             let original = left.swap_remove(self.random.index(left.len()));
-            self.copy(source, original, now)?;
+            if !self.copy(source, original, now)? {
+                originals.retain(|other| other.run != original.run);
+            }
         }
         for original in originals {
             let (run, copy) = (&original.run, self.state(&original.run));
@@ -96,7 +98,9 @@ impl Importer {
         Ok(())
     }
 
-    fn copy(&mut self, source: &Cluster, original: &MutableState, now: Timestamp) -> Verdict {
+    /// Returns `false` if the run is rightly refused: an earlier pass has copied a branch that has lost since, as after a
+    /// handover that was taken back.
+    fn copy(&mut self, source: &Cluster, original: &MutableState, now: Timestamp) -> Verdict<bool> {
         let (run, refused) = (&original.run, |text| (INVARIANT, Finding::of(&original.run, text)));
         let namespace = self.namespaces.iter().find(|it| it.id == run.workflow.namespace).expect("a known namespace");
         let batches =
@@ -111,7 +115,12 @@ impl Importer {
             batches.last()?.last().cloned()
         };
         if stored.as_ref().and_then(last_event).is_some_and(|last| imported.diverges_from(&last)) {
-            return Err(refused("its history is taken for another branch".into()));
+            let has_conflict = 1 < original.histories.all().len();
+            return if has_conflict {
+                Ok(false)
+            } else {
+                Err(refused("its history is taken for another branch".into()))
+            };
         }
         let activities = describe(original, namespace, now).pending_activities;
         let attempts = activities.iter().filter_map(|activity| imported.activity_task(activity, stored.as_ref()));
@@ -120,7 +129,7 @@ impl Importer {
             self.shard.apply_task(now, RequestId(self.random.number()), cluster_id(0), &task);
             self.drain(now).map_err(|(invariant, finding)| (invariant, Finding::of(run, finding.text)))?;
         }
-        Ok(())
+        Ok(true)
     }
 
     fn drain(&mut self, now: Timestamp) -> Verdict {
