@@ -81,6 +81,22 @@ fn apply_placement(draft: &mut Draft<'_>, id: RunId, placement: Placement) {
         Placement::SuppressesCurrent => become_current(draft, id, true),
         Placement::Zombie => become_zombie(draft, id),
     }
+    lose_to_deleted_run(draft, id);
+}
+
+/// Mark a run that was terminated as a loser, if a caller has deleted the winner. Nothing can be reapplied, but the report
+/// must list its inputs.
+fn lose_to_deleted_run(draft: &mut Draft<'_>, id: RunId) {
+    let Some((winner, RunClock { version, .. })) = draft.deleted_run.zip(draft.deleted_clock) else { return };
+    let has_no_rival = draft.current.is_none_or(|current| current == id);
+    let Some(run) = draft.runs.get_mut(&id).filter(|_| has_no_rival && winner != id) else { return };
+    let has_lost =
+        run.state.execution.close().is_some_and(|close| close.lost) && run.state.last_write_version() < version;
+    if has_lost && run.state.local.suppressed_by.is_none() {
+        run.state.set_lost(true);
+        run.state.local.suppressed_by = Some(Suppression { run: winner, version, time: draft.now, shared: None });
+        run.changes.changed = true;
+    }
 }
 
 fn current_run_info(draft: &Draft<'_>, target: RunId) -> Option<CurrentRun> {

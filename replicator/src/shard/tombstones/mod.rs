@@ -116,19 +116,19 @@ impl Tombstones {
     }
 
     /// The removals of a workflow's runs, some of them twice.
-    fn removals(&self, key: &WorkflowKey) -> impl Iterator<Item = &Removal> {
+    fn removals(&self, key: &WorkflowKey) -> impl Iterator<Item = (RunId, &Removal)> {
         let runs = self.indexes(key).filter_map(|index| index.by_run.get(key)).flat_map(BTreeMap::keys);
-        runs.filter_map(|run| self.get(key, *run)).map(|tombstone| &tombstone.removal)
+        runs.filter_map(|run| Some((*run, &self.get(key, *run)?.removal)))
     }
 
     /// The highest version among the workflow's removed runs.
     pub(crate) fn highest_version(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
-        self.removals(key).map(|removal| removal.last().version).max()
+        self.removals(key).map(|(_, removal)| removal.last().version).max()
     }
 
-    /// The clock of the workflow's newest run that a caller deleted while it was current.
-    pub(crate) fn deleted_current_clock(&self, key: &WorkflowKey) -> Option<RunClock> {
-        self.removals(key).filter_map(RunClock::from_removal).max()
+    /// The workflow's newest run that a caller deleted while it was current, with its clock.
+    pub(crate) fn deleted_current(&self, key: &WorkflowKey) -> Option<(RunClock, RunId)> {
+        self.removals(key).filter_map(|(run, removal)| Some((RunClock::from_removal(removal)?, run))).max()
     }
 
     /// Whether a peer's task repeats a deletion that is known here, and adds that the run was the current one.

@@ -96,6 +96,7 @@ impl Shard {
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key));
         let is_restored = self.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
         let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
+        let (deleted_clock, deleted_run) = self.tombstones.deleted_current(key).unzip();
         let mut draft = Draft {
             key,
             namespace,
@@ -113,7 +114,8 @@ impl Shard {
             fetched_gaps: &slot.fetched,
             quarantined: &quarantined,
             tombstoned_version: self.tombstones.highest_version(key),
-            deleted_clock: self.tombstones.deleted_current_clock(key),
+            deleted_clock,
+            deleted_run,
             now,
             entropy: &mut self.entropy,
             task_ids: ids,

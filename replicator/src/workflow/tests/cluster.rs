@@ -114,6 +114,7 @@ impl Cluster {
             quarantined: &BTreeSet::new(),
             tombstoned_version: None,
             deleted_clock: None,
+            deleted_run: None,
             now: self.now,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,

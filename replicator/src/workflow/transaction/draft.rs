@@ -83,6 +83,8 @@ pub struct Draft<'a> {
     /// The clock of the newest run that a caller deleted while it was current. No older closed run can be current. If a
     /// resync only reports that a run has a removed successor, this is the next clock after that run's.
     pub deleted_clock: Option<RunClock>,
+    /// The newest such run that has a tombstone.
+    pub deleted_run: Option<RunId>,
     /// The event ranges that were read for this draft.
     pub loaded_ranges: &'a LoadedRanges,
     /// Replies to earlier requests that this transaction completes (buffered queries).
