@@ -182,7 +182,12 @@ impl Shard {
         for run in scan.pending_runs.clone() {
             self.park_and_advance(now, run.workflow.clone(), Work::Resync(run, key));
         }
-        if self.finish_resync_page(key) && !(is_empty && self.begin_next_scan(key)) {
+        if !self.finish_resync_page(key) {
+            return;
+        }
+        if is_empty && self.begin_next_scan(key) {
+            self.defer_send(now);
+        } else {
             self.schedule_send(now);
         }
     }

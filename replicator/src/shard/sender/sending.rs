@@ -104,17 +104,22 @@ impl Shard {
     /// interval that all shards share, so that writes are batched. While a failover or handover is waiting for a peer,
     /// tasks are always sent immediately.
     pub(in crate::shard) fn schedule_send(&mut self, now: Timestamp) {
-        let tick = Timestamp(now.0 - now.0.rem_euclid(SEND_INTERVAL_NANOS));
+        let tick = last_tick(now);
         let has_announcements =
             self.sender.sources.values().any(|source| source.is_open && !source.unannounced_quiesced.is_empty());
         let is_urgent = has_announcements || self.failover.is_urgent();
         if tick == self.sender.last_send_tick && !is_urgent {
-            self.timers.set_if_unset(Timer::Send, Timestamp(tick.0 + SEND_INTERVAL_NANOS));
+            self.defer_send(now);
         } else {
             self.sender.last_send_tick = tick;
             self.timers.clear(Timer::Send);
             self.send_to_all_peers(now);
         }
+    }
+
+    /// Sends at the next tick, together with whatever becomes ready until then.
+    pub(super) fn defer_send(&mut self, now: Timestamp) {
+        self.timers.set_if_unset(Timer::Send, Timestamp(last_tick(now).0 + SEND_INTERVAL_NANOS));
     }
 
     /// Sends the readable tasks to every peer.
@@ -355,6 +360,11 @@ impl Shard {
         self.send_to_peer(now, key);
         self.check_handovers();
     }
+}
+
+/// The start of the current send interval.
+fn last_tick(now: Timestamp) -> Timestamp {
+    Timestamp(now.0 - now.0.rem_euclid(SEND_INTERVAL_NANOS))
 }
 
 fn is_of_removed_run(row: &BacklogTask) -> bool {
