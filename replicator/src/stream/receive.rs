@@ -124,8 +124,10 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
             }
         }
         IncomingKind::Activity { versions, attributes } if !attributes.meridian_callbacks.is_empty() => {
-            // Missing this update only causes a callback to be delivered again, so no events are fetched for it.
-            let run = draft.runs.get_mut(&id).filter(|run| run.state.histories.current().versions == *versions);
+            // Missing this update only causes a callback to be delivered again, so no events are fetched for it. A fetch
+            // may have brought later events; callbacks keep their numbers along a branch.
+            let run =
+                draft.runs.get_mut(&id).filter(|run| run.state.histories.current().versions.contains(versions.last()));
             let Some(run) = run else { return ReceiveOutcome::Duplicate };
             if run.changes.is_touched() && !run.changes.passive {
                 return ReceiveOutcome::AfterWrite;
