@@ -30,7 +30,13 @@ pub(super) struct Calls {
 
 impl Calls {
     /// The calls of a run that are to be made now.
-    pub(super) fn begin(&mut self, now: Timestamp, state: &MutableState, namespace: &Namespace) -> Vec<Output> {
+    pub(super) fn begin(
+        &mut self,
+        now: Timestamp,
+        state: &MutableState,
+        current: Option<&MutableState>,
+        namespace: &Namespace,
+    ) -> Vec<Output> {
         let mut calls = Vec::new();
         if planted(Defect::CallsAreForgotten) && state.last_write_version() < namespace.failover_version {
             return calls;
@@ -51,7 +57,8 @@ impl Calls {
                 break;
             }
             self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::InFlight(failures));
-            calls.push(Output::Call(id, Box::new(external_request::build_request(state, namespace, *event, external))));
+            let request = external_request::build_request(state, current, namespace, *event, external);
+            calls.push(Output::Call(id, Box::new(request)));
         }
         calls
     }

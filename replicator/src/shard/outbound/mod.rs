@@ -28,14 +28,16 @@ pub(crate) struct Outbound {
 }
 
 impl Outbound {
-    /// Returns the calls and requests of these runs that are to be sent now.
+    /// Returns the calls and requests of these runs that are to be sent now. `current` is their workflow's current run.
     pub(crate) fn begin<'a>(
         &mut self,
         now: Timestamp,
         runs: impl Iterator<Item = &'a MutableState> + Clone,
+        current: Option<&MutableState>,
         namespace: &Namespace,
     ) -> Vec<Output> {
-        let mut outputs: Vec<Output> = runs.clone().flat_map(|run| self.calls.begin(now, run, namespace)).collect();
+        let mut outputs: Vec<Output> =
+            runs.clone().flat_map(|run| self.calls.begin(now, run, current, namespace)).collect();
         outputs.extend(runs.flat_map(|run| self.nexus.begin(now, run, namespace)));
         outputs
     }

@@ -306,7 +306,7 @@ fn a_cluster_unaware_of_the_parents_failover_lets_the_child_retry() {
     work_on(&mut world, B, &child_key(), vec![done()]);
     let child = current(&world, B, &child_key()).expect("the child");
     let (event, external) = child.pending_externals.needing_call().next().expect("it has to tell its end");
-    let request_id = world.send(A, external_request::build_request(&child, &world.namespace, *event, external));
+    let request_id = world.send(A, external_request::build_request(&child, None, &world.namespace, *event, external));
     let reply = world.reply(A, request_id).expect("a answers");
     assert_eq!(CallOutcome::from_reply(&reply), None, "{reply:?}");
 }

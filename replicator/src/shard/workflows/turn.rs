@@ -148,7 +148,8 @@ impl Shard {
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
         if namespace.is_active_in(self.topology.current()) {
             turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
-            turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), namespace);
+            let current = current.and_then(|id| runs.get(&id)).map(|run| &run.state);
+            turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), current, namespace);
         }
         slot.runs = runs;
         slot.current = current;

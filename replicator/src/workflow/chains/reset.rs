@@ -12,7 +12,7 @@ use alloc::{
 };
 
 use proto::temporal::api::{
-    enums::v1::WorkflowTaskFailedCause,
+    enums::v1::{WorkflowExecutionStatus, WorkflowTaskFailedCause},
     failure::v1::{Failure as FailureMessage, ResetWorkflowFailureInfo, failure::FailureInfo},
     history::v1::WorkflowTaskFailedEventAttributes,
 };
@@ -27,7 +27,7 @@ use crate::{
     io::Failure,
     version::{Base, VersionHistoryItem},
     workflow::{
-        EventMeta,
+        EventMeta, MutableState,
         conflicts::{
             reapplied::{Provenance, reapplied_attributes},
             rebuild,
@@ -106,7 +106,7 @@ pub fn reset(draft: &mut Draft<'_>, params: ResetParams<'_>, id: RunId) -> Resul
 ///
 /// The reason why the run cannot be rebuilt.
 pub fn fork(
-    base: &crate::workflow::MutableState,
+    base: &MutableState,
     branch: usize,
     last: VersionHistoryItem,
     id: RunId,
@@ -160,6 +160,14 @@ pub fn record_reset_run(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: 
         }
         base.changes.changed = true;
     }
+}
+
+/// The run by which a reset has replaced a terminated run. A child that closed in another way keeps its result for its
+/// parent, as in Temporal.
+#[must_use]
+pub fn replacement(state: &MutableState) -> Option<RunId> {
+    let is_terminated = state.execution.close()?.status == WorkflowExecutionStatus::Terminated;
+    state.local.reset_run.filter(|_| is_terminated)
 }
 
 /// Reapply to the new run the signals and updates that the base run received after the reset point, and those of the

@@ -50,6 +50,7 @@ use crate::{
     workflow::{
         EventMeta, MutableState,
         api_values::execution,
+        chains::reset,
         comparison::digest::{self, Digest},
         conflicts::failover,
         identity::SERVER,
@@ -59,10 +60,11 @@ use crate::{
     },
 };
 
-/// The request for a pending external.
+/// The request for a pending external of a run. `current` is the current run of its workflow.
 #[must_use]
 pub fn build_request(
     state: &MutableState,
+    current: Option<&MutableState>,
     namespace: &Namespace,
     event: EventId,
     external: &PendingExternal,
@@ -132,7 +134,7 @@ pub fn build_request(
         ExternalKind::NotifyParent(closed) if state.execution.start.attributes.parent_workflow_execution.is_none() => {
             notify_schedule(state, closed, name, request_id)
         }
-        ExternalKind::NotifyParent(closed) => notify_parent(state, closed),
+        ExternalKind::NotifyParent(closed) => notify_parent(state, current, closed),
     };
     let wait_until = wait_until(state, namespace, &body);
     request_to(namespace_id, &to, Errand { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) })
@@ -240,13 +242,16 @@ fn notify_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, requ
     (to, errand::What::Signal(Signal { request: Some(request), child_only: false }))
 }
 
-fn notify_parent(state: &MutableState, closed: &HistoryEvent) -> TargetAndBody {
+fn notify_parent(state: &MutableState, current: Option<&MutableState>, closed: &HistoryEvent) -> TargetAndBody {
     let start = &state.execution.start;
+    let has_lost = state.execution.close().is_some_and(|close| close.lost);
+    let is_reopened = reset::replacement(state).is_some()
+        && current.is_some_and(|current| current.execution.is_running() && current.is_same_chain(state));
     let closed = ChildClosed {
         initiated_event_id: start.attributes.parent_initiated_event_id,
-        // The termination of a run that lost is not the child's close. A notification without an event makes the parent
-        // recheck the child.
-        event: state.execution.close().is_none_or(|close| !close.lost).then(|| closed.clone()),
+        // The termination of a run that lost, or that a reset has replaced since, is not the child's close. A notification
+        // without an event makes the parent recheck the child.
+        event: (!has_lost && !is_reopened).then(|| closed.clone()),
         workflow_type: start.attributes.workflow_type.clone(),
         first_run_id: start.first_run.to_string(),
         initiated_event_version: start.attributes.parent_initiated_event_version,

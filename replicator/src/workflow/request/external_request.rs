@@ -5,7 +5,7 @@ use alloc::{collections::BTreeSet, format};
 use proto::{
     meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
     temporal::api::{
-        enums::v1::{RetryState, WorkflowExecutionStatus, WorkflowIdReusePolicy},
+        enums::v1::{RetryState, WorkflowIdReusePolicy},
         history::v1::{
             ChildWorkflowExecutionCanceledEventAttributes, ChildWorkflowExecutionCompletedEventAttributes,
             ChildWorkflowExecutionFailedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
@@ -28,6 +28,7 @@ use crate::{
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
+        chains::reset,
         conflicts::failover,
         external::{external_request::child_start_event, lost_children, pending::Child},
         identity::SERVER,
@@ -252,8 +253,8 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         let Some(close) = state.execution.close() else { return done };
         visited.insert(last);
         // If the run is still current, its reset run has lost.
-        let is_reset = close.status == WorkflowExecutionStatus::Terminated && *draft.current != Some(last);
-        let (reset, winner) = (state.local.reset_run.filter(|_| is_reset), draft.current.filter(|_| close.lost));
+        let reset = reset::replacement(state).filter(|_| *draft.current != Some(last));
+        let winner = draft.current.filter(|_| close.lost);
         let next = close.next_run.or(reset).or(winner).filter(|next| !visited.contains(next));
         let Some(next) = next else { break close.clone() };
         if !draft.runs.contains_key(&next) {
