@@ -85,7 +85,7 @@ impl ImportedRun {
         let workflow = WorkflowKey { namespace: namespace.id, workflow: started.workflow_id.as_str().into() };
         let run = RunId::parse(&run_id).map_err(|_| format!("the run id {run_id:?} is not a UUID"))?;
         let first_run = RunId::parse(&started.first_execution_run_id).ok();
-        let base = creation_time(&events).0.clamp(0, MAX_TIME) - MAX_TIME + i64::from(i32::MIN);
+        let base = task_id_base(&events);
         for event in &mut events {
             (event.version, event.task_id) = (0, base + event.event_id);
             adapt(event, namespace, find);
@@ -99,16 +99,12 @@ impl ImportedRun {
         EventId(self.events.last().map_or(0, |last| last.event_id) + 1)
     }
 
-    /// Whether this history has another event in the place of one that was imported earlier. The source has then resolved a
-    /// conflict since.
+    /// Whether this history lacks an event that was imported earlier. The source has then resolved a conflict since.
     #[must_use]
     pub fn diverges_from(&self, stored: &HistoryEvent) -> bool {
         let is_imported = stored.task_id < 0;
-        is_imported
-            && self
-                .events
-                .iter()
-                .any(|event| event.event_id == stored.event_id && event.event_time != stored.event_time)
+        let is_same = |event: &HistoryEvent| event.event_id == stored.event_id && event.event_time == stored.event_time;
+        is_imported && !self.events.iter().any(is_same)
     }
 
     /// The task that stores the events from `first` on; `None` if there are none.
@@ -190,6 +186,19 @@ fn pause(activity: &PendingActivityInfo) -> ActivityPause {
         None => Default::default(),
     };
     ActivityPause { time: info.pause_time, identity, reason, rule_id, request_id: String::new() }
+}
+
+/// The task id before that of a run's first event.
+///
+/// Runs that one transaction creates have the same time, and it closes all of them but the last. So the ids of a run that
+/// closed when it was created end where those of the others begin.
+fn task_id_base(events: &[HistoryEvent]) -> i64 {
+    let created = creation_time(events);
+    let is_replaced = |last: &&HistoryEvent| {
+        last.event_type() == EventType::WorkflowExecutionTerminated && last.event_time == Some(created.into())
+    };
+    let offset = events.last().filter(is_replaced).map_or(0, |last| last.event_id);
+    created.0.clamp(0, MAX_TIME) - MAX_TIME + i64::from(i32::MIN) - offset
 }
 
 /// The time of a run's last reset, or else of its start.
@@ -290,3 +299,48 @@ fn is_command(event: &HistoryEvent) -> bool {
 const MAX_TIME: i64 = 1 << 62;
 /// The started event id of an attempt whose start has no event yet.
 const TRANSIENT_EVENT_ID: i64 = -124;
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_run_is_ordered_before_a_shorter_one_that_replaced_it_in_the_same_transaction() {
+        let last_task_id = |run: ImportedRun| run.events.last().unwrap().task_id;
+        let replaced = last_task_id(run(&[2, 2, 2], true));
+        assert!(replaced < last_task_id(run(&[2, 2], false)));
+        assert!(replaced < last_task_id(run(&[2, 3], true)));
+        assert!(last_task_id(run(&[1, 1, 1, 2], true)) < replaced);
+    }
+
+    #[test]
+    fn a_history_diverges_if_it_lacks_the_last_imported_event() {
+        let stored = run(&[1, 2, 3], false).events.pop().unwrap();
+        assert!(!run(&[1, 2, 3], false).diverges_from(&stored));
+        assert!(!run(&[1, 2, 3, 4], false).diverges_from(&stored));
+        assert!(run(&[1, 2, 4], false).diverges_from(&stored));
+        assert!(run(&[1, 4], false).diverges_from(&stored));
+    }
+
+    /// A run with an event at each of these seconds.
+    fn run(seconds: &[u64], is_terminated: bool) -> ImportedRun {
+        use {Attributes as A, EventType as E};
+        let events = seconds.iter().zip(1..).map(|(second, event_id)| {
+            let (event_type, attributes) = if event_id == 1 {
+                (E::WorkflowExecutionStarted, A::WorkflowExecutionStartedEventAttributes(Default::default()))
+            } else if is_terminated && event_id == seconds.len() as i64 {
+                (E::WorkflowExecutionTerminated, A::WorkflowExecutionTerminatedEventAttributes(Default::default()))
+            } else {
+                (E::WorkflowExecutionSignaled, A::WorkflowExecutionSignaledEventAttributes(Default::default()))
+            };
+            let event_time = Some((Timestamp::ZERO + Duration::from_secs(*second)).into());
+            let (event_type, attributes) = (event_type.into(), Some(attributes));
+            HistoryEvent { event_id, event_time, event_type, attributes, ..Default::default() }
+        });
+        let namespace = Namespace::local(NamespaceId::from_bytes([1; 16]), "shop", "a".into(), Duration::from_secs(1));
+        let execution = WorkflowExecution { workflow_id: "w".into(), run_id: RunId::from_bytes([2; 16]).to_string() };
+        ImportedRun::new(&namespace, &execution, events.collect(), &|_| None).unwrap()
+    }
+}

@@ -91,7 +91,7 @@ impl Pass<'_> {
             .borrow_mut()
             .search_attributes
             .extend(custom.map(|(name, kind, _)| (name.into(), kind.to_wire().into())));
-        if listed.close_time.is_some() && 0 < known && listed.history_length <= known {
+        if listed.close_time.is_some() && 0 < known && listed.history_length == known {
             self.tally.borrow_mut().unchanged += 1;
             return Ok(false);
         }
@@ -125,7 +125,7 @@ impl Pass<'_> {
             DescribeWorkflowExecutionRequest { namespace: self.namespace.into(), execution: Some(run.clone()) };
         let described = call!(self.temporal, workflows.describe_workflow_execution(request))?;
         let length = described.workflow_execution_info.map_or(0, |info| info.history_length);
-        if length <= known && described.pending_activities.is_empty() {
+        if length == known && described.pending_activities.is_empty() {
             return Ok(None);
         }
         let mut events = self.temporal.client.history(self.namespace, run).await?;
