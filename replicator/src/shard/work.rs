@@ -101,6 +101,11 @@ pub(super) struct InboundTask {
 }
 
 impl InboundTask {
+    /// Whether later tasks of a run wait for this one: it belongs to that run, or was fetched for a task that does.
+    pub(super) fn blocks(&self, run: RunId) -> bool {
+        self.incoming.run.run == run || self.origin == InboundOrigin::Fetched(run)
+    }
+
     /// The stream's task to acknowledge once this one is durable.
     pub(super) fn task_to_ack(&self) -> Option<(StreamKey, TaskId)> {
         matches!(self.origin, InboundOrigin::Streamed(_)).then_some((self.stream, self.incoming.task))

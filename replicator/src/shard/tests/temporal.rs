@@ -1,6 +1,6 @@
 //! A peer that is a Temporal cluster: its captured tasks, and what is acknowledged to it.
 
-use std::vec::Vec;
+use std::{string::ToString, vec::Vec};
 
 use prost::Message;
 use proto::temporal::api::{
@@ -13,14 +13,15 @@ use proto::temporal::server::api::{
         StreamWorkflowReplicationMessagesResponse as Response,
         stream_workflow_replication_messages_response::Attributes,
     },
-    replication::v1::ReplicationTask,
+    replication::v1::{ReplicationTask, VerifyVersionedTransitionTaskAttributes, replication_task::Attributes as Task},
 };
 
 use super::{
     quarantine::{four_tasks, impossible},
-    world::{A, B, World, command, name, topology},
+    world::{A, B, Wire, World, command, continue_as_new, name, topology},
 };
 use crate::{
+    ids::RunId,
     stream::{Incoming, incoming::IncomingKind, outgoing::MAX_INLINE_EVENT_BYTES, temporal::is_without_events},
     version::TemporalServer,
 };
@@ -94,6 +95,78 @@ fn a_quarantined_task_is_acknowledged_to_temporal_only_once_it_is_skipped() {
         assert_eq!(world.skip(B, &quarantined).len(), 1);
         world.tick(100);
         assert!(refused < acked(&world));
+    }
+}
+
+/// Lets the run continue as new in `a`, which stands for Temporal, and delivers its events alone. Returns the successor, and
+/// a task that only names it.
+fn continue_in_temporal(world: &mut World) -> (RunId, Wire) {
+    declare_temporal(world, B, A);
+    world.work(A, std::vec![continue_as_new()]);
+    world.flush();
+    let mut wires: Vec<Wire> = world.wires.drain(..).filter(|wire| wire.to == B).collect();
+    let mut verification = wires.last().unwrap().clone();
+    let Some(Task::HistoryTaskAttributes(close)) = &mut wires.last_mut().unwrap().task.attributes else { panic!() };
+    let successor = world.current(A).unwrap().run.run;
+    (close.new_run_events, close.new_run_id) = Default::default();
+    verification.task.source_task_id += 1;
+    verification.task.attributes =
+        Some(Task::VerifyVersionedTransitionTaskAttributes(VerifyVersionedTransitionTaskAttributes {
+            namespace_id: close.namespace_id.clone(),
+            workflow_id: close.workflow_id.clone(),
+            run_id: close.run_id.clone(),
+            event_version_history: close.version_history_items.clone(),
+            new_run_id: successor.to_string(),
+            ..Default::default()
+        }));
+    world.deliver_together(&wires);
+    (successor, verification)
+}
+
+/// Whether `b` has the run, and whether it has acknowledged the task.
+fn stored_and_acked(world: &mut World, run: RunId, wire: &Wire) -> (bool, bool) {
+    world.tick(100);
+    (world.has(B, run), wire.task.source_task_id < world.clusters[B].acked[&A])
+}
+
+#[test]
+fn a_task_is_not_acknowledged_to_temporal_while_its_successor_cannot_be_fetched() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    let (successor, task) = continue_in_temporal(&mut world);
+    world.peers_respond = false;
+    world.deliver(&task);
+    (0..20).for_each(|_| world.tick_far(600));
+    assert_eq!(stored_and_acked(&mut world, successor, &task), (false, false));
+    world.peers_respond = true;
+    world.tick_far(3_600);
+    assert_eq!(stored_and_acked(&mut world, successor, &task), (true, true));
+}
+
+#[test]
+fn a_task_is_not_acknowledged_to_temporal_while_its_fetched_successor_waits_for_another_fetch() {
+    for succeeds in [true, false] {
+        let mut world = World::new(2);
+        world.start(A, 0);
+        world.deliver_all();
+        world.failover(B, &[B]);
+        world.tick(1_000);
+        world.work(B, std::vec![continue_as_new()]);
+        let rival = world.current(B).unwrap().run.run;
+        let (successor, task) = continue_in_temporal(&mut world);
+        world.failover(A, &[A, B]);
+        world.tick(1_000);
+        world.signal(A, "wins");
+
+        world.delay_fetches(B, Some(rival));
+        world.deliver(&task);
+        assert_eq!(stored_and_acked(&mut world, successor, &task), (false, false));
+        world.peers_respond = succeeds;
+        world.delay_fetches(B, None);
+        assert_eq!(stored_and_acked(&mut world, successor, &task), (succeeds, succeeds));
+        world.peers_respond = true;
+        world.tick_far(60);
+        assert_eq!(stored_and_acked(&mut world, successor, &task), (true, true));
     }
 }
 

@@ -644,7 +644,7 @@ fn version_of_expired_runs(
 
 /// The run of the fetch that blocks a run's tasks, if any.
 fn blocking_fetch(fetching: &BTreeMap<RunId, Fetch>, run: &RunKey) -> Option<RunId> {
-    let blocks_run = |fetch: &Fetch| fetch.waiting.iter().any(|inbound| inbound.incoming.run == *run);
+    let blocks_run = |fetch: &Fetch| fetch.waiting.iter().any(|inbound| inbound.blocks(run.run));
     fetching.iter().find(|(fetched, fetch)| **fetched == run.run || blocks_run(fetch)).map(|(fetched, _)| *fetched)
 }
 

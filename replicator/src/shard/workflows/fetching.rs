@@ -87,6 +87,8 @@ impl Shard {
         let waiting_run = first.incoming.run.run;
         let is_other_run = waiting_run != run;
         let can_wait = self.can_wait(workflow, &waiting);
+        // No other task of Temporal may bring the successor that a state names.
+        let is_required = first.incoming.peer_state().is_some_and(|state| state.successor == Some(run));
         let may_lack_close = || {
             self.may_have_expired(now, workflow, run)
                 && self.has_unquiesced_third_peer(workflow.namespace, first.stream.cluster)
@@ -106,7 +108,7 @@ impl Shard {
             // If the peer has removed the run, it has written that removal, which follows on its stream.
             Loaded::PeerNotFound if is_other_run && can_wait && may_lack_close() => Err(CLOSE_AWAITED.to_string()),
             Loaded::PeerNotFound if is_other_run => Ok(None),
-            Loaded::Failed(_) if is_other_run && !can_wait => Ok(None),
+            Loaded::Failed(_) if is_other_run && !can_wait && !is_required => Ok(None),
             // Never delete anything because the peer does not have it. It may have removed the run while serving the
             // fetch.
             Loaded::PeerNotFound => Err(RUN_REMOVED_AT_PEER.to_string()),
@@ -244,6 +246,8 @@ impl Shard {
             // The task that waits for the fetched events cannot be applied either.
             (_, InboundOrigin::Fetched(waiting_run)) => {
                 let Some(slot) = self.workflows.get_mut(&inbound.incoming.run.workflow) else { return };
+                // Its retry must not conclude that the peer lacks the run.
+                slot.fetched.retain(|run, gap| (*run, *gap) != (inbound.incoming.run.run, (None, None)));
                 let is_next =
                     |work: &Work| matches!(work, Work::Incoming(next) if next.incoming.run.run == *waiting_run);
                 let next = slot.parked.iter().position(is_next).and_then(|index| slot.parked.remove(index));
