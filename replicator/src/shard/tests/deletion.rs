@@ -91,6 +91,27 @@ fn late_tasks_do_not_resurrect_a_deleted_run() {
     }
 }
 
+#[test]
+fn a_fetch_in_flight_does_not_resurrect_a_deleted_run() {
+    let mut world = World::new(2);
+    let run = world.start(A, 0);
+    world.deliver_all();
+    for name in ["one", "two"] {
+        world.signal(A, name);
+        world.flush();
+    }
+    let after_gap = world.wires.pop().unwrap();
+    world.failover(B, &[B]);
+    world.tick(1_000);
+    world.delay_fetches(B, Some(run));
+    world.deliver(&after_gap);
+    world.delete(B, None);
+    world.tick(3_000);
+    assert!(!world.has(B, run));
+    world.delay_fetches(B, None);
+    assert!(!world.has(B, run) && world.clusters[B].shard.quarantined().count() == 0);
+}
+
 /// The test store checks that the queued tasks match those that the runs track.
 #[test]
 fn a_deletion_that_overtakes_the_end_of_a_run_leaves_no_task_of_its_activities() {

@@ -1,11 +1,12 @@
 //! Admission of a peer's task: it is applied, dropped, or made to wait.
 
 use crate::{
-    ids::{RunId, RunKey},
+    ids::{EventId, RunId, RunKey},
     shard::{
         tombstones::Tombstones,
         work::{InboundOrigin, InboundTask},
     },
+    stream::{Incoming, incoming::IncomingKind},
     version::{FailoverVersion, VersionHistoryItem},
 };
 
@@ -65,9 +66,10 @@ pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Ad
         && !facts.is_redelivered
         && tombstones.removal(&incoming.run).is_some_and(|removal| !removal.is_expired)
         && (facts.blocker)(&incoming.run).is_some();
-    // Fetched events are needed by a task that is not stale.
-    let is_fetched = matches!(inbound.origin, InboundOrigin::Fetched(_));
-    if !is_fetched && incoming.strip_deleted_runs(may_resurrect || facts.is_loaded, is_stale) {
+    // A task that brings a removed run back fetches all of it. A partial fetch began before the removal, and one for
+    // another run's task took no notice of it.
+    let is_needed = inbound.origin == InboundOrigin::Fetched(incoming.run.run) && !is_partial(incoming);
+    if !is_needed && incoming.strip_deleted_runs(may_resurrect || facts.is_loaded, is_stale) {
         return Admission::Stale;
     }
     match (facts.blocker)(&incoming.run) {
@@ -77,15 +79,20 @@ pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Ad
     }
 }
 
+/// Whether a task has events, but not the first of its run.
+fn is_partial(incoming: &Incoming) -> bool {
+    let IncomingKind::History(history) = &incoming.kind else { return false };
+    history.batches.first().is_some_and(|batch| EventId::FIRST < batch.first())
+}
+
 #[cfg(test)]
 mod tests {
     use alloc::{boxed::Box, vec::Vec};
 
     use super::{Admission::*, *};
     use crate::{
-        ids::{ClusterId, EventId, NamespaceId, ShardId, TaskId, WorkflowKey},
+        ids::{ClusterId, NamespaceId, ShardId, TaskId, WorkflowKey},
         io::{StreamKey, StreamRole},
-        stream::{Incoming, incoming::IncomingKind},
         task::{HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
         time::Timestamp,
         version::VersionHistory,
@@ -122,6 +129,8 @@ mod tests {
             ("retried", 5, "loaded skipped", None, Skipped),
             ("retried", 5, "deleted", Some(Blocker::Quarantine), Stale),
             ("fetched", 5, "deleted", None, Apply),
+            ("fetched for another run", 5, "deleted", None, Stale),
+            ("fetched for another run", 6, "deleted", None, Apply),
         ];
         for (task, last, known, blocker, expected) in table {
             let mut tombstones = Tombstones::default();
@@ -151,6 +160,7 @@ mod tests {
         let origin = match task {
             "retried" => InboundOrigin::Quarantined(KEY),
             "fetched" => InboundOrigin::Fetched(run().run),
+            "fetched for another run" => InboundOrigin::Fetched(RunId::from_bytes([2; 16])),
             _ => InboundOrigin::Streamed(Box::default()),
         };
         let stream = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Target };
