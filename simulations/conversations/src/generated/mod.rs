@@ -307,6 +307,11 @@ mod tests {
     }
 
     #[test]
+    fn an_invalid_close_command_may_exceed_the_history_limit() {
+        assert_no_violation("set events 100 100 3 & start & decide failed failure=-");
+    }
+
+    #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {
             let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| CORPUS.openings(seed)));

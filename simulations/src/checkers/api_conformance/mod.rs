@@ -21,6 +21,7 @@ use replicator::{
     workflow::{MutableState, chains::record::InputId, state::execution::Phase, transaction::limits::RunLimits},
 };
 
+use self::completion_errors::CompletionErrors;
 use super::{
     Checker, Finding, Observation, is_ordinary,
     replay::history,
@@ -181,7 +182,14 @@ impl<'a> Exchange<'a> {
             let is_plain = task.is_none_or(|task| task.is_recorded && task.started.is_none());
             is_long &= !is_plain || limits.history_count.max < count;
         }
-        let closes = matches!(self.call, Call::CompleteWorkflowTask(_, all) if all.commands.last().is_some_and(commands::closes));
+        // An invalid completion closes nothing, and the failure of its task may exceed the limit.
+        let closes = match (self.call, self.before) {
+            (Call::CompleteWorkflowTask(_, all), Some(before)) => {
+                all.commands.last().is_some_and(commands::closes)
+                    && CompletionErrors::of(all, before, limits).certain.is_empty()
+            }
+            _ => false,
+        };
         // Completing a task that has already ended closes nothing. A failover ends the task.
         let has_seen_all = self.before.is_some_and(|before| {
             before.local.buffered.is_empty()
