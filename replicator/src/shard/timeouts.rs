@@ -84,7 +84,7 @@ impl Shard {
             Timer::Ack => self.send_acks(now),
             Timer::Send => self.schedule_send(now),
             Timer::Frontier => self.announce_frontier(),
-            Timer::LostTargets => self.recheck_other_namespaces(now),
+            Timer::LostTargets => self.recheck_callers(now),
             Timer::OwnershipCheck => {
                 self.postpone_ownership_check(now);
                 self.prove_ownership();

@@ -169,9 +169,9 @@ impl Shard {
         self.timers.set_if_unset(Timer::LostTargets, now + RECHECK_DELAY);
     }
 
-    /// Makes the runs of other namespaces look for their children and Nexus handlers, if a failover may have lost some.
+    /// Makes runs look for their children and Nexus handlers, if a failover or a restore may have lost some.
     /// The failovers of a whole region share one pass.
-    pub(in crate::shard) fn recheck_other_namespaces(&mut self, now: Timestamp) {
+    pub(in crate::shard) fn recheck_callers(&mut self, now: Timestamp) {
         let may_lack_writes = |id: &NamespaceId| {
             self.receiver.has_restored_peer()
                 || !self.unquiesced_peers(*id).is_empty()
@@ -179,7 +179,10 @@ impl Shard {
         };
         let lacking: Vec<_> = self.failover.failed_over.iter().copied().filter(may_lack_writes).collect();
         self.failover.failed_over.clear();
-        let callers = self.namespaces.keys().copied().filter(|id| lacking.iter().any(|other| other != id));
+        // A promotion has covered the namespace's own runs, but not those that a restored peer has sent since.
+        let includes_own = self.receiver.has_restored_peer();
+        let callers =
+            self.namespaces.keys().copied().filter(|id| lacking.iter().any(|other| includes_own || other != id));
         for id in callers.filter(|id| self.is_active(*id)).collect::<Vec<_>>() {
             self.queues.sweep(Selection::Calls(id));
         }

@@ -186,6 +186,9 @@ impl Shard {
                 if is_complete {
                     self.note_intact_peer(key, namespace, intact_since);
                     self.on_resync_complete(now, key, namespace);
+                    if self.receiver.losses.restored(key.cluster).is_some() {
+                        self.schedule_recheck(now, namespace);
+                    }
                     // An acknowledgement shows the peer that no request remains. A page without tasks does not trigger
                     // one.
                     self.receiver.targets.entry(key).and_modify(Target::force_ack);
