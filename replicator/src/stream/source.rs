@@ -47,7 +47,8 @@ pub struct Source {
     pending_read: Option<PendingRead>,
     /// When the peer last sent anything.
     pub last_contact: Timestamp,
-    /// The shard's next task id when the stream was last closed; zero if that is not known yet.
+    /// The shard's next task id when the stream was last closed, or the stream's position at its last gap; zero if that is
+    /// not known yet.
     pub next_task_at_close: TaskId,
     /// Whether the shard record may say that the stream is closed. Another owner would then assume that the peer has no
     /// later run.
@@ -138,6 +139,7 @@ impl Source {
     /// Skip the deleted tasks up to and including `last`, and wait for the peer to acknowledge the gap.
     pub fn skip_gap(&mut self, last: TaskId) {
         self.needs_resync = true;
+        self.next_task_at_close = self.next_task_at_close.max(self.lanes.scanned());
         self.unacked.insert(last, 0);
         self.sent = last;
         self.lanes = Lanes::starting_after(last);
@@ -334,6 +336,19 @@ mod tests {
         check_window(16, 1 << 20, None, Some(Limit::Bytes));
         check_window(16, 1 << 20, Some(8), None);
         check_window(32 * 2048, 1, Some(32 * 2048 - 1), Some(Limit::Tasks));
+    }
+
+    #[test]
+    fn a_peer_may_have_a_run_open_whose_close_fell_into_a_gap_of_an_open_stream() {
+        let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
+        let mut source = Source::new(key, TaskId(10));
+        source.open(Timestamp(0), 1);
+        source.lanes.skip_to(TaskId(20));
+        source.on_sent([(TaskId(15), 1)]);
+        source.skip_gap(TaskId(30));
+        source.on_ack(Timestamp(1), TaskId(31), None);
+        assert!(source.may_have_open(TaskId(14), TaskId(25)));
+        assert!(!source.may_have_open(TaskId(21), TaskId(25)));
     }
 
     #[test]
