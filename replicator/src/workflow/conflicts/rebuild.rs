@@ -131,6 +131,14 @@ pub(in crate::workflow) fn replay(
 }
 
 impl MutableState {
+    /// Whether the run has another branch, or may have had one that a cluster has removed.
+    #[must_use]
+    pub fn has_had_conflict(&self) -> bool {
+        self.histories.all().len() > 1
+            || self.local.conflict_resolved_at.is_some()
+            || self.local.survived_deletion.is_some()
+    }
+
     /// Record whether the run lost to another run. If it did, all inputs on its current branch become pending
     /// reapplication, including those shared with other branches. The winner skips the ones that it already has.
     pub fn set_lost(&mut self, lost: bool) {

@@ -36,7 +36,7 @@ pub(super) fn is_suspect(draft: &Draft<'_>, run: RunId, worker: &str) -> bool {
     if completed_last || state.local.evictions.contains(version, worker) {
         return false;
     }
-    state.histories.all().len() > 1 || state.local.conflict_resolved_at.is_some() || draft.may_lack_writes()
+    state.has_had_conflict() || draft.may_lack_writes()
 }
 
 /// Whether a worker's cache may explain the nondeterminism that it reports. A failed task evicts the run, so that holds
