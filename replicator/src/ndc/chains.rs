@@ -57,6 +57,7 @@ pub(super) fn expired_successor(
 /// come before those of `source`.
 pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
     let (mut later, mut oldest) = (source, None);
+    let mut is_chain_unaffected = is_unaffected_by_removal(draft, &draft.runs[&source].state);
     for _ in 0..MAX_PREDECESSORS {
         let state = &draft.runs[&later].state;
         // A reset may target a chain that ended long before the conflict.
@@ -70,8 +71,9 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         let Some(state) = load(draft, before)? else { break };
         // The winning side may have known the chain, and have closed or deleted it before it started another.
         let is_removal_older = draft.deleted_clock.is_some_and(|deleted| deleted < RunClock::at_start(state));
-        let was_removed =
-            draft.tombstoned_version.is_some() && !is_removal_older || state.local.suppressed_by.is_some();
+        is_chain_unaffected &= is_unaffected_by_removal(draft, state);
+        let was_removed = draft.tombstoned_version.is_some() && !is_removal_older && !is_chain_unaffected
+            || state.local.suppressed_by.is_some();
         if state.execution.close().is_some_and(|close| close.next_run == Some(started)) && !was_removed {
             lose(draft, before)?;
             lose_current_branch(draft, before)?;
@@ -87,6 +89,15 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         later = before;
     }
     Ok(oldest)
+}
+
+/// Whether the workflow's newest removal is the deletion of a run that has nothing to do with this one. A cluster that had
+/// continued this run would have left another branch or a reset.
+fn is_unaffected_by_removal(draft: &Draft<'_>, state: &MutableState) -> bool {
+    draft.deleted_clock.map(|deleted| deleted.version) == draft.tombstoned_version
+        && draft.deleted_run.is_some_and(|deleted| deleted != state.run.run)
+        && !state.has_had_conflict()
+        && state.local.reset_run.is_none()
 }
 
 /// Clear the mark of a run whose chain has won after all.
