@@ -234,6 +234,19 @@ pub fn find_stale_copy(draft: &Draft<'_>, incoming: &Incoming) -> Option<RunId> 
     draft.runs.keys().copied().find(|id| placement::is_close_lost(draft, *id) && is_whole(id))
 }
 
+/// The removal of a run that was terminated here because it had expired elsewhere, if late events of the other branch have
+/// reopened it. Had they arrived first, [`receive_expired`] would have removed it.
+#[must_use]
+pub fn removal_of_reopened(draft: &Draft<'_>, id: RunId) -> Option<Removal> {
+    let state = &draft.runs.get(&id)?.state;
+    let remote_close = state.local.suppressed_by.filter(|winner| winner.run == id)?;
+    (state.is_open() && state.last_write_version() <= remote_close.version).then(|| Removal {
+        is_expired: true,
+        successor: draft.current.filter(|current| *current != id),
+        ..Removal::from_versions(state.histories.current().versions.clone())
+    })
+}
+
 /// Recheck the children of a run, because they may have reported their close when it could not receive that:
 /// - Its events arrive after the namespace failed over to this cluster. A child may have arrived earlier and closed here.
 /// - One of its branches lost. A child may have reported to that branch, or found the run closed on it. A standby

@@ -535,3 +535,25 @@ fn a_conflict_of_which_both_sides_have_expired_is_reported() {
     });
     assert_eq!(branches.collect::<Vec<_>>(), [["4@1", "2@1 3@2"]]);
 }
+
+#[test]
+fn events_that_arrive_after_its_removal_do_not_reopen_a_run_that_was_terminated_for_it() {
+    let mut world = World::new(2);
+    let run = world.start(A, 0);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.tick(1_000);
+    world.signal(A, "lost");
+    world.signal(B, "won");
+    world.flush();
+    let late = world.wires.iter().rfind(|wire| wire.to == A).unwrap().clone();
+    world.terminate(B);
+    world.flush();
+    removed_while_away(&mut world, A, B, run);
+    let removal = world.wires.iter().rfind(|wire| wire.to == A).unwrap().clone();
+    world.deliver_namespace(&[A]);
+    world.deliver(&removal);
+    assert!(!world.state(A, run).is_open());
+    world.deliver(&late);
+    assert!(!world.has(A, run));
+}

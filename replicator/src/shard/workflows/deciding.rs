@@ -544,7 +544,10 @@ impl Turn {
                 if let InboundOrigin::Streamed(_) = inbound.origin {
                     self.reports.push(applied(&inbound));
                 }
-                if let Some(run) = receive::find_stale_copy(draft, &inbound.incoming) {
+                if let removal @ Some(_) = receive::removal_of_reopened(draft, inbound.incoming.run.run) {
+                    let (run, reason) = (inbound.incoming.run.run, RemovalReason::Peer(from));
+                    self.deletions.push(Deletion { run, completed_task: None, removal, reason });
+                } else if let Some(run) = receive::find_stale_copy(draft, &inbound.incoming) {
                     self.delete_stale_copy(run);
                 }
                 self.finish_incoming(inbound);
