@@ -89,9 +89,12 @@ impl World {
         let is_one_write =
             before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
         // A run that the request started may have lost to the earlier one since.
-        let is_same_run = before.is_some_and(|old| here.store.current(&request.workflow) == Some(old.run.run))
-            && arrived.created == here.created.get(&request.workflow).copied();
-        let is_unchanged = record(before) == record(named) || arrived.has_own_write && is_one_write && is_same_run;
+        let has_new_run = arrived.created != here.created.get(&request.workflow).copied();
+        let is_same_run =
+            before.is_some_and(|old| here.store.current(&request.workflow) == Some(old.run.run)) && !has_new_run;
+        // Or it may have lost to a deleted run, which leaves no current run again.
+        let is_same_record = record(before) == record(named) && (before.is_some() || !has_new_run);
+        let is_unchanged = is_same_record || arrived.has_own_write && is_one_write && is_same_run;
         let exemption = first_applicable([
             (is_retryable, Exemption::CallWithRetryableError),
             (is_removed, Exemption::CallInRemovedNamespace),
