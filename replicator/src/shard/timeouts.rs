@@ -89,7 +89,7 @@ impl Shard {
                 self.postpone_ownership_check(now);
                 self.prove_ownership();
             }
-            Timer::StoreAcks => self.timers.set_if_unset(Timer::Record, now),
+            Timer::StoreAcks => self.timers.set_no_later_than(Timer::Record, now),
             Timer::Record => {
                 self.write_record(now);
                 // Only one record write is in flight at a time, so this one may have to wait.
