@@ -312,6 +312,14 @@ mod tests {
     }
 
     #[test]
+    fn a_deleted_child_is_not_started_again_although_its_id_has_been_reused() {
+        assert_no_violation(
+            "start & decide child parent_close_policy=ABANDON & decide & terminate & on kid delete & start \
+             & decide child parent_close_policy=ABANDON & move b & on w#1 reset 9",
+        );
+    }
+
+    #[test]
     fn any_thousand_seeds_in_a_row_begin_with_every_written_conversation() {
         for first in [0, 777, u64::MAX - 1_000] {
             let mut openings = Vec::from_iter((first..first + 1_000).flat_map(|seed| CORPUS.openings(seed)));

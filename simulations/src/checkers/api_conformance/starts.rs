@@ -16,6 +16,7 @@ use proto::{
 };
 use replicator::{
     io::{Call, Failure, Response},
+    task::TaskKind,
     time::Timestamp,
     workflow::MutableState,
 };
@@ -152,7 +153,15 @@ fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
     let is_later = |run: &MutableState| {
         from.version < run.execution.start.version.0 && run.execution.start.request_id != start.request_id
     };
-    child.is_restart && exchange.before.is_none_or(|before| before.local.is_deleted || is_later(before))
+    let follows_removed_run = |run: &MutableState| {
+        let mut tasks = exchange.store.tasks().filter(|(_, task)| task.run.workflow == run.run.workflow);
+        run.execution.start.request_id != start.request_id
+            && tasks.any(|(_, task)| matches!(task.kind.unwrapped(), TaskKind::Tombstone(_)))
+    };
+    child.is_restart
+        && exchange
+            .before
+            .is_none_or(|before| before.local.is_deleted || is_later(before) || follows_removed_run(before))
 }
 
 /// Whether a parent repeats the start of a child that an older peer has replicated without its request id.
