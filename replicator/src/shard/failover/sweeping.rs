@@ -5,7 +5,8 @@
 //! a removal only if the peer once had it, and has lost nothing since:
 //!
 //! - The peer said at the end of its resync that it has a complete copy, and that it was not restored after the backup.
-//! - The peer started the run. Or this cluster did so before the backup, and the peer has applied every task in the backup.
+//! - The peer wrote the run's last event: any other may have closed and removed only a losing branch. If this cluster wrote
+//!   it, the peer started the run; or this cluster did so before the backup, and the peer has applied every task in the backup.
 //!
 //! Without that proof the run is kept, because a run that is repeated does less harm than one that is lost.
 
@@ -162,8 +163,11 @@ impl Shard {
             first_write => first_write < self.restore?.backup_end,
         };
         let is_own = starter == self.topology.current_id() && is_in_backup;
-        let has_had =
-            |peer: &StreamKey| peer.cluster == starter || is_own && self.has_applied_backup(*peer, workflow.namespace);
+        let last_writer = self.topology.owner(state.last_write_version())?;
+        let has_had = |peer: &StreamKey| match last_writer == self.topology.current_id() {
+            true => peer.cluster == starter || is_own && self.has_applied_backup(*peer, workflow.namespace),
+            false => peer.cluster == last_writer,
+        };
         let intact = self.failover.recoveries.running.get(&workflow.namespace)?.intact_peers.iter().copied();
         let owners =
             intact.filter(|peer| self.topology.is_stream_for(workflow, peer.cluster, peer.cluster, peer.shard));
