@@ -55,17 +55,23 @@ impl Shard {
         }
     }
 
-    /// The conflict that ends unresolved with an expired run: this cluster terminated the run because it lost, and the
-    /// active cluster, which would reapply its inputs, has not received that.
+    /// The conflict that ends unresolved with an expired run that was terminated because it lost. Either the active cluster,
+    /// which would reapply its inputs, has not received that termination, or it had removed the winner by then.
     fn unsettled_loss(&self, state: &MutableState) -> Option<ExpiredBranch> {
         let (workflow, local) = (&state.run.workflow, &state.local);
-        let winner = local.suppressed_by.filter(|_| local.pending_reapplications.has_pending(&state.histories))?;
-        let active = self.topology.id_of(&self.namespaces.get(&workflow.namespace)?.active)?;
-        let is_unreceived = active != self.topology.current_id()
-            && self.topology.is_mine(state.last_write_version())
-            && !self.has_received(active, workflow, local.close_replication_task_id);
-        let start = VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version: winner.version });
-        ExpiredBranch::between(&start, &state.histories.current().versions).filter(|_| is_unreceived)
+        let namespace = self.namespaces.get(&workflow.namespace)?;
+        let active = self.topology.id_of(&namespace.active)?;
+        let version = if active == self.topology.current_id() {
+            let lacks_winner = state.execution.close()?.lost && local.suppressed_by.is_none();
+            lacks_winner.then_some(namespace.failover_version)?
+        } else {
+            let is_unreceived = local.pending_reapplications.has_pending(&state.histories)
+                && self.topology.is_mine(state.last_write_version())
+                && !self.has_received(active, workflow, local.close_replication_task_id);
+            local.suppressed_by.filter(|_| is_unreceived)?.version
+        };
+        let start = VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version });
+        ExpiredBranch::between(&start, &state.histories.current().versions)
     }
 
     /// Records an expired branch. The report has it for as long as it would have had a losing branch.
