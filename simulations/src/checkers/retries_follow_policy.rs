@@ -36,7 +36,9 @@ impl Checker for RetriesFollowPolicy {
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::Restored { .. } => self.before_restore.clone_from(&self.runs),
+            Observation::Restored { runs, .. } => {
+                self.before_restore.extend(self.runs.iter().chain(runs.iter().map(|state| &state.run.run)));
+            }
             Observation::Decided { after, .. } => drop(self.runs.insert(after.run.run)),
             _ => {}
         }
