@@ -112,7 +112,7 @@ fn current_run_info(draft: &Draft<'_>, target: RunId) -> Option<CurrentRun> {
 
 /// Whether the run is closed here and was closed differently in another cluster. Events after that remote close are
 /// ignored when the run is compared with its successors.
-fn is_closed_remotely(state: &MutableState) -> bool {
+pub(crate) fn is_closed_remotely(state: &MutableState) -> bool {
     !state.is_open() && state.local.suppressed_by.is_some_and(|winner| winner.run == state.run.run)
 }
 

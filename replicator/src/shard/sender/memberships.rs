@@ -23,7 +23,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 use crate::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
-    ndc::RunClock,
+    ndc::{RunClock, placement},
     tables::Table,
     version::Topology,
     workflow::MutableState,
@@ -190,6 +190,7 @@ pub(crate) struct RunFootprint {
     /// The close, if a peer wrote it.
     pub(super) remote_close: Option<RemoteClose>,
     is_open: bool,
+    has_expired_remotely: bool,
 }
 
 /// A close that a peer wrote, with task ids of that peer's shard.
@@ -224,6 +225,7 @@ impl RunFootprint {
             own_close: (topology.is_mine(end.version) && !state.is_open()).then_some(end.task),
             remote_close,
             is_open: state.is_open(),
+            has_expired_remotely: placement::is_closed_remotely(state),
         }
     }
 
@@ -241,6 +243,11 @@ impl RunFootprint {
     /// Whether the close never arrived here.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    /// Whether another cluster has closed the run on another branch, and has removed it.
+    pub(crate) fn has_expired_remotely(&self) -> bool {
+        self.has_expired_remotely
     }
 
     /// The task id from which the cluster may have the run.

@@ -145,6 +145,7 @@ impl Shard {
         let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
         let was_open = footprint.as_ref().is_some_and(RunFootprint::is_open);
         let is_from_peer = footprint.as_ref().is_some_and(RunFootprint::is_closed_by_peer);
+        let has_expired_remotely = footprint.as_ref().is_some_and(RunFootprint::has_expired_remotely);
         let awaits = footprint
             .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
             .unwrap_or_default();
@@ -169,8 +170,10 @@ impl Shard {
         if !is_required && (!may_resurrect || planted(Defect::EndIsForgotten)) {
             return;
         }
-        // If every cluster knows that the run closed, any cluster that continues it has a winning branch.
-        let is_expired = removal.is_expired && !(awaits.is_empty() && matches!(reason, RemovalReason::Retention(_)));
+        // If every cluster knows that the run closed, any cluster that continues it has a winning branch, unless that
+        // branch has expired already.
+        let may_continue = awaits.is_empty() && matches!(reason, RemovalReason::Retention(_)) && !has_expired_remotely;
+        let is_expired = removal.is_expired && !may_continue;
         let removal = Removal { is_expired, ..removal };
         // As long as the run would have been retained.
         let expires_at = now + namespace.retention.max(MIN_TOMBSTONE_RETENTION);
