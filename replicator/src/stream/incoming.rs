@@ -222,9 +222,22 @@ impl Incoming {
                 let is_obsolete = is_obsolete(last_item(&history.batches[history.batches.len() - 1]));
                 (is_obsolete, history.new_run.take_if(|_| is_obsolete))
             }
-            IncomingKind::Reference { last, new_run, .. } => {
+            IncomingKind::Reference { last, new_run, state, .. } => {
                 new_run.take_if(|new| is_late(new.run, last_item(&new.batch)));
                 let is_obsolete = is_obsolete(*last);
+                // Temporal may only name the new run, whose events are then fetched.
+                let first = VersionHistoryItem { event_id: EventId::FIRST, ..*last };
+                let named = state.as_ref().and_then(|state| state.successor).filter(|run| !is_late(*run, first));
+                if let Some(successor) = named.filter(|_| is_obsolete && new_run.is_none()) {
+                    self.run.run = successor;
+                    self.kind = IncomingKind::Reference {
+                        versions: VersionHistory::new(first),
+                        last: first,
+                        new_run: None,
+                        state: None,
+                    };
+                    return false;
+                }
                 (is_obsolete, new_run.take_if(|_| is_obsolete).map(|new| *new))
             }
             IncomingKind::Activity { versions, .. } => (is_obsolete(versions.last()), None),

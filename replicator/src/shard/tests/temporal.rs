@@ -171,6 +171,20 @@ fn a_task_is_not_acknowledged_to_temporal_while_its_fetched_successor_waits_for_
 }
 
 #[test]
+fn the_successor_that_a_task_of_a_deleted_run_names_is_fetched() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.tick(1_000);
+    world.delete(B, None);
+    world.tick(3_000);
+    let (successor, task) = continue_in_temporal(&mut world);
+    world.deliver(&task);
+    assert_eq!(stored_and_acked(&mut world, successor, &task), (true, true));
+}
+
+#[test]
 fn large_events_are_omitted_only_for_a_peer_that_fetches_them() {
     for is_temporal in [false, true] {
         let mut world = World::new(2);
