@@ -94,6 +94,7 @@ impl Shard {
             self.receiver.restore(&record);
         }
         if is_restored {
+            self.sender.assume_sent_below(self.storage.next_task_id());
             self.begin_recovery(now);
         }
         // If no other owner came between two ranges, the queues are as this one left them.

@@ -140,6 +140,11 @@ impl Sender {
         self.queue.reset();
     }
 
+    /// After a restore: a stream that the backup shows as closed may have reopened since, and delivered any of its runs.
+    pub(crate) fn assume_sent_below(&mut self, end: TaskId) {
+        self.sources.values_mut().for_each(|source| source.next_task_at_close = end);
+    }
+
     /// Treats all tasks before `next` as deleted.
     pub(crate) fn abandon_queue(&mut self, next: TaskId) {
         self.queue.discard_through(next);
