@@ -91,11 +91,11 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
     Ok(oldest)
 }
 
-/// Whether the workflow's newest removal is the deletion of a run that has nothing to do with this one. A cluster that had
-/// continued this run would have left another branch or a reset.
+/// Whether the workflow's removed runs have nothing to do with this one. A cluster that had continued this run would have
+/// left another branch or a reset, unless they expired before they arrived.
 fn is_unaffected_by_removal(draft: &Draft<'_>, state: &MutableState) -> bool {
-    draft.deleted_clock.map(|deleted| deleted.version) == draft.tombstoned_version
-        && draft.deleted_run.is_some_and(|deleted| deleted != state.run.run)
+    !draft.has_expired_tombstone
+        && draft.deleted_run != Some(state.run.run)
         && !state.has_had_conflict()
         && state.local.reset_run.is_none()
 }

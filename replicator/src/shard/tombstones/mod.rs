@@ -126,6 +126,11 @@ impl Tombstones {
         self.removals(key).map(|(_, removal)| removal.last().version).max()
     }
 
+    /// Whether a run of the workflow expired before every cluster had its close.
+    pub(crate) fn has_expired_run(&self, key: &WorkflowKey) -> bool {
+        self.removals(key).any(|(_, removal)| removal.is_expired)
+    }
+
     /// The workflow's newest run that a caller deleted while it was current, with its clock.
     pub(crate) fn deleted_current(&self, key: &WorkflowKey) -> Option<(RunClock, RunId)> {
         self.removals(key).filter_map(|(run, removal)| Some((RunClock::from_removal(removal)?, run))).max()

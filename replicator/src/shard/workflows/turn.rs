@@ -114,6 +114,7 @@ impl Shard {
             fetched_gaps: &slot.fetched,
             quarantined: &quarantined,
             tombstoned_version: self.tombstones.highest_version(key),
+            has_expired_tombstone: self.tombstones.has_expired_run(key),
             deleted_clock,
             deleted_run,
             now,

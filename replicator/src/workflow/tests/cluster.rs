@@ -113,6 +113,7 @@ impl Cluster {
             fetched_gaps: &BTreeMap::new(),
             quarantined: &BTreeSet::new(),
             tombstoned_version: None,
+            has_expired_tombstone: false,
             deleted_clock: None,
             deleted_run: None,
             now: self.now,

@@ -80,6 +80,8 @@ pub struct Draft<'a> {
     pub quarantined: &'a BTreeSet<RunId>,
     /// The highest version of the workflow's deleted runs.
     pub tombstoned_version: Option<FailoverVersion>,
+    /// Whether one of those runs expired before every cluster had its close.
+    pub has_expired_tombstone: bool,
     /// The clock of the newest run that a caller deleted while it was current. No older closed run can be current. If a
     /// resync only reports that a run has a removed successor, this is the next clock after that run's.
     pub deleted_clock: Option<RunClock>,
