@@ -56,7 +56,7 @@ pub(super) fn expired_successor(
 /// Mark the runs that led to `source`, if it has lost. Returns the oldest of them whose inputs are still pending, and
 /// come before those of `source`.
 pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
-    let (mut later, mut oldest) = (source, None);
+    let (mut later, mut oldest) = (bypassed_successor(draft, source)?.unwrap_or(source), None);
     let mut is_chain_unaffected = is_unaffected_by_removal(draft, &draft.runs[&source].state);
     for _ in 0..MAX_PREDECESSORS {
         let state = &draft.runs[&later].state;
@@ -89,6 +89,21 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         later = before;
     }
     Ok(oldest)
+}
+
+/// The run that the current branch of `source` started, if the current run may descend from another branch. It may have
+/// been settled before that branch arrived, when the fork was not known.
+fn bypassed_successor(draft: &Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
+    let state = &draft.runs[&source].state;
+    let may_be_bypassed = !state.local.pending_reapplications.run_lost
+        && state.histories.all().len() > 1
+        && current(draft).is_some_and(|winner| winner.is_same_chain(state));
+    match state.execution.close().and_then(|close| close.next_run).filter(|_| may_be_bypassed) {
+        Some(successor) => {
+            Ok(load(draft, successor)?.filter(|it| it.local.pending_reapplications.run_lost).map(|_| successor))
+        }
+        None => Ok(None),
+    }
 }
 
 /// Whether the workflow's removed runs have nothing to do with this one. A cluster that had continued this run would have
