@@ -35,7 +35,7 @@ pub(super) struct PendingRequest {
     created: Option<u64>,
     /// Whether the shard had heard from every other cluster by then.
     knows_peers: bool,
-    /// Whether the namespace had a single cluster then.
+    /// Whether the namespace had a single cluster then, in the cluster's record or in the shard's.
     was_unreplicated: bool,
 }
 
@@ -67,7 +67,8 @@ impl World {
             removed: here.removed.get(&request.workflow).copied(),
             created: here.created.get(&request.workflow).copied(),
             knows_peers: self.nodes[&node].heard_from.len() + 1 == self.clusters.len(),
-            was_unreplicated: here.records.get(&request.workflow.namespace).is_some_and(|it| it.members().count() < 2),
+            was_unreplicated: self.nodes[&node].unreplicated.contains(&request.workflow.namespace)
+                || here.records.get(&request.workflow.namespace).is_some_and(|it| it.members().count() < 2),
         };
         self.calls.entry(call).and_modify(|call| call.arrived = Some(Box::new(arrived)));
     }

@@ -50,6 +50,8 @@ pub(super) struct Node {
     pub(super) streams: BTreeMap<StreamKey, ConnectionId>,
     /// The failover version of each namespace that it has received.
     pub(super) namespace_versions: BTreeMap<NamespaceId, FailoverVersion>,
+    /// The namespaces that have a single cluster, as far as it has been told.
+    pub(super) unreplicated: BTreeSet<NamespaceId>,
     /// The clusters that have announced their features to it.
     pub(super) heard_from: BTreeSet<ClusterId>,
     /// The namespaces that it knows to be removed.
@@ -89,6 +91,8 @@ impl World {
             core.handle_namespace(now, self.with_sync_replica(cluster, record.clone()));
         }
         core.acquire();
+        let records = self.clusters[cluster].records.values();
+        let unreplicated = records.filter(|it| !it.is_replicated()).map(|it| it.id).collect();
         let (callers, streams, write_bans) = Default::default();
         let (shard_id, armed) = (ShardId(shard), (None, 0));
         let node = Node {
@@ -100,6 +104,7 @@ impl World {
             callers,
             streams,
             namespace_versions,
+            unreplicated,
             heard_from: BTreeSet::new(),
             removed,
             write_bans,
@@ -156,6 +161,8 @@ impl World {
         let Some(record) = self.clusters[cluster].records.get(&namespace).cloned() else { return };
         node.namespace_versions.insert(namespace, record.failover_version);
         node.removed.extend(record.is_removed().then_some(namespace));
+        node.unreplicated.remove(&namespace);
+        node.unreplicated.extend((!record.is_replicated()).then_some(namespace));
         node.write_bans.remove(&namespace);
         let place = Place::Shard(node.cluster, node.shard.0);
         let (active, version) = (record.active.clone(), record.failover_version);
