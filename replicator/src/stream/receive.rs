@@ -290,7 +290,8 @@ fn receive_deletion(
 fn receive_expired(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> ReceiveOutcome {
     let version = removal.last().version;
     let Some(run) = draft.runs.get(&id) else {
-        let first = supersede_current(draft, id, version).or_else(|| follow_successor(draft, removal.successor?));
+        let first = (!is_current(draft, removal.successor)).then(|| supersede_current(draft, id, version)).flatten();
+        let first = first.or_else(|| follow_successor(draft, removal.successor?));
         return first.unwrap_or_else(|| ReceiveOutcome::Deleted(removal.clone()));
     };
     let local_versions = &run.state.histories.current().versions;
@@ -337,7 +338,7 @@ fn remove_run(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> ReceiveOut
 /// current run's, the current run has lost to it, unless the task names it as the successor: [`follow_successor`] would
 /// make it current again. Returns whether the draft must be written first.
 pub fn supersede_by_removed_run(draft: &mut Draft<'_>, incoming: &Incoming) -> bool {
-    if incoming.successor().is_some_and(|successor| *draft.current == Some(successor)) {
+    if is_current(draft, incoming.successor()) {
         return false;
     }
     let version = match &incoming.kind {
@@ -346,6 +347,11 @@ pub fn supersede_by_removed_run(draft: &mut Draft<'_>, incoming: &Incoming) -> b
         IncomingKind::Deletion { .. } | IncomingKind::Activity { .. } => return false,
     };
     supersede_current(draft, incoming.run.run, version).is_some()
+}
+
+/// Whether the successor that a removal names is the current run. It has then not lost to the removed run.
+fn is_current(draft: &Draft<'_>, successor: Option<RunId>) -> bool {
+    successor.is_some() && successor == *draft.current
 }
 
 /// Handle a run that another cluster closed and removed, and that has no successor: an older run that is open here has
