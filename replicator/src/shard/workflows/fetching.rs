@@ -82,6 +82,7 @@ impl Shard {
     pub(in crate::shard) fn on_fetched(&mut self, now: Timestamp, workflow: &WorkflowKey, run: RunId, loaded: Loaded) {
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
         let Some(Fetch { gap, mut waiting, reapplications }) = slot.fetching.remove(&run) else { return };
+        slot.forget_unapplied_fetches();
         slot.fetched.insert(run, gap);
         let Some(first) = waiting.front() else { return };
         let waiting_run = first.incoming.run.run;

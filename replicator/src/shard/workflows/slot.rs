@@ -14,7 +14,7 @@ use crate::{
     history::{EventRange, HistoryBatch, LoadedRanges},
     ids::{EventId, RunId, WorkflowKey},
     io::{Load, LoadId, TransactionId},
-    shard::work::{InboundTask, Work},
+    shard::work::{InboundOrigin, InboundTask, Work},
     task::HistoryTask,
     version::Gap,
     workflow::transaction::draft::Run,
@@ -150,6 +150,17 @@ impl Slot {
                 let RangeRead { range, batches, .. } = self.range_read.take().expect("checked above");
                 self.loaded_ranges.insert(range, batches);
                 Ok(None)
+            }
+        }
+    }
+
+    /// Forgets the fetches whose events are still parked. A task that overtakes them would conclude that the peer has none.
+    pub(super) fn forget_unapplied_fetches(&mut self) {
+        for work in &self.parked {
+            if let Work::Incoming(inbound) = work
+                && matches!(inbound.origin, InboundOrigin::Fetched(_))
+            {
+                self.fetched.remove(&inbound.incoming.run.run);
             }
         }
     }
