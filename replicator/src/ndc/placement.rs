@@ -127,9 +127,9 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
     if before.and_then(|before| draft.runs.get(&before)).is_some_and(|before| before.state.execution.is_zombie()) {
         mark_winner(draft);
     }
-    // A run that becomes current again must not inherit inputs that only its losing descendants have.
+    // A loser of the same chain may have inherited inputs from runs that lose with it.
     let loser = before.filter(|_| suppresses).and_then(|before| draft.runs.get(&before));
-    if loser.is_none_or(|loser| loser.state.descends_from(&draft.runs[&id].state) != Some(true)) {
+    if loser.is_none_or(|loser| !loser.state.is_same_chain(&draft.runs[&id].state)) {
         draft.carry_over_reapplied(before, id, suppresses);
     }
     if let Some(before) = before {
