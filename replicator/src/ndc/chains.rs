@@ -168,7 +168,7 @@ fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     // If it is not known which branch survives, the winner skips the inputs that it has.
     let Some(fork) = forks.min_by_key(|fork| fork.event_id) else { return Ok(()) };
     if is_ancestor_of_current(draft, state)? != Some(true)
-        || state.local.reset_run.is_some()
+        || may_reset_have_seen(draft, state, fork.event_id.next())?
         || planted(Defect::DescendantDoesNotLose)
     {
         return Ok(());
@@ -181,6 +181,16 @@ fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     run.state.local.suppressed_by = Some(winner);
     run.note_bookkeeping();
     Ok(())
+}
+
+/// Whether a reset of the run may have seen this event of its current branch, and so has reapplied or excluded its inputs.
+/// The surviving reset has not if it was made under a lower version.
+fn may_reset_have_seen(draft: &Draft<'_>, state: &MutableState, event: EventId) -> Result<bool, Need> {
+    let Some(id) = state.local.reset_run else { return Ok(false) };
+    let Some(reset) = load(draft, id)? else { return Ok(true) };
+    let is_earlier = Some(reset.start_clock().0) < state.histories.current().versions.version_of(event);
+    let survives = *draft.current == Some(id) || is_ancestor_of_current(draft, reset)? == Some(true);
+    Ok(!(is_earlier && survives))
 }
 
 /// Whether the current run descends from `state`; `None` if that is not known. Runs that an earlier release wrote or
