@@ -128,7 +128,8 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
         mark_winner(draft);
     }
     // A loser of the same chain may have inherited inputs from runs that lose with it.
-    let loser = before.filter(|_| suppresses).and_then(|before| draft.runs.get(&before));
+    let loser = before.and_then(|before| draft.runs.get(&before));
+    let loser = loser.filter(|run| suppresses || run.state.execution.close().is_some_and(|close| close.lost));
     if loser.is_none_or(|loser| !loser.state.is_same_chain(&draft.runs[&id].state)) {
         draft.carry_over_reapplied(before, id, suppresses);
     }
