@@ -60,7 +60,7 @@ impl Shard {
                 Err(problem) => return self.on_slot_corrupt(now, key, &problem),
             },
             Loaded::Run(None) => {
-                slot.absent.extend(slot.missing_run());
+                slot.absent.extend(slot.requested_run);
                 None
             }
             Loaded::Branch { batches, next } => match slot.continue_range_read(&batches, next) {

@@ -34,6 +34,8 @@ pub(crate) struct Slot {
     pub(super) absent: BTreeSet<RunId>,
     /// A run that the next work item turned out to need.
     pub(super) needed_run: Option<RunId>,
+    /// The run that the last read asked for. Other work may have moved to the front since.
+    pub(super) requested_run: Option<RunId>,
     /// The parked work, oldest first.
     pub(super) parked: VecDeque<Work>,
     /// Events that are being fetched from a peer, by run.

@@ -66,8 +66,8 @@ impl Shard {
                 Phase::Loading(_) | Phase::Committing(_) => return,
                 Phase::Empty => Some(Load::Current(key.clone())),
                 Phase::Ready => {
-                    let run = slot.missing_run();
-                    run.map(|run| Load::Run(RunKey { workflow: key.clone(), run }))
+                    slot.requested_run = slot.missing_run();
+                    slot.requested_run.map(|run| Load::Run(RunKey { workflow: key.clone(), run }))
                 }
             };
             let has_tombstones = self.require_tombstones(key);
