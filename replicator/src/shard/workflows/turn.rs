@@ -140,11 +140,7 @@ impl Shard {
         turn.resync_tasks.extend(survivor::forward_backfills(&mut draft));
         turn.dispatches.extend(misdirected_offers(draft.runs));
         let closed = draft.close();
-        // Later work in the turn may have made an earlier dispatch obsolete.
-        let is_still_needed = |dispatched: &Dispatch| {
-            runs.get(&dispatched.run.run).is_some_and(|run| dispatch::is_needed(&run.state, dispatched))
-        };
-        turn.dispatches.retain(is_still_needed);
+        turn.dispatches.retain(|dispatched| is_still_needed(&runs, dispatched));
         turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
         if namespace.is_active_in(self.topology.current()) {
@@ -313,6 +309,11 @@ impl Shard {
         };
         Some((transaction, after_commit))
     }
+}
+
+/// Later work in a turn may have made an earlier dispatch obsolete.
+fn is_still_needed(runs: &BTreeMap<RunId, Box<Run>>, dispatched: &Dispatch) -> bool {
+    runs.get(&dispatched.run.run).is_some_and(|run| dispatch::is_needed(&run.state, dispatched))
 }
 
 /// The runs whose calls and requests may be sent. A run with an undecided result waits for the turn that decides it:
