@@ -34,7 +34,7 @@ use system::{Failed, dial::tls_connector};
 use tokio::{
     net::TcpListener,
     process::Child,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 use tonic::{Status, transport::Channel};
 use tower::ServiceExt;
@@ -147,6 +147,8 @@ impl Stage {
             .ok_or_else(|| Failed(format!("{key:?} is not a key of the demo")))?;
         let mut processes = self.processes.lock().await;
         let is_undone = self.faults().contains(key);
+        let is_first = self.faults().is_empty();
+        let is_exposed = is_first && timeout(REPLICA_TIMEOUT, self.until_replicated()).await.is_err();
         match switch.kills {
             Some(name) if is_undone => self.start(name, &mut processes)?,
             Some(name) => {
@@ -162,7 +164,21 @@ impl Stage {
         for link in &self.links {
             link.is_cut.send_replace(cuts.iter().any(|pair| pair.contains(&link.from) && pair.contains(&link.to)));
         }
-        Ok(format!("{}: done.", if is_undone { switch.on } else { switch.off }))
+        let warning = if is_exposed { " There was no synchronous replica, so writes may be lost." } else { "" };
+        Ok(format!("{}: done.{warning}", if is_undone { switch.on } else { switch.off }))
+    }
+
+    /// Waits until the standby is the synchronous replica. After a move or a repair, the quorum has yet to name it.
+    async fn until_replicated(&self) {
+        loop {
+            let state = QuorumServiceClient::new(self.viewpoint()).get_quorum(GetQuorumRequest {}).await;
+            let decisions = state.ok().and_then(|state| state.into_inner().decisions).unwrap_or_default();
+            let active = self.workload.tally().active;
+            if decisions.namespaces.iter().any(|it| !it.partner.is_empty() && Some(it.partner.as_str()) != active) {
+                return;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     fn faults(&self) -> MutexGuard<'_, BTreeSet<&'static str>> {
@@ -298,4 +314,6 @@ impl Controls for Stage {
 }
 
 const CONSOLE_PORT_OFFSET: u16 = 210;
+/// How long a fault waits for the synchronous replica.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(15);
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
