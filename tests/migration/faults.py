@@ -129,6 +129,7 @@ async def partition(pair):
         pair.network.heal()
         await pair.wait_until_active(winner)
         await write(load, winner)
+        await until("Temporal's acknowledgements", lambda: expect_no_lag(pair))
         print(await until("convergence", lambda: pair.meridian("replication", "verify", NAMESPACE)), end="", flush=True)
         await until("equal histories", lambda: compare_histories(pair))
     report = await pair.json("replication", "report", NAMESPACE)
@@ -155,6 +156,12 @@ async def force(pair, side):
         config = NamespaceReplicationConfig(active_cluster_name=TEMPORAL)
         request = UpdateNamespaceRequest(namespace=NAMESPACE, replication_config=config)
         await pair.clients[TEMPORAL].workflow_service.update_namespace(request)
+
+
+async def expect_no_lag(pair):
+    """The current branches can agree before Temporal has reconnected and received the losing one."""
+    (peer,) = (it for it in (await pair.json("status"))["clusters"] if it["name"] == TEMPORAL)
+    expect(peer["link"] == "connected" and peer["lag"]["events"] == 0, f"Temporal is behind: {peer}")
 
 
 async def compare_histories(pair):
