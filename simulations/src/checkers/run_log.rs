@@ -113,11 +113,6 @@ impl RunLog {
             }
             Observation::Restored { cluster, runs, store, lost } => {
                 self.lost.extend(lost.iter().cloned());
-                // A run that the backup lacks must arrive again. Its first arrival, which is its start, stays.
-                for (_, entry) in self.runs.iter_mut().filter(|(run, _)| runs.iter().all(|state| state.run != **run)) {
-                    let first = entry.arrived.values().min().copied();
-                    entry.arrived.retain(|at, commit| *at != cluster || Some(*commit) == first);
-                }
                 self.current.values_mut().for_each(|by_cluster| drop(by_cluster.remove(&cluster)));
                 self.note_current(cluster, runs, store);
             }
