@@ -91,8 +91,8 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
     Ok(oldest)
 }
 
-/// The run that the current branch of `source` started, if the current run may descend from another branch. It may have
-/// been settled before that branch arrived, when the fork was not known.
+/// The run that the current branch of `source` started, if it has lost and the winner may descend from another branch.
+/// If that other branch arrived late, the loss has not been propagated to `source` yet.
 fn bypassed_successor(draft: &Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
     let state = &draft.runs[&source].state;
     let may_be_bypassed = !state.local.pending_reapplications.run_lost

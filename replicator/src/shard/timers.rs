@@ -36,7 +36,7 @@ timers! {
     Tombstones,
     /// Retry the pending reapplications.
     Reapply,
-    /// Look for children and Nexus handlers that a failover of their namespace may have lost.
+    /// Look for children and Nexus handlers that a failover or a restore may have lost.
     LostTargets,
     /// Retry workflows whose read or write failed.
     WorkflowRetry,

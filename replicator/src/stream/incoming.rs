@@ -225,7 +225,7 @@ impl Incoming {
             IncomingKind::Reference { last, new_run, state, .. } => {
                 new_run.take_if(|new| is_late(new.run, last_item(&new.batch)));
                 let is_obsolete = is_obsolete(*last);
-                // Temporal may only name the new run, whose events are then fetched.
+                // Temporal can name the new run without sending its events. They are then fetched.
                 let first = VersionHistoryItem { event_id: EventId::FIRST, ..*last };
                 let named = state.as_ref().and_then(|state| state.successor).filter(|run| !is_late(*run, first));
                 if let Some(successor) = named.filter(|_| is_obsolete && new_run.is_none()) {

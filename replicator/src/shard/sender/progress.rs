@@ -218,7 +218,7 @@ impl Shard {
         let since = footprint.start_task_id_for(cluster);
         let was_resynced = self.sources_for_workflow(cluster, workflow).any(|source| source.last_resync > since);
         let absence = self.sender.memberships.get((workflow.namespace, cluster)).and_then(Membership::absence);
-        // Or it may have a run open that has lost to this one.
+        // `since` is zero if this run has won over another, which the cluster may have open without knowing the winner.
         let started = close.started.filter(|_| !was_resynced && since != TaskId(0));
         self.receiver.frontiers().may_have_open(writer, cluster, started, close.closed)
             && (self.is_member(cluster, workflow.namespace) || absence.is_some_and(|absence| since <= absence.left_at))

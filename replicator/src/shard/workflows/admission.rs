@@ -66,8 +66,8 @@ pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Ad
         && !facts.is_redelivered
         && tombstones.removal(&incoming.run).is_some_and(|removal| !removal.is_expired)
         && (facts.blocker)(&incoming.run).is_some();
-    // A task that brings a removed run back fetches all of it. A partial fetch began before the removal, and one for
-    // another run's task took no notice of it.
+    // Fetched events bypass a tombstone only if a task of the same run has passed it. Such a task fetches the whole run,
+    // so a partial fetch began before the removal.
     let is_needed = inbound.origin == InboundOrigin::Fetched(incoming.run.run) && !is_partial(incoming);
     if !is_needed && incoming.strip_deleted_runs(may_resurrect || facts.is_loaded, is_stale) {
         return Admission::Stale;

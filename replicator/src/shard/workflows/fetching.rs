@@ -88,7 +88,7 @@ impl Shard {
         let waiting_run = first.incoming.run.run;
         let is_other_run = waiting_run != run;
         let can_wait = self.can_wait(workflow, &waiting);
-        // No other task of Temporal may bring the successor that a state names.
+        // The successor that Temporal's state names must be fetched: it may have no task of its own.
         let is_required = first.incoming.peer_state().is_some_and(|state| state.successor == Some(run));
         let may_lack_close = || {
             self.may_have_expired(now, workflow, run)
