@@ -2,8 +2,8 @@
 # Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, the published
 # TypeScript SDK in tests/sdk/typescript/node_modules, and a program with the published Go SDK. The test run calls it by
 # itself. Does nothing when nothing changed.
-# PostgreSQL, MariaDB, faketime, Java, Chromium and iproute2 come from the system. If they are missing, the script
-# installs Debian's packages when run as root, and reports them otherwise.
+# As root, it installs Debian's packages of missing system tools. It leaves out whatever needs a tool that is still
+# missing, and those tests are skipped.
 set -eu
 cd "$(dirname "$0")"
 provision=.provision
@@ -47,52 +47,23 @@ typescript_workflows() {
 }
 
 go_sdk() {
-    if ! command -v go >/dev/null; then
-        echo "tests/provision.sh: Go is missing (version 1.21 or newer: https://go.dev/dl)" >&2
-        exit 1
-    fi
     (cd sdk/go && go build -buildvcs=false -mod=readonly -o "../../$provision/go/driver" .)
 }
 
-# Whether any of these files exists.
-exists() {
-    for file in "$@"; do
-        if [ -e "$file" ]; then return; fi
-    done
-    return 1
-}
-
 has() {
-    command -v "$1" >/dev/null
-}
-
-# Installs the Debian packages "$2"..., or says that "$1" is missing.
-install() {
-    what=$1
-    shift
-    if [ "$(id -u)" != 0 ] || ! has apt-get; then
-        echo "tests/provision.sh: $what is missing (Debian: apt-get install $*)" >&2
-        return 1
-    fi
-    apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"
+    requirements/check "$@" >/dev/null
 }
 
 mkdir -p "$provision"
-exists /usr/lib/postgresql/*/bin/initdb || { has initdb && has pg_ctl; } || install "PostgreSQL 15 or newer" postgresql
-{ has mariadbd && has mariadb-install-db; } || install "MariaDB 10.11 or newer" mariadb-server
-exists /usr/lib/*/faketime/libfaketimeMT.so.1 /usr/lib/faketime/libfaketimeMT.so.1 || install faketime faketime
-{ exists /usr/lib/jvm/*17*/bin/javac && has mvn; } || install "Java 17 or Maven" openjdk-17-jdk-headless maven
-# Without these two, the tests that need them are counted as skipped.
-[ -n "${CHROMIUM:-}" ] || has chromium || has chromium-browser || has chromium-headless-shell || has google-chrome ||
-    install Chromium chromium || true
-has ip || install iproute2 iproute2 || true
+requirements/check --install postgresql mariadb faketime java chromium iproute2 curl openssl >&2 || true
 once python python_sdk "$python" "$compatibility"
 once temporal-1.29 old_temporal "$python"
-once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
-once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"
-once go go_sdk sdk/go/*
-# Without micromamba, the tests of MySQL are counted as skipped.
-for server in cassandra opensearch s3 $(has micromamba && echo mysql); do
+if has node; then
+    once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
+    once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"
+fi
+if has go; then once go go_sdk sdk/go/*; fi
+for server in s3 $(has java && echo cassandra opensearch) $(has micromamba && echo mysql); do
     mkdir -p "$provision/$server"
     flock "$provision/$server" "servers/$server" provision "$provision/$server"
 done

@@ -76,7 +76,7 @@ async fn a_call_over_two_clusters_is_one_trace() {
     let (mut process, port) = dev(&collector.endpoint);
     let there = cluster::ports::endpoint(&format!("127.0.0.1:{}", port + 100)).expect("an address").connect_lazy();
     signal_when_started(there, "default").await;
-    let asked = Command::new("kill").arg(process.id().to_string()).status().expect("a signal");
+    let asked = Command::new("sh").args(["-c", &format!("kill {}", process.id())]).status().expect("a signal");
     assert!(asked.success() && process.wait().expect("it ends").success(), "it tells what it knows, and ends");
     let expected = "
 call SignalWorkflowExecution [server] default w

@@ -37,8 +37,9 @@ const INSPECT_SCRIPT: &str = r##"<script>
 </script>"##;
 
 #[test]
+#[ignore = "needs Chromium; tests/run includes it"]
 fn the_page_shows_lanes_messages_faults_failovers_branches_and_the_violation() {
-    let browser = browser().expect("cannot run: there is no Chromium (Debian: apt-get install chromium)");
+    let browser = browser().expect("cannot run: needs Chromium (Debian: chromium)");
     let conflict = scenario::named("conflict").unwrap();
     let mut outcome = conflict.run();
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

@@ -40,7 +40,7 @@ impl Browser {
         let folders: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
         let names = ["chromium", "chromium-browser", "chromium-headless-shell", "google-chrome"];
         let mut files = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
-        files.find(|file| file.is_file()).expect("cannot run: there is no Chromium (Debian: apt-get install chromium)")
+        files.find(|file| file.is_file()).expect("cannot run: needs Chromium (Debian: chromium)")
     }
 
     /// Starts a binary found by [`Self::installed`], with its files in a scratch folder.

@@ -13,7 +13,7 @@
 //! - [`raw`], [`request`]: the public API without an SDK; [`load`]: a load that survives server restarts; [`wait`]:
 //!   waiting for a condition with a deadline.
 //!
-//! A test that cannot run counts as failed, so everything here panics instead of returning errors. Nothing measures
+//! Everything here panics instead of returning errors. Nothing measures
 //! time: the deadlines only keep a broken server from hanging the run.
 
 pub mod apart;

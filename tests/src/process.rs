@@ -88,7 +88,7 @@ impl Process {
     ///
     /// When it cannot be sent.
     pub fn signal(&self, signal: &str) {
-        let sent = Command::new("kill").args([signal, &self.id().to_string()]).status();
+        let sent = Command::new("sh").args(["-c", &format!("kill {signal} {}", self.id())]).status();
         assert!(sent.is_ok_and(|status| status.success()), "kill {signal} {}", self.id());
     }
 

@@ -8,6 +8,8 @@ use std::{
     sync::{LazyLock, Mutex},
 };
 
+use requirements::require;
+
 /// The folder of this package.
 fn package() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -24,8 +26,8 @@ static DONE: LazyLock<()> = LazyLock::new(|| {
     fs::create_dir_all(&folder).expect("create tests/.provision");
     let lock = File::create(folder.join("lock")).expect("create tests/.provision/lock");
     lock.lock().expect("lock tests/.provision/lock");
-    let status = Command::new(package().join("provision.sh")).status().expect("run tests/provision.sh");
-    assert!(status.success(), "tests/provision.sh: {status}");
+    let done = Command::new(package().join("provision.sh")).output().expect("run tests/provision.sh");
+    assert!(done.status.success(), "tests/provision.sh: {}", String::from_utf8_lossy(&done.stderr));
 });
 
 fn provisioned(path: &str) -> PathBuf {
@@ -50,6 +52,7 @@ pub fn python() -> Command {
 /// The command that runs the TypeScript driver.
 #[must_use]
 pub fn typescript() -> Command {
+    require("node");
     let mut command = Command::new("node");
     command.arg(provisioned("sdk/typescript/driver.js"));
     command
@@ -58,6 +61,7 @@ pub fn typescript() -> Command {
 /// The command that runs the Go driver.
 #[must_use]
 pub fn go() -> Command {
+    require("go");
     Command::new(provisioned(".provision/go/driver"))
 }
 
@@ -129,8 +133,9 @@ pub fn later(days: u32) -> [(&'static str, String); 3] {
 }
 
 fn faketime() -> PathBuf {
+    require("faketime");
     let places = std::fs::read_dir("/usr/lib").expect("a system").flatten().map(|folder| folder.path());
     let library = |folder: PathBuf| folder.join("faketime/libfaketimeMT.so.1");
     let mut found = places.chain([PathBuf::from("/usr/lib")]).map(library).filter(|library| library.exists());
-    found.next().expect("faketime is missing (Debian: apt-get install faketime)")
+    found.next().expect("the library of faketime")
 }

@@ -18,7 +18,7 @@ use cli::Output;
 
 /// Runs durable workflows, replicates them across clusters and fails them over.
 #[derive(Debug, clap::Parser)]
-#[command(name = "meridian", version, propagate_version = true)]
+#[command(name = "meridian", version = env!("MERIDIAN_VERSION"), propagate_version = true)]
 pub struct Cli {
     /// Format of standard output.
     #[arg(short, long, global = true, value_enum, default_value_t = Output::Text)]

@@ -1,5 +1,7 @@
 # Keeps a MariaDB server until its standard input ends: keeper FOLDER PROGRAMS USER SETTING...
 # Commands, one per line, each acknowledged with `done`: start, kill.
+# An ordinary user of Debian does not have the server's folder in the path.
+PATH=$PATH:/usr/sbin
 trap '' HUP INT TERM
 folder=$1 programs=$2 user=$3
 shift 3

@@ -6,12 +6,10 @@
 use std::{
     path::{Path, PathBuf},
     process::Command,
-    sync::{
-        LazyLock,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
 };
 
+use requirements::{Fixture, require};
 use scratch_postgres::kept::{self, Kept};
 
 /// A server.
@@ -20,7 +18,7 @@ pub struct Server(Kept);
 
 /// The server shared by this process, started on first use. It is fast, but not durable across a power loss.
 pub fn shared() -> &'static Server {
-    static SHARED: LazyLock<Server> = LazyLock::new(|| Server::start(&["innodb-flush-method=nosync"]));
+    static SHARED: Fixture<Server> = Fixture::new(|| Server::start(&["innodb-flush-method=nosync"]));
     &SHARED
 }
 
@@ -32,6 +30,7 @@ impl Server {
     /// If MariaDB is not installed, or does not start.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
+        require("mariadb");
         let user = kept::other_user(&["mysql"]);
         Self(Kept::start(KEEPER, kept::folder("mariadb", user), &bin_dir(), user, settings))
     }
@@ -128,9 +127,7 @@ impl Server {
 fn bin_dir() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_whole = |folder: &PathBuf| ["mariadb", "mariadb-install-db"].iter().all(|name| folder.join(name).exists());
-    std::env::split_paths(&path).find(is_whole).unwrap_or_else(|| {
-        panic!("MariaDB is not installed (Debian: apt-get install mariadb-server, which tests/run does as root)")
-    })
+    std::env::split_paths(&path).find(is_whole).expect("a folder with all of its programs")
 }
 
 const KEEPER: &str = include_str!("keeper.sh");

@@ -10,11 +10,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    sync::{
-        LazyLock,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
 };
+
+use requirements::{Fixture, require};
 
 pub mod kept;
 pub mod link;
@@ -29,7 +28,7 @@ pub struct Server(Kept);
 
 /// The server shared by this process, started on first use. It is fast, but not durable across a power loss.
 pub fn shared() -> &'static Server {
-    static SHARED: LazyLock<Server> = LazyLock::new(|| Server::start(&["fsync=off", "full_page_writes=off"]));
+    static SHARED: Fixture<Server> = Fixture::new(|| Server::start(&["fsync=off", "full_page_writes=off"]));
     &SHARED
 }
 
@@ -41,6 +40,7 @@ impl Server {
     /// If PostgreSQL is not installed, or does not start.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
+        require("postgresql");
         let user = user();
         Self::start_in(kept::folder("postgres", user), user, settings)
     }
@@ -143,11 +143,7 @@ fn bin_dir() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let all = found.into_iter().rev().map(|(_, folder)| folder).chain(std::env::split_paths(&path));
     let is_whole = |folder: &PathBuf| ["initdb", "pg_ctl", "psql"].iter().all(|binary| folder.join(binary).exists());
-    all.into_iter().find(is_whole).unwrap_or_else(|| {
-        panic!(
-            "PostgreSQL 15 or newer is not installed (Debian: apt-get install postgresql, which tests/run does as root)"
-        )
-    })
+    all.into_iter().find(is_whole).expect("a folder with all of its programs")
 }
 
 /// The user that the server runs as, if it cannot run as the current one.

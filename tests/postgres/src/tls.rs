@@ -32,6 +32,7 @@ impl TlsServer {
     /// When there is no `openssl`, or as [`Server::start`].
     #[must_use]
     pub fn start() -> Self {
+        ["postgresql", "openssl"].into_iter().for_each(requirements::require);
         let user = user();
         let folder = folder("postgres", user);
         for name in ["authority", "stranger"] {

@@ -1,5 +1,5 @@
 //! Cassandra, MySQL, OpenSearch and S3 for tests. The scripts next to this package fetch and run them. A server exits
-//! with the process that started it. A test that cannot run counts as failed, so everything here panics on error.
+//! with the process that started it. Everything here panics on error.
 
 use std::{
     fs::{self, File},
@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use requirements::require;
 use scratch_postgres::kept::{self, Kept};
 
 pub mod cql;
@@ -30,6 +31,13 @@ impl Server {
     /// Runs the named script with variables given as `NAME=value`, and waits until the server listens.
     #[must_use]
     pub fn start(script: &str, variables: &[&str]) -> Self {
+        let tools: &[&str] = match script {
+            "cassandra" | "opensearch" => &["java"],
+            "mysql" => &["micromamba", "mariadb"],
+            "s3-durable" => &["go"],
+            _ => &[],
+        };
+        tools.iter().copied().for_each(require);
         let (port, lock) = free_ports(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision"));
         Self::start_at(script, variables, Ipv4Addr::LOCALHOST, port, lock)
     }
@@ -77,6 +85,7 @@ impl Server {
 
     /// Sends an HTTP request to a search engine or an S3 server. Returns the body of a successful response.
     pub fn ask(&self, method: &str, path: &str, json: &str) -> String {
+        require("curl");
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--fail-with-body", "--noproxy", "*", "--request", method]);
         curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &format!("{}:{}", S3_KEYS[0].1, S3_KEYS[1].1)]);

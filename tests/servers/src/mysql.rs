@@ -1,15 +1,12 @@
 //! MySQL, with a user that has a password and the server's default authentication method.
 
-use std::{env, process::Command};
+use std::process::Command;
 
 use crate::{Server, fresh_name};
 
 /// Start a server of release `8.4` or `9`.
 #[must_use]
 pub fn start(release: &str) -> Server {
-    let has_micromamba =
-        env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|at| at.join("micromamba").exists());
-    assert!(has_micromamba, "cannot run: MySQL is installed by micromamba, which is missing");
     Server::start("mysql", &[&format!("MYSQL_RELEASE={release}")])
 }
 

@@ -383,7 +383,7 @@ frontend.shutdownDrainDuration: [{value: 1h}]";
         connection.read_exact(&mut vec![0; usize::from(head[2])]).expect("its body");
     }
 
-    let stopped = Command::new("kill").arg(limited.server.process().id().to_string()).status();
+    let stopped = Command::new("sh").args(["-c", &format!("kill {}", limited.server.process().id())]).status();
     assert!(stopped.expect("kill runs").success());
     wait::until_eq(&503, || pages::page(&pages::http(&address), "/readyz").0);
     client.call_with_retries("StartWorkflowExecution", request::start("late", "q")).await.expect("it still answers");

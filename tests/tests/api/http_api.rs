@@ -19,6 +19,7 @@ fn documented_commands_return_the_documented_responses() {
     let server = Server::meridian("http-api-page", 1, &[]);
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/http-api.md");
     let text = fs::read_to_string(file).expect("the page");
+    requirements::require("curl");
     let mut seen = 0;
     for part in text.split("```sh\n").skip(1) {
         let (command, rest) = part.split_once("```").expect("the end of a command");
@@ -63,6 +64,7 @@ fn with_tls_and_tokens_the_api_takes_both() {
     let port = http(a.address());
     let curl = |arguments: &[&str]| {
         let path = |file: &str| ca.folder().join(file).display().to_string();
+        requirements::require("curl");
         let mut command = Command::new("curl");
         command.args(["--silent", "--cacert", &path("ca.pem")]).args(arguments);
         if arguments.contains(&"--cert") {

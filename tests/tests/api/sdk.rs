@@ -2,11 +2,9 @@
 //!
 //! All of them share one server and one worker per SDK. `TESTS_SERVER=temporal` runs them against the real dev server.
 
-use std::sync::{
-    LazyLock,
-    atomic::{AtomicU32, Ordering},
-};
+use std::sync::atomic::{AtomicU32, Ordering};
 
+use requirements::Fixture;
 use serde_json::{Value, json};
 use tests::{
     sdk::{Language, Run, Sdk},
@@ -14,10 +12,10 @@ use tests::{
     wait,
 };
 
-static SERVER: LazyLock<Server> = LazyLock::new(|| Server::under_test("server"));
-static PYTHON: LazyLock<Scene> = LazyLock::new(|| Scene::new(Language::Python, "python"));
-static TYPESCRIPT: LazyLock<Scene> = LazyLock::new(|| Scene::new(Language::TypeScript, "typescript"));
-static GO: LazyLock<Scene> = LazyLock::new(|| Scene::new(Language::Go, "go"));
+static SERVER: Fixture<Server> = Fixture::new(|| Server::under_test("server"));
+static PYTHON: Fixture<Scene> = Fixture::new(|| Scene::new(Language::Python, "python"));
+static TYPESCRIPT: Fixture<Scene> = Fixture::new(|| Scene::new(Language::TypeScript, "typescript"));
+static GO: Fixture<Scene> = Fixture::new(|| Scene::new(Language::Go, "go"));
 
 /// An SDK with a worker on a queue.
 struct Scene {

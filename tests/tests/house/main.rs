@@ -41,7 +41,17 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("web", &["config", "tls"]),
     (
         "visibility",
-        &["config", "proto", "replicator", "scratch-mariadb", "scratch-postgres", "scratch-servers", "store", "web"],
+        &[
+            "config",
+            "proto",
+            "replicator",
+            "requirements",
+            "scratch-mariadb",
+            "scratch-postgres",
+            "scratch-servers",
+            "store",
+            "web",
+        ],
     ),
     ("archive", &["config", "proto", "replicator", "store", "web"]),
     ("quorum", &["proto", "replicator-types"]),
@@ -108,10 +118,11 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("simulate", &["conversations", "mutants", "servers", "simulations"]),
     // Tests drive real processes, so they need only the wire protocol of what they test.
     ("scratch-ports", &[]),
-    ("scratch-postgres", &[]),
-    ("scratch-mariadb", &["scratch-postgres"]),
-    ("scratch-servers", &["scratch-postgres"]),
-    ("tests", &["proto", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"]),
+    ("requirements", &[]),
+    ("scratch-postgres", &["requirements"]),
+    ("scratch-mariadb", &["requirements", "scratch-postgres"]),
+    ("scratch-servers", &["requirements", "scratch-postgres"]),
+    ("tests", &["proto", "requirements", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"]),
     ("bench", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers", "tests"]),
     ("powercut", &[]),
     // Everything that parses external input.
@@ -238,6 +249,18 @@ fn nothing_points_outside_the_repository() {
     none(&findings);
 }
 
+#[test]
+fn no_file_has_the_markers_of_a_merge_conflict() {
+    let is_marker = |line: &str| ["<<<<<<<", "|||||||", ">>>>>>>"].contains(&line.split(' ').next().unwrap_or(line));
+    let mut findings = Vec::new();
+    for file in files() {
+        for (number, _) in text(&root().join(&file)).lines().enumerate().filter(|(_, line)| is_marker(line)) {
+            findings.push(format!("{}:{}: resolve this merge conflict", file.display(), number + 1));
+        }
+    }
+    none(&findings);
+}
+
 /// Known defects are planted only for `simulate power`: no ordinary build has them.
 #[test]
 fn no_ordinary_build_has_planted_defects() {
@@ -323,7 +346,7 @@ fn files() -> Vec<PathBuf> {
             let entry = entry.expect("an entry of a folder");
             let name = entry.file_name().into_string().expect("a name in UTF-8");
             let is_made = ["target", "node_modules", "__pycache__"].contains(&name.as_str())
-                || name.starts_with('.') && name != ".ci"
+                || name.starts_with('.') && ![".cargo", ".ci"].contains(&name.as_str())
                 || [".db", ".db-wal", ".db-shm", ".db.lock"].iter().any(|end| name.ends_with(end));
             if is_made {
                 continue;

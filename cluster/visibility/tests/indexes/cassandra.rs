@@ -1,6 +1,6 @@
 //! Store behaviour that is specific to Cassandra. These tests are here to share its server with the others.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use replicator::{
@@ -23,8 +23,8 @@ use store::{
 };
 
 /// A server that fails a read after only a few tombstones.
-static CASSANDRA: LazyLock<Server> =
-    LazyLock::new(|| Server::start("cassandra", &["CASSANDRA_YAML=tombstone_failure_threshold: 200"]));
+static CASSANDRA: requirements::Fixture<Server> =
+    requirements::Fixture::new(|| Server::start("cassandra", &["CASSANDRA_YAML=tombstone_failure_threshold: 200"]));
 
 pub(crate) struct Keyspace {
     link: Link,

@@ -4,7 +4,7 @@
 
 use std::{
     sync::{
-        Arc, LazyLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -28,7 +28,7 @@ mod cassandra;
 mod limits;
 mod queue;
 
-static OPENSEARCH: LazyLock<Server> = LazyLock::new(|| Server::start("opensearch", &[]));
+static OPENSEARCH: requirements::Fixture<Server> = requirements::Fixture::new(|| Server::start("opensearch", &[]));
 
 fn spawner() -> Spawner {
     Arc::new(|task| drop(tokio::spawn(task)))

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 
 use super::world::{World, activity, continue_as_new, done, timer};
 use crate::{
@@ -53,12 +53,11 @@ fn steps(clusters: usize) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..MAX_STEPS)
 }
 
-/// 60 cases per property, with a fixed seed. `CONVERGENCE_CASES` changes their number, `CONVERGENCE_SEED` the seed.
+/// 60 cases per property. `CONVERGENCE_CASES` changes their number.
 fn config() -> ProptestConfig {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     ProptestConfig {
         cases: number("CONVERGENCE_CASES").and_then(|cases| u32::try_from(cases).ok()).unwrap_or(60),
-        rng_seed: RngSeed::Fixed(number("CONVERGENCE_SEED").unwrap_or(1)),
         ..ProptestConfig::default()
     }
 }

@@ -1,7 +1,8 @@
 //! Whole clusters on Cassandra, with visibility in OpenSearch and archives in S3, and migrations between databases.
 
-use std::{fs, sync::LazyLock};
+use std::fs;
 
+use requirements::Fixture;
 use serde_json::{Value, json};
 use tests::{certificates::Authority, cli, pages::Metrics, raw::Client, server::Server};
 use tokio::sync::RwLock;
@@ -12,10 +13,10 @@ mod copies;
 mod lists;
 mod mysql;
 
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| Authority::new("cassandra"));
+static AUTHORITY: Fixture<Authority> = Fixture::new(|| Authority::new("cassandra"));
 
 /// Requires a password, and supports optional TLS.
-static CASSANDRA: LazyLock<scratch_servers::Server> = LazyLock::new(|| {
+static CASSANDRA: Fixture<scratch_servers::Server> = Fixture::new(|| {
     AUTHORITY.issue("node", "127.0.0.1");
     let file = |name: &str| AUTHORITY.folder().join(name);
     let both = ["node.key", "node.pem"].map(|name| fs::read_to_string(file(name)).expect("it was written")).concat();
@@ -27,8 +28,8 @@ static CASSANDRA: LazyLock<scratch_servers::Server> = LazyLock::new(|| {
     scratch_servers::Server::start("cassandra", &[&settings])
 });
 
-static OPENSEARCH: LazyLock<scratch_servers::Server> =
-    LazyLock::new(|| scratch_servers::Server::start("opensearch", &[]));
+static OPENSEARCH: Fixture<scratch_servers::Server> =
+    Fixture::new(|| scratch_servers::Server::start("opensearch", &[]));
 
 /// The test that kills these servers takes this lock exclusively.
 static SERVERS: RwLock<()> = RwLock::const_new(());
