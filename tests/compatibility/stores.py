@@ -182,7 +182,10 @@ class Mariadb(Store):
 def java_server(name: str) -> int:
     """Start a script of tests/servers. Returns its port."""
     installed = machine.PROVISIONED / name
-    if not (installed / "version").exists():
+    is_installed = (installed / "version").exists()
+    if not any(Path("/usr/lib/jvm").glob("*17*/bin/javac")) or not (is_installed or shutil.which("mvn")):
+        raise unittest.SkipTest("needs Java 17 and Maven (Debian: openjdk-17-jdk-headless maven)")
+    if not is_installed:
         raise unittest.SkipTest(f"{name} is not installed: run tests/provision.sh")
     port, folder = free_port(PROCESS), temporary_folder(PROCESS)
     process = machine.start(
@@ -209,9 +212,9 @@ class Cassandra(Store):
     @staticmethod
     @functools.cache
     def server() -> tuple[int, Any]:
+        port = java_server("cassandra")
         from cassandra.cluster import Cluster
 
-        port = java_server("cassandra")
         patient = {"connect_timeout": 120, "control_connection_timeout": 120}
         driver = Cluster(["127.0.0.1"], port, protocol_version=4, schema_metadata_enabled=False, **patient)
         session = PROCESS.enterContext(driver).connect()

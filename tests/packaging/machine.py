@@ -23,6 +23,16 @@ PR_SET_PDEATHSIG = 1
 # Maximum time that a broken server may block a test.
 PATIENCE = 60
 
+# What the system must provide, as the reason of a skip names it.
+POSTGRESQL = "PostgreSQL 15 or newer (Debian: postgresql)"
+MARIADB = "MariaDB 10.11 or newer (Debian: mariadb-server)"
+SYSTEM_TOOLS = {
+    **dict.fromkeys(["psql", "pg_dump"], POSTGRESQL),
+    **dict.fromkeys(["mariadb", "mariadbd", "mariadb-dump", "mariadb-install-db"], MARIADB),
+    "openssl": "OpenSSL (Debian: openssl)",
+    "setpriv": "setpriv (Debian: util-linux)",
+}
+
 # Some tools are unpacked and not installed, and find their libraries so.
 LIBRARIES = [str(folder) for folder in PROVISIONED.glob("packaging/debian/usr/lib/*-linux-gnu")]
 if known := os.environ.get("LD_LIBRARY_PATH"):
@@ -48,8 +58,11 @@ def tool(name):
         "packaging/debian/bin",
         "packaging/debian/usr/sbin",
     ]
-    path = os.pathsep.join([*(str(PROVISIONED / folder) for folder in folders), os.environ["PATH"]])
+    # Debian has servers in /usr/sbin, which is not on the path of an ordinary user.
+    path = os.pathsep.join([*(str(PROVISIONED / folder) for folder in folders), os.environ["PATH"], "/usr/sbin"])
     found = shutil.which(name, path=path)
+    if not found and name in SYSTEM_TOOLS:
+        raise unittest.SkipTest(f"needs {SYSTEM_TOOLS[name]}")
     if not found:
         raise unittest.SkipTest(f"{name} is not installed: run tests/packaging/provision.sh")
     return found
@@ -170,9 +183,11 @@ def start(test, folder, *command, **options):
 
 def postgres(test, folder, port, password, address="127.0.0.1", within=()):
     """Start a private server of databases, after the command `within`. The user `postgres` has the password."""
-    programs = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
+    # The client's package has such a folder too.
+    programs = sorted(initdb.parent for initdb in Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+    programs = [found for found in programs if float(found.parent.name) >= 15]
     if not programs:
-        test.skipTest("PostgreSQL is not installed")
+        test.skipTest(f"needs {POSTGRESQL}")
     secret = folder / "password"
     secret.write_text(password)
     user = []
