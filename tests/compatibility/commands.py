@@ -10,6 +10,21 @@ HIDDEN = [
     "meridian manual",
     "meridian server: --service takes a value",
     "meridian validate-config: --service takes a value",
+    *(f"meridian demo: --{flag} takes a value" for flag in ("member", "member-dir", "member-proxy")),
+    *(
+        f"meridian {name}: {entry}"
+        for name in ("dev", "server start-dev")
+        for entry in (
+            "--log-config takes no value",
+            "--log-level accepts fatal",
+            "--sqlite-pragma takes a value",
+            "--ui-asset-path takes a value",
+            "--ui-codec-endpoint takes a value",
+            "--ui-disable-news-fetch takes no value",
+            "--ui-ip takes a value",
+            "--ui-public-path takes a value",
+        )
+    ),
 ]
 
 OPTION = re.compile(r" {2,6}(?:(-\w), )?(--[\w-]+)(?:\.\.\.)?( <.*>(?:\.\.\.)?)?(?: {2,}.*)?$")

@@ -48,15 +48,30 @@ NUMBERS = """
     limit.historyCount.error limit.historyCount.warn limit.historyCount.suggestContinueAsNew
     limit.numPendingActivities.error limit.numPendingChildExecutions.error limit.numPendingSignals.error
     limit.numPendingCancelRequests.error component.nexusoperations.limit.operation.concurrency
-    system.maxCallbacksPerWorkflow"""
+    system.maxCallbacksPerWorkflow frontend.globalRPS frontend.globalNamespaceRPS history.rps
+    frontend.persistenceMaxQPS history.persistenceMaxQPS matching.persistenceMaxQPS history.hostLevelTaskWindowSize
+    history.scanRunsPerSecond history.maximumSignalsPerExecution history.maxInFlightUpdates history.maxTotalUpdates"""
 SWITCHES = """
     system.enableCrossNamespaceCommands system.enableActivityEagerExecution frontend.enableCancelWorkerPollsOnShutdown
-    frontend.workflowRulesAPIsEnabled frontend.workerVersioningRuleAPIs frontend.workerVersioningDataAPIs"""
+    frontend.workflowRulesAPIsEnabled frontend.workerVersioningRuleAPIs frontend.workerVersioningDataAPIs
+    system.enableNamespaceNotActiveAutoForwarding"""
+DURATIONS = """
+    matching.wv.VersionDrainageStatusVisibilityGracePeriod matching.wv.ReachabilityBuildIdVisibilityGracePeriod
+    matching.longPollExpirationInterval frontend.keepAliveMaxConnectionAge frontend.shutdownDrainDuration
+    history.defaultWorkflowTaskTimeout"""
+RETRY_POLICY = {
+    "InitialIntervalInSeconds": 1,
+    "BackoffCoefficient": 2,
+    "MaximumIntervalCoefficient": 100,
+    "MaximumAttempts": 5,
+}
 DYNAMIC: Json = {
     **dict.fromkeys(NUMBERS.split(), 100),
     **dict.fromkeys(SWITCHES.split(), True),
-    "matching.wv.VersionDrainageStatusVisibilityGracePeriod": "1m",
-    "matching.wv.ReachabilityBuildIdVisibilityGracePeriod": "1m",
+    **dict.fromkeys(DURATIONS.split(), "1m"),
+    "history.replicationBytesPerSecond": 1_000_000,
+    "history.defaultActivityRetryPolicy": RETRY_POLICY,
+    "history.defaultWorkflowRetryPolicy": RETRY_POLICY,
     "callback.allowedAddresses": [{"Pattern": "*.example", "AllowInsecure": True}],
     "component.callbacks.allowedAddresses": [{"Pattern": "*.example", "AllowInsecure": True}],
 }
@@ -128,6 +143,9 @@ def samples(folder: Path) -> list[Json]:
         {"global.clusterTokens.b": "gossip.key"},
         {"global.notifications": [{"url": "https://hooks.example", "secretFile": "gossip.key"}, {"command": ["true"]}]},
         several | {"--services": "frontend"},
+        roles | below(AUTHORIZATION, issuer="https://login.example"),
+        {"global.temporalAPIKeys.temporal:7233": "gossip.key"},
+        below(RPC, httpPort=7243, webUIURL="https://ui.example"),
     ]
     for service in ("history", "matching", "worker"):
         for bind in ({"bindOnLocalHost": True}, {"bindOnIP": "127.0.0.1"}):

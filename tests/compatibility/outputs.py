@@ -5,9 +5,11 @@ import re
 import socket
 import unittest
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from deployment import Deployment
+from from_temporal import Temporal
 from scenario import Scenario, quarantine, replace_state, wait_for_quarantine, wait_for_quorum
 from servers import Cluster, Json, command, command_json, start_worker
 from stores import Postgresql, Sqlite
@@ -33,6 +35,11 @@ def fields(value: Any, path: str = "") -> Iterator[str]:
         yield f"{path} {TYPES[type(value)]}"
 
 
+def logged_json(folder: Path) -> Json:
+    """The JSON output of a process that was started in this folder."""
+    return json.loads(eventually("JSON", lambda: re.search(r"(?ms)^\{$.*^\}$", (folder / "log").read_text()))[0])
+
+
 class Outputs:
     """Runs all commands that a release has. `json` and `metrics` are the entries of the two lists."""
 
@@ -41,14 +48,19 @@ class Outputs:
         self.deployment = Deployment(owner, release, "sqlite", any_ports=True)
         self.a, self.b = self.deployment.a, self.deployment.b
         self.has_0_2 = self.deployment.since("0.2")
+        self.has_0_3 = self.deployment.since("0.3")
 
     def observe(self) -> None:
         a, b = self.a, self.b
+        # First, because it skips the test on a machine without PostgreSQL.
+        self.several_processes()
         a.start()
         b.start()
         connect(a, b)
         register("shop", a, b)
         self.conflict()
+        if self.has_0_3:
+            self.lost_run()
         self.quarantine()
         self.outage()
         self.failovers()
@@ -56,10 +68,16 @@ class Outputs:
             self.maintenance()
             self.drills()
             self.quorum()
+        if self.has_0_3:
+            self.evacuation()
+            self.migration()
+            self.replacement()
+            self.scrape_until(a, "task_queue_without_workers")
         self.scrape(a, b)
         self.restore()
         self.without_a_server()
-        self.several_processes()
+        if self.has_0_3:
+            self.demo()
 
     def run(self, name: str, *arguments: object, at: Cluster | None = None, exit_code: int = 0) -> Json:
         """Run a command until it ends as expected, and note its fields. The name has the flags that choose a form."""
@@ -92,6 +110,25 @@ class Outputs:
             self.run("workflow divergence", "-n", "shop", "-w", "diverged", at=cluster)
             self.run("replication report", "shop", at=cluster)
         self.scrape(a, b)
+
+    def lost_run(self) -> None:
+        """Both clusters start the same workflow. The run that loses has executed an activity."""
+        a, b = self.a, self.b
+        b.stop()
+        worker = start_worker(a, "shop/losing")
+        lost = Workflow(a, "shop", "twice").start("activity", "wait", queue="losing")
+        execution = lost.wait_for("WORKFLOW_TASK_COMPLETED", 2).describe()["workflowExecutionInfo"]["execution"]
+        machine.end(worker)
+        a.stop()
+        b.start()
+        b.meridian("failover", "shop", "--to", "b", "--force", "--yes")
+        lost.at(b).start()
+        a.start()
+        move("shop", a)
+        run = ["-n", "shop", "-w", "twice", "-r", execution["runId"]]
+        eventually("the lost run", lambda: self.run("workflow divergence", *run, at=a)["totals"]["lost_runs"])
+        self.run("workflow tree", *run, at=a)
+        self.run("replication report", "shop", at=a)
 
     def quarantine(self) -> None:
         """In a namespace of its own, which stays different in the two clusters."""
@@ -130,6 +167,10 @@ class Outputs:
             register("twin", a, isGlobalNamespace=True, **both)
         self.run("status", at=a)
         self.run("failover --plan", "shop", "--to", "b", at=a, exit_code=3)
+        if self.has_0_3:
+            self.run("doctor", at=a, exit_code=3)
+            self.run("evacuate --plan", "a", at=a, exit_code=3)
+            self.run("replication report", "shop", at=a)
         self.scrape(a)
         b.start()
         if self.has_0_2:
@@ -203,6 +244,71 @@ class Outputs:
         self.scrape(a)
         self.run("quorum remove", "w", at=a)
 
+    def evacuation(self) -> None:
+        a, only = self.a, ["-n", "bank", "--max-pause", "60s"]
+        register("bank", a, self.b)
+        self.run("group set", "money", "bank", at=a)
+        self.run("group list", at=a)
+        for name in ("evacuate", "failback"):
+            self.run(f"{name} --plan", "a", *only, at=a)
+            self.run(name, "a", *only, at=a)
+            self.run(f"{name} --watch", "a", at=a)
+        self.run("group delete", "money", at=a)
+        drill = ["--evacuate", "a", *only, "--stay", "100ms"]
+        self.run("drill schedule", "weekly", *drill, "--every", "7d", at=a)
+        last = eventually(
+            "the drill", lambda: [one for one in self.run("drill schedules", at=a)["schedules"] if one["ended"]]
+        )
+        self.run("drill show", last[0]["last_drill"], at=a)
+        self.run("drill unschedule", "weekly", at=a)
+        self.run("evacuate --force", "a", "-n", "bank", "--yes", at=a)
+        self.run("upgrade status", at=a)
+        self.run("upgrade finalize", at=a)
+
+    def new_cluster(self, name: str) -> Cluster:
+        cluster = Cluster(self.owner, temporary_folder(self.owner), name, free_port(self.owner), [Sqlite().datastore])
+        cluster.start()
+        return cluster
+
+    def migration(self) -> None:
+        """All steps of `migrate` print the same report."""
+        temporal, b = Temporal(self.owner, free_port(self.owner)), self.new_cluster("b")
+        temporal.create()
+        source = ["--from", temporal.address]
+        for namespace in ("migrated", "imported"):
+            register(namespace, temporal)
+            workflow = eventually("the namespace", Workflow(temporal, namespace, "open").start)
+        # Cluster `a` has the same initial failover version as Temporal.
+        self.run("migrate check", "-n", "migrated", *source, at=self.a, exit_code=3)
+        self.run("migrate copy", "-n", "migrated", *source, at=b)
+        self.run("migrate report", "--all", at=b)
+        self.run("status", at=b)
+        self.run("import", "--namespace", "imported", *source, at=b)
+        file = b.folder / "history.json"
+        file.write_text(json.dumps({"events": workflow.history()}))
+        register("loaded", b)
+        self.run("import --file", file, "--namespace", "loaded", at=b)
+        self.scrape(b)
+        b.stop()
+        temporal.stop()
+
+    def replacement(self) -> None:
+        old, new = self.new_cluster("a"), self.new_cluster("b")
+        register("shop", old, isGlobalNamespace=True)
+        register("local", old)
+        self.run("cluster add", new.address, at=old)
+        self.run("cluster move", "a", "--to", "b", "--max-pause", "60s", at=old)
+        self.run("cluster retire", "a", "--yes", at=new)
+        old.stop()
+        new.stop()
+
+    def demo(self) -> None:
+        folder, port = temporary_folder(self.owner), free_port(self.owner, [0, 10, 20, 100, 110, 120, 200, 210])
+        process = machine.start(self.owner, folder, program(), "demo", "--port", port, "-o", "json")
+        eventually("meridian demo", lambda: "/console" in (folder / "log").read_text())
+        machine.end(process)
+        self.note("demo", logged_json(folder))
+
     def restore(self) -> None:
         """Afterwards `a` is up, and waits for `b`."""
         a, store = self.a, self.deployment.stores["a"]
@@ -229,12 +335,17 @@ class Outputs:
         port = free_port(self.owner, [0, 10, 20])
         options = ["--clusters", 1, "--port", port, "--db-dir", ".", "--log-level", "error", "-o", "json"]
         process = machine.start(self.owner, folder, program(), "dev", *options)
-        output = eventually("meridian dev", lambda: re.search(r"(?ms)^\{$.*^\}$", (folder / "log").read_text()))
-        self.note("dev", json.loads(output[0]))
+        self.note("dev", logged_json(folder))
         machine.end(process)
+        if self.has_0_3:
+            folder, options = temporary_folder(self.owner), ["--port", port, "--log-level", "error", "-o", "json"]
+            process = machine.start(self.owner, folder, program(), "server", "start-dev", *options)
+            self.note("server start-dev", logged_json(folder))
+            machine.end(process)
 
     def several_processes(self) -> None:
         """Two processes on PostgreSQL that call each other by TLS."""
+        machine.tool("openssl")
         store, folder = Postgresql(), temporary_folder(self.owner)
         for name in ("version", "setup", "update", "version"):
             self.run(f"schema {name}", "--store", store.url)
@@ -273,3 +384,5 @@ class Outputs:
             process.stop()
         if self.has_0_2:
             self.run("store copy", "--from", store.url, "--to", Sqlite().url)
+        if self.has_0_3:
+            self.run("store copy --shards", 48, "--from", store.url, "--to", Sqlite().url)

@@ -11,10 +11,10 @@ import unittest
 from collections.abc import Iterator
 from pathlib import Path
 
-from deployment import Deployment, kinds_of, pack
+from deployment import Deployment, kinds_of, pack, version
+from from_temporal import Migration
 from interface import LISTS, Interface
 from scenario import Scenario
-from servers import command
 from support import RELEASES, machine, temporary_folder
 
 
@@ -45,7 +45,10 @@ def check_anonymous(folder: Path) -> None:
 def record_store(release: Path, kind: str) -> None:
     with new_owner() as owner:
         folder = temporary_folder(owner)
-        expected = Scenario(Deployment(owner, release.name, kind)).record(folder)
+        scenario = (
+            Migration(owner, anonymous=True) if kind == "migration" else Scenario(Deployment(owner, release.name, kind))
+        )
+        expected = scenario.record(folder)
         (folder / "expected.json").write_text(json.dumps(expected, indent=1, sort_keys=True))
         check_anonymous(folder)
         pack(folder, release / f"{kind}.tar.xz")
@@ -65,12 +68,17 @@ def record_interface(release: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("release", help="its name, such as 0.3")
     parser.add_argument("program", type=Path, help="the `meridian` of the release")
-    parser.add_argument("parts", nargs="*", help="`interface`, or kinds of store. Default: what is not recorded yet")
+    parser.add_argument("parts", nargs="*", help="`interface`, `migration`, or kinds of store. Default: those missing")
     arguments = parser.parse_args()
     os.environ["MERIDIAN_BIN"] = str(arguments.program)
-    release = RELEASES / re.search(r"\d+\.\d+", command("--version").stdout)[0]
+    if not re.fullmatch(r"\d+\.\d+", arguments.release):
+        parser.error("the name of a release has two numbers, such as 0.3")
+    release = RELEASES / arguments.release
     files = {kind: f"{kind}.tar.xz" for kind in kinds_of(release.name)} | {"interface": "commands.txt"}
+    if version(release.name) >= version("0.3"):
+        files["migration"] = "migration.tar.xz"
     if unknown := set(arguments.parts) - set(files):
         parser.error(f"release {release.name} has no {', '.join(sorted(unknown))}; it has {', '.join(files)}")
     release.mkdir(parents=True, exist_ok=True)

@@ -5,14 +5,18 @@ import time
 from pathlib import Path
 
 from deployment import ARCHIVE, Deployment
-from servers import CallError, Cluster, Json, command_json, payload, payloads, start_worker
+from servers import Cluster, Json, clock, command_json, payload, payloads, start_worker
 from stores import Sqlite
 from support import eventually, machine
 from worker import DUE
 
-from workflows import Workflow, connect, diverge, listed, move, register
+from workflows import Workflow, connect, diverge, listed, move, register, set_clusters
 
 DUE_SECONDS = int(DUE.total_seconds())
+# The namespaces with synchronous replication, and the durability of each.
+SYNCHRONOUS = {"payments": "remote", "ledger": "remote-or-wait"}
+# The group of namespaces that an evacuation has moved from `b` to `a`.
+EVACUATED = ["bank", "billing"]
 
 
 def quarantine(workflow: Workflow, standby: Cluster, store: Sqlite) -> bytes:
@@ -67,12 +71,16 @@ class Scenario:
         deployment, a, b = self.deployment, self.a, self.b
         for store in deployment.stores.values():
             store.setup()
+        if deployment.since("0.3"):
+            self.expired_run()
         a.start()
         b.start()
         connect(a, b)
         register("shop", a, b, description="Orders", ownerEmail="shop@example.com", data={"team": "orders"})
         register("standby", b, a)
         register("local", a, **(self.archival() if deployment.since("0.2") else {}))
+        if deployment.since("0.3"):
+            self.restore()
         self.conflict()
         if deployment.since("0.2"):
             self.task_queues += ["shop/payments", "shop/versioned"]
@@ -86,6 +94,8 @@ class Scenario:
             self.nexus_and_versions()
             self.archive()
             self.quorum()
+        if deployment.since("0.3"):
+            self.evacuation()
         self.replication_backlog()
         machine.end(worker)
         self.buffered_signal()
@@ -96,10 +106,13 @@ class Scenario:
         if deployment.witness:
             deployment.witness.stop()
         deployment.dump(folder)
+        if deployment.since("0.3") and deployment.kind == "sqlite":
+            self.unfinished_recovery(folder)
+        later = ["shop/later", "shop/buffered", "standby/later", *(["bank/later"] if deployment.since("0.3") else [])]
         return {
             "stopped": math.ceil(time.time()),
             "due": DUE_SECONDS,
-            "task_queues": [*self.task_queues, "shop/later", "shop/buffered", "standby/later"],
+            "task_queues": [*self.task_queues, *later],
             "calls": self.calls,
             "commands": self.commands,
             "open_runs": self.open_runs,
@@ -121,6 +134,64 @@ class Scenario:
 
     def note_command(self, *arguments: str) -> None:
         self.commands.append({"arguments": arguments, "answer": self.a.meridian(*arguments)})
+
+    def expired_run(self) -> None:
+        """A run that closed two days ago, after `b` had left its namespace. `a` keeps a tombstone, `b` an open copy."""
+        a, b = self.a, self.b
+        past = clock(time.time() - 2 * 86_400, frozen=False)
+        a.start(past)
+        b.start(past)
+        connect(a, b)
+        register("expiring", a, b, days=1)
+        expired = Workflow(a, "expiring", "expired").start(queue="nobody")
+        expired.at(b).wait_for("WORKFLOW_EXECUTION_STARTED")
+        set_clusters("expiring", a)
+        expired.call("TerminateWorkflowExecution")
+        b.stop()
+        a.stop()
+
+    def restore(self) -> None:
+        """Cluster `a` is marked as restored from a backup, and recovers with the help of `b`."""
+        a = self.a
+        eventually("the end of the retention", Workflow(a, "expiring", "expired").is_absent)
+        before = self.shop("before-restore").start("wait", queue="later")
+        before.at(self.b).wait_for("WORKFLOW_EXECUTION_STARTED")
+        a.stop()
+        eventually("the mark", lambda: command_json("schema", "restored", "--store", self.deployment.stores["a"].url))
+        a.start()
+        before.signal("note", "restored")
+        self.expect(before, "restored")
+        eventually("the resync", lambda: a.meridian("failover", "shop", "--to", "b", "--plan"))
+
+    def unfinished_recovery(self, folder: Path) -> None:
+        """The backup, after a server has started on it and has waited in vain for `b`."""
+        a, store = self.a, Sqlite()
+        store.load(folder / "backup.db")
+        a.config["persistence"]["datastores"]["default"] = store.datastore
+        a.start()
+        wait_for_recovery_to_block(a)
+        a.stop()
+        store.dump(folder / "recovering.db")
+
+    def evacuation(self) -> None:
+        a, b = self.a, self.b
+        for namespace in EVACUATED:
+            register(namespace, b, a, data={"tier": "gold"})
+        self.expect(Workflow(b, "bank", "evacuated").start("activity", queue="later"), "activity")
+        b.meridian("group", "set", "money", *EVACUATED)
+        b.meridian("evacuate", "b", "--label", "tier=gold", "--max-pause", "60s")
+        # No test's clock reaches this window.
+        day = time.strftime("%a", time.gmtime(time.time() + 3 * 86_400))
+        a.meridian(
+            "drill", "schedule", "weekly", "shop", "--to", "b", "--every", "7d", "--window", f"{day}/02:00-04:00"
+        )
+
+    def synchronous_replication(self) -> None:
+        for namespace, durability in SYNCHRONOUS.items():
+            register(namespace, self.a, self.b)
+            self.a.meridian("policy", namespace, "--mode", "automatic", "--order", "a,b", "--durability", durability)
+            wait_for_replica(self.a, namespace, "b")
+            Workflow(self.a, namespace, "confirmed").start("wait", queue="nobody")
 
     def conflict(self) -> None:
         diverged = self.shop("diverged").start("wait", queue="later")
@@ -272,14 +343,7 @@ class Scenario:
         execution = archived.describe()["workflowExecutionInfo"]["execution"]
         eventually("the archive", lambda: len(list(self.a.folder.glob("archive/**/*.json"))) == 2)
         archived.call("DeleteWorkflowExecution")
-
-        def is_deleted() -> bool:
-            try:
-                return not archived.describe()
-            except CallError as error:
-                return error.code.name == "NOT_FOUND"
-
-        eventually("the deletion", is_deleted)
+        eventually("the deletion", archived.is_absent)
         self.note_call("GetWorkflowExecutionHistory", namespace="local", execution=execution)
         self.note_call(
             "ListArchivedWorkflowExecutions", namespace="local", query="WorkflowId = 'archived'", pageSize=10
@@ -302,11 +366,21 @@ class Scenario:
         a, b, store = self.a, self.b, self.deployment.stores["b"]
         for namespace in ("shop", "standby"):
             eventually("equal clusters", lambda name=namespace: a.meridian("replication", "verify", name)["same"])
+        deleted = [self.shop("deleted").start(queue="nobody")] if self.deployment.since("0.3") else []
+        for workflow in deleted:
+            workflow.at(b).wait_for("WORKFLOW_EXECUTION_STARTED")
         damaged = self.shop("quarantined").start("wait", queue="later")
         sound = quarantine(damaged, b, store)
+        if self.deployment.since("0.3"):
+            self.synchronous_replication()
+            # A majority would give up the synchronous replica once `b` is down.
+            self.deployment.witness.stop()
         b.stop()
         replace_state(store, damaged, sound)
         self.expect(damaged, "quarantined")
+        for workflow in deleted:
+            workflow.call("DeleteWorkflowExecution")
+            eventually("the deletion", workflow.is_absent)
         self.shop("unsent-closed").start("activity").result()
         self.expect(
             self.shop("unsent-open").start("activity", "wait").wait_for("WORKFLOW_TASK_COMPLETED", 2), "activity"
@@ -338,11 +412,20 @@ class Scenario:
             self.note_call("DescribeWorkflowExecution", namespace="shop", execution={"workflowId": current})
         self.note_command("workflow", "tree", "-n", "shop", "-w", "diverged")
         self.note_command("replication", "report", "shop")
+        # Of the caveats only that of the restore is stored. The others depend on which peers are in contact.
+        for caveat in self.commands[-1]["answer"].pop("caveats", []):
+            if caveat["kind"] == "restored":
+                self.handles["restore"] = {key: caveat[key] for key in ("kind", "cluster", "time")}
         queries = ["ExecutionStatus = 'Running'", "WorkflowId = 'reset'", "TaskQueue = 'later'"]
         if self.deployment.since("0.2"):
             queries += ["Customer = 'Ada'", "Remark = 'door'", "Amount > 41", "Weight < 2", "Express = true"]
             queries += ["Deadline > '2030-01-01T00:00:00Z'", "Tags = 'gift'"]
             self.ask_since_0_2()
+        if self.deployment.since("0.3"):
+            for line in ("evacuate b --watch", "group list", "drill schedules"):
+                self.note_command(*line.split())
+            for namespace in SYNCHRONOUS:
+                wait_for_replica(self.a, namespace, "b")
         for query in queries:
             assert self.note_call("ListWorkflowExecutions", namespace="shop", query=query), query
 
@@ -366,6 +449,27 @@ class Scenario:
         self.note_call("ListNexusEndpoints")
         for line in ("quorum status", "quorum journal", "policy", "drill list"):
             self.note_command(*line.split())
+
+
+def wait_for_recovery_to_block(cluster: Cluster) -> None:
+    """Wait until a restored cluster says that `shop` waits for `b`."""
+
+    def waits() -> bool:
+        waiting = cluster.meridian("status")["catching_up"]
+        return any(one["namespace"] == "shop" and "b" in one["waits_for"] for one in waiting)
+
+    eventually("the restored cluster to wait for its peer", waits)
+
+
+def wait_for_replica(cluster: Cluster, namespace: str, replica: str | None) -> None:
+    """Wait until the quorum names this synchronous replica, or none."""
+
+    def is_named() -> bool:
+        (policy,) = cluster.meridian("policy", namespace)["policies"]
+        assert policy["confirmed_by"] == replica, policy
+        return True
+
+    eventually(f"the synchronous replica of {namespace}", is_named)
 
 
 def wait_for_quorum(cluster: Cluster) -> Json:

@@ -79,7 +79,7 @@ def clock(at: float, *, frozen: bool) -> dict[str, str]:
     """The variables under which a process sees this time of day now. Its monotonic clock stays real."""
     libraries = [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), *Path("/usr/lib/faketime").glob("*MT.so.1")]
     if not libraries:
-        raise unittest.SkipTest("faketime is not installed: run tests/provision.sh")
+        raise unittest.SkipTest("needs faketime (Debian: faketime)")
     setting = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at)) if frozen else f"{round(at - time.time()):+}"
     return {
         "LD_PRELOAD": str(libraries[0]),
@@ -96,6 +96,34 @@ class CallError(AssertionError):
     def __init__(self, method: str, error: grpc.RpcError) -> None:
         self.code: grpc.StatusCode = error.code()
         super().__init__(f"{method}: {self.code.name}: {error.details()}")
+
+
+class Frontend:
+    """Temporal's API, as a cluster of Meridian or of Temporal serves it."""
+
+    name: str
+    address: str
+    channel: grpc.Channel
+
+    def call(self, name: str, /, **request: object) -> Json:
+        """Call Temporal's API with the SDK's messages, in their JSON form. Like an SDK, it retries UNAVAILABLE."""
+        service, messages = next(pair for pair in SERVICES.items() if hasattr(pair[1], f"{name}Request"))
+        message = getattr(messages, f"{name}Request")()
+        if hasattr(message, "identity"):
+            message.identity = "client"
+        if hasattr(message, "request_id"):
+            message.request_id = str(uuid.uuid4())
+        json_format.ParseDict(request, message)
+        send = self.channel.unary_unary(f"/{service}/{name}")
+        deadline = time.monotonic() + 120
+        while True:
+            try:
+                answer = send(message.SerializeToString(), timeout=120)
+                return json_format.MessageToDict(getattr(messages, f"{name}Response").FromString(answer))
+            except grpc.RpcError as error:
+                if error.code() != grpc.StatusCode.UNAVAILABLE or time.monotonic() > deadline:
+                    raise CallError(name, error) from None
+            time.sleep(0.1)
 
 
 class Server:
@@ -131,7 +159,7 @@ class Witness(Server):
         super().__init__(owner, folder, port, {"witness": {**witness, "file": "witness.db"}}, "witness")
 
 
-class Cluster(Server):
+class Cluster(Server, Frontend):
     """The cluster `a` or `b`. Serves gRPC on its port and HTTP on the next. Visibility is in the last datastore."""
 
     def __init__(self, owner: unittest.TestCase, folder: Path, name: str, port: int, datastores: list[Json]) -> None:
@@ -171,26 +199,6 @@ class Cluster(Server):
     def meridian(self, *arguments: object) -> Json:
         """The JSON output of a command that asks this cluster."""
         return command_json(*arguments, "--address", self.address)
-
-    def call(self, name: str, /, **request: object) -> Json:
-        """Call Temporal's API with the SDK's messages, in their JSON form. Like an SDK, it retries UNAVAILABLE."""
-        service, messages = next(pair for pair in SERVICES.items() if hasattr(pair[1], f"{name}Request"))
-        message = getattr(messages, f"{name}Request")()
-        if hasattr(message, "identity"):
-            message.identity = "client"
-        if hasattr(message, "request_id"):
-            message.request_id = str(uuid.uuid4())
-        json_format.ParseDict(request, message)
-        send = self.channel.unary_unary(f"/{service}/{name}")
-        deadline = time.monotonic() + 120
-        while True:
-            try:
-                answer = send(message.SerializeToString(), timeout=120)
-                return json_format.MessageToDict(getattr(messages, f"{name}Response").FromString(answer))
-            except grpc.RpcError as error:
-                if error.code() != grpc.StatusCode.UNAVAILABLE or time.monotonic() > deadline:
-                    raise CallError(name, error) from None
-            time.sleep(0.1)
 
 
 def start_worker(cluster: Cluster, *task_queues: str) -> subprocess.Popen[bytes]:

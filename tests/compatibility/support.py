@@ -15,7 +15,7 @@ from typing import TypeVar
 HERE = Path(__file__).resolve().parent
 RELEASES = HERE / "releases"
 
-sys.path.append(str(HERE.parent / "packaging"))
+sys.path.extend([str(HERE.parent / "packaging"), str(HERE.parent)])
 import machine  # noqa: E402
 
 # Processes are started while gRPC has threads. The children run other programs, so they need no fork handlers.

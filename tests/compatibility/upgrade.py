@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from deployment import Deployment, kinds_of, unpack
-from scenario import wait_for_quorum
+from deployment import Deployment, kinds_of, unpack, version
+from scenario import EVACUATED, SYNCHRONOUS, wait_for_quorum, wait_for_recovery_to_block, wait_for_replica
 from servers import Cluster, Json, clock, command_json, decoded, payloads, start_worker
 from stores import Sqlite, Store
 from support import PROCESS, eventually, free_port, releases, temporary_folder
 
-from workflows import Workflow, listed, move
+from workflows import Workflow, listed, move, set_clusters
 
 # Fields that are not stored: they depend on the clock, or on which peers are currently in contact.
 NOT_STORED = {"last_heard_seconds", "lease_seconds", "leader", "spare", "findings", "trouble"}
@@ -51,23 +51,26 @@ def new_schema(kind: type[Store]) -> set[str]:
 
 
 class Upgrade:
-    """One fixture, loaded into new stores. With `restored`, cluster `a` comes from a backup."""
+    """One fixture, loaded into new stores. Cluster `a` comes from its `database`, `backup` or unfinished `recovery`."""
 
-    def __init__(self, test: unittest.TestCase, release: Path, kind: str, restored: bool) -> None:
-        self.test, self.restored = test, restored
+    def __init__(self, test: unittest.TestCase, release: Path, kind: str, way: str) -> None:
+        self.test, self.way, self.restored = test, way, way != "database"
         files = temporary_folder(test)
         self.expected = unpack(release / f"{kind}.tar.xz", files)
         self.deployment = Deployment(test, release.name, kind)
         self.a, self.b, self.witness = self.deployment.a, self.deployment.b, self.deployment.witness
-        self.deployment.load(files, but="a" if restored else "")
-        if restored:
+        self.deployment.load(files, but="a" if self.restored else "")
+        if self.restored:
             self.restore(files)
         for store in self.deployment.stores.values():
             store.migrate()
 
     def restore(self, files: Path) -> None:
         store, backup = self.deployment.stores["a"], files / "backup.db"
-        if not backup.exists():
+        if self.way == "recovery":
+            store.load(files / "recovering.db")
+            store.forget_location()
+        elif not backup.exists():
             # Without `store backup`, a backup is a copy of the file or a dump.
             store.load(files / f"a{store.suffix}")
         elif isinstance(store, Sqlite):
@@ -81,10 +84,23 @@ class Upgrade:
         # down, so that `a` responds from its own store. A restored `a` needs both `b` and a running clock.
         servers = [server for server in (self.witness, self.a, self.b) if server]
         first = servers if self.restored else servers[:-1]
-        for server in first:
-            server.start(clock(self.expected["stopped"], frozen=not self.restored))
+        stopped = clock(self.expected["stopped"], frozen=not self.restored)
+        # With the vote of the witness, `a` would give up its synchronous replica before that is compared.
+        is_witness_late = self.deployment.since("0.3") and not self.restored
+        if self.way == "recovery":
+            self.a.start(stopped)
+            wait_for_recovery_to_block(self.a)
+            self.a.stop()
+        for server in [self.a] if is_witness_late else first:
+            server.start(stopped)
         self.compare_answers()
         self.find_by_search_attribute()
+        if is_witness_late:
+            self.check_earlier_restore()
+            self.witness.start(stopped)
+            # Without `b`, `remote` falls back to asynchronous replication, and `remote-or-wait` does not.
+            wait_for_replica(self.a, "payments", None)
+            wait_for_replica(self.a, "ledger", "b")
         if self.restored:
             self.check_new_failover_version()
         elif self.witness:
@@ -93,7 +109,7 @@ class Upgrade:
         for server in reversed(first):
             server.stop()
         self.compare_schemas()
-        if self.restored and self.deployment.kind != "sqlite":
+        if self.restored and (self.deployment.kind, self.way) != ("sqlite", "backup"):
             # The database test continues from the same data. The SQLite test covers how a restored cluster continues.
             return
 
@@ -103,6 +119,10 @@ class Upgrade:
         self.finish_workflows()
         if self.deployment.since("0.2"):
             self.continue_since_0_2()
+        if self.deployment.since("0.3"):
+            self.check_removed_runs()
+            self.fail_back()
+            self.write_synchronously()
         self.compare_standby()
 
     def recorded(self, method: str) -> list[Json]:
@@ -138,6 +158,12 @@ class Upgrade:
         (before,) = (call for call in self.recorded("DescribeNamespace") if call["request"]["namespace"] == "shop")
         now = self.a.call("DescribeNamespace", namespace="shop")
         self.test.assertGreater(int(now["failoverVersion"]), int(before["answer"]["failoverVersion"]))
+
+    def check_earlier_restore(self) -> None:
+        """The conflict report still says when the cluster was restored."""
+        restore = self.expected["handles"]["restore"]
+        caveats = self.a.meridian("replication", "report", "shop")["caveats"]
+        self.test.assertIn(restore, [{key: caveat[key] for key in restore} for caveat in caveats])
 
     def compare_schemas(self) -> None:
         for name, store in self.deployment.stores.items():
@@ -177,6 +203,36 @@ class Upgrade:
         eventually("a decision", lambda: a.meridian("policy", "reports", "--mode", "manual", "--reason", "upgraded"))
         eventually("the journal in b", lambda: "upgraded" in str(self.b.meridian("quorum", "journal")))
 
+    def check_removed_runs(self) -> None:
+        """`b` has open copies of two runs that `a` has removed. Without its tombstone, `expired` would reopen."""
+        a, b = self.a, self.b
+        self.test.assertFalse(Workflow(b, "expiring", "expired").is_absent())
+        set_clusters("expiring", a, b)
+        for workflow in (Workflow(b, "expiring", "expired"), Workflow(b, "shop", "deleted")):
+            eventually(f"b to remove the run {workflow.id}", workflow.is_absent)
+            self.test.assertTrue(workflow.at(a).is_absent(), f"the run {workflow.id} is back")
+
+    def fail_back(self) -> None:
+        moves = self.a.meridian("failback", "b", "--max-pause", "60s")["moves"]
+        self.test.assertEqual([move["namespace"] for move in moves if move["group"] == "money"], EVACUATED)
+        for namespace in EVACUATED:
+            replication = self.b.call("DescribeNamespace", namespace=namespace)["replicationConfig"]
+            self.test.assertEqual(replication["activeClusterName"], "b")
+
+    def write_synchronously(self) -> None:
+        """The replica has a write when its caller gets the response."""
+        for namespace in SYNCHRONOUS:
+            # The quorum may have failed the namespace over while `a` was recovering or starting.
+            def write(namespace: str = namespace) -> Cluster:
+                (policy,) = self.a.meridian("policy", namespace)["policies"]
+                active, replica = (self.a, self.b) if policy["active"] == "a" else (self.b, self.a)
+                assert policy["confirmed_by"] == replica.name, policy
+                Workflow(active, namespace, "confirmed").signal("note", "upgraded")
+                return replica
+
+            last = Workflow(eventually("a synchronous replica", write), namespace, "confirmed").history()[-1]
+            self.test.assertEqual(last["eventType"], "EVENT_TYPE_WORKFLOW_EXECUTION_SIGNALED")
+
     def compare_standby(self) -> None:
         """Cluster `b` has kept what it had, has applied its quarantine, and has got what was not yet sent."""
         a, b = self.a, self.b
@@ -202,12 +258,14 @@ def for_every_release(kind: str) -> Callable[[type[unittest.TestCase]], type[uni
     def add_tests(case: type[unittest.TestCase]) -> type[unittest.TestCase]:
         for release in releases():
             if kind in kinds_of(release.name):
-                ways = {"database": False} if kind == "cassandra" else {"database": False, "backup": True}
-                for way, restored in ways.items():
-                    setattr(case, f"test_{way}_of_{release.name.replace('.', '_')}", test_of(release, restored))
+                ways = ["database"] if kind == "cassandra" else ["database", "backup"]
+                if kind == "sqlite" and version(release.name) >= version("0.3"):
+                    ways.append("recovery")
+                for way in ways:
+                    setattr(case, f"test_{way}_of_{release.name.replace('.', '_')}", test_of(release, way))
         return case
 
-    def test_of(release: Path, restored: bool) -> Callable[[unittest.TestCase], None]:
-        return lambda test: Upgrade(test, release, kind, restored).check()
+    def test_of(release: Path, way: str) -> Callable[[unittest.TestCase], None]:
+        return lambda test: Upgrade(test, release, kind, way).check()
 
     return add_tests

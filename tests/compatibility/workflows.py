@@ -1,6 +1,6 @@
 """Calls about the namespaces and workflows of the fixtures."""
 
-from servers import Cluster, Json, decoded, payloads
+from servers import CallError, Cluster, Frontend, Json, decoded, payloads
 from support import eventually
 
 
@@ -10,28 +10,33 @@ def connect(a: Cluster, b: Cluster) -> None:
         here.call("AddOrUpdateRemoteCluster", frontendAddress=there.address, **enabled)
 
 
-def register(name: str, active: Cluster, *others: Cluster, **more: object) -> None:
+def register(name: str, active: Frontend, *others: Cluster, days: int = 30, **more: object) -> None:
     """Register a namespace, which is global if other clusters are to have it, and wait until they do."""
     if others:
         clusters = [{"clusterName": cluster.name} for cluster in (active, *others)]
         more |= {"isGlobalNamespace": True, "clusters": clusters, "activeClusterName": active.name}
-    active.call("RegisterNamespace", namespace=name, workflowExecutionRetentionPeriod=f"{30 * 86_400}s", **more)
+    active.call("RegisterNamespace", namespace=name, workflowExecutionRetentionPeriod=f"{days * 86_400}s", **more)
     for cluster in others:
         eventually(f"the namespace {name}", lambda cluster=cluster: cluster.call("DescribeNamespace", namespace=name))
 
 
-def listed(cluster: Cluster, namespace: str, query: str = "") -> list[Json]:
+def set_clusters(name: str, active: Cluster, *others: Cluster) -> None:
+    clusters = [{"clusterName": cluster.name} for cluster in (active, *others)]
+    active.call("UpdateNamespace", namespace=name, replicationConfig={"clusters": clusters})
+
+
+def listed(cluster: Frontend, namespace: str, query: str = "") -> list[Json]:
     return cluster.call("ListWorkflowExecutions", namespace=namespace, query=query).get("executions", [])
 
 
 class Workflow:
     """A workflow of worker.py in one cluster: its current run, or a certain one."""
 
-    def __init__(self, cluster: Cluster, namespace: str, workflow_id: str, run_id: str = "") -> None:
+    def __init__(self, cluster: Frontend, namespace: str, workflow_id: str, run_id: str = "") -> None:
         self.cluster, self.namespace, self.id = cluster, namespace, workflow_id
         self.execution = {"workflowId": workflow_id, "runId": run_id}
 
-    def at(self, cluster: Cluster) -> "Workflow":
+    def at(self, cluster: Frontend) -> "Workflow":
         return Workflow(cluster, self.namespace, self.id, self.execution["runId"])
 
     def start(self, *steps: str, queue: str = "main", **more: object) -> "Workflow":
@@ -56,6 +61,14 @@ class Workflow:
 
     def describe(self) -> Json:
         return self.cluster.call("DescribeWorkflowExecution", namespace=self.namespace, execution=self.execution)
+
+    def is_absent(self) -> bool:
+        try:
+            return not self.describe()
+        except CallError as error:
+            if error.code.name != "NOT_FOUND":
+                raise
+            return True
 
     def history(self) -> list[Json]:
         answer = self.cluster.call("GetWorkflowExecutionHistory", namespace=self.namespace, execution=self.execution)
