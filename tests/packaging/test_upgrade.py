@@ -16,6 +16,11 @@ from machine import end, free_ports, mariadb, meridian, postgres, run, start, to
 EARLIER = os.environ.get("MERIDIAN_EARLIER")
 
 
+def is_0_3_or_later():
+    """Release 0.3 prints the version of 0.2, so its commands tell them apart."""
+    return bool(re.search(r"^  upgrade ", run(EARLIER, "--help"), re.MULTILINE))
+
+
 def format_of_file(cluster):
     with closing(sqlite3.connect(cluster.folder / f"cluster-{cluster.name}.db")) as database:
         return database.execute("PRAGMA user_version").fetchone()
@@ -76,7 +81,10 @@ class Upgrade(unittest.TestCase):
             return any(caveat["kind"] == "older-peer" for caveat in report["caveats"])
 
         until("both signals, once each", lambda: signals(a) == signals(b) == ["won", "lost"])
-        self.assertTrue(has_older_peer())
+        if is_0_3_or_later():
+            until("the announcement of the earlier release", lambda: not has_older_peer())
+        else:
+            self.assertTrue(has_older_peer())
         self.upgrade(a, lambda cluster: None)
         until("the announcement of a", lambda: not has_older_peer())
         self.assertEqual(signals(b), ["won", "lost"])
@@ -99,6 +107,8 @@ class Upgrade(unittest.TestCase):
         here = Path(__file__).resolve().parent
         load = start(self, self.folder, sys.executable, here / "load.py", "shop", a.address, b.address)
         steps = [(self.upgrade, b, prepare), (self.move, b), (self.upgrade, a, prepare), (self.move, a)]
+        if is_0_3_or_later():
+            steps += [(self.roll_back, b), (self.move, b), (self.move, a), (self.upgrade, b, prepare)]
         for step, *arguments in steps:
             before = self.counted(a)
             until("load to go on", lambda before=before: self.counted(a) > before + 5)
@@ -109,19 +119,31 @@ class Upgrade(unittest.TestCase):
             until("every run to be over", lambda cluster=cluster: self.counted(cluster) >= completed)
             self.assertEqual(self.counted(cluster), completed, "a workflow ran twice")
         a.meridian("replication", "verify", "shop", "--to", "b")
-        b.stop()
-        if format_of(b) == earlier_format:
+        if is_0_3_or_later():
+            # Such a release runs on newer tables too, until a new data format is finalized.
+            before, after = (json.loads(b.meridian("upgrade", verb, "-o", "json")) for verb in ["status", "finalize"])
+            self.assertEqual(after["state"], "finalized")
+            b.stop()
+            has_way_back, refusal = before["format"] == after["format"], "cannot read its format"
+        else:
+            b.stop()
+            has_way_back, refusal = format_of(b) == earlier_format, "version"
+        if has_way_back:
             b.command = [EARLIER]
             b.start()
             self.assertEqual(self.counted(b), completed)
         else:
-            # There is no way back on newer tables, and the earlier release says so.
-            self.assertIn("version", run(EARLIER, "server", "--config", "cluster.yaml", cwd=b.folder, fails=True))
+            self.assertIn(refusal, run(EARLIER, "server", "--config", "cluster.yaml", cwd=b.folder, fails=True))
 
     def upgrade(self, cluster, prepare):
         self.assertEqual(cluster.stop(), 0)
         prepare(cluster)
         cluster.command = [meridian()]
+        cluster.start()
+
+    def roll_back(self, cluster):
+        self.assertEqual(cluster.stop(), 0)
+        cluster.command = [EARLIER]
         cluster.start()
 
     def move(self, cluster):
