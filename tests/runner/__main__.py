@@ -5,7 +5,7 @@ import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from . import cargo, changes, extended, lint, machine, suites
+from . import cargo, changes, extended, lint, machine, simulation, suites
 from .results import Report, allowed_skips
 from .steps import ROOT, Step, Stop
 
@@ -19,8 +19,9 @@ def read_arguments() -> argparse.Namespace:
     which.add_argument(
         "--all",
         action="store_true",
-        help="also packaging, upgrades, chaos, migrations, long simulations, mutants and fuzzing",
+        help="also packaging, upgrades, chaos, migrations, mutants, fuzzing, and the search",
     )
+    which.add_argument("--search", action="store_true", help="only simulations and property tests, with fresh seeds")
     which.add_argument(
         "--changed",
         nargs="?",
@@ -30,6 +31,12 @@ def read_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--only", metavar="TEXT", help="only the steps whose names contain this text")
     return parser.parse_args()
+
+
+def ordinary_steps(build: cargo.Build) -> list[Step]:
+    steps = [*simulation.fixed(build), *suites.compatibility(build), *suites.rust(build), suites.short_chaos(build)]
+    steps += [*suites.short_migrations(build), suites.unit_tests("runner"), suites.unit_tests("chaos"), *lint.steps()]
+    return sorted(steps, key=suites.longest_first)
 
 
 def run_all(arguments: argparse.Namespace, report: Report) -> None:
@@ -50,11 +57,8 @@ def run_all(arguments: argparse.Namespace, report: Report) -> None:
         build = cargo.build(report)
         provisioning.result()
         # Tests of servers mostly wait. The simulation takes the processor time that they leave.
-        running = [background.submit(run, suites.simulation(build))]
-        steps = [*suites.compatibility(build), *suites.rust(build), suites.short_chaos(build)]
-        steps += suites.short_migrations(build)
-        steps += [suites.unit_tests("runner"), suites.unit_tests("chaos"), *lint.steps()]
-        running += [pool.submit(run, step) for step in sorted(steps, key=suites.longest_first)]
+        steps = [] if arguments.search else ordinary_steps(build)
+        running = [(background if step.is_background else pool).submit(run, step) for step in steps]
         for one in running:
             one.result()
     finally:
@@ -62,6 +66,9 @@ def run_all(arguments: argparse.Namespace, report: Report) -> None:
             executor.shutdown(cancel_futures=True)
     if arguments.all:
         extended.run(build, report, is_wanted)
+    if arguments.all or arguments.search:
+        for step in simulation.search(build):
+            run(step)
     if report.is_empty():
         raise Stop(f"no step has {arguments.only!r} in its name")
 

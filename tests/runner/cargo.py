@@ -1,12 +1,14 @@
 """The build of a run. Its flags are always the same, so a second run compiles nothing."""
 
 import json
+import os
+import tomllib
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from .results import Report
-from .steps import ROOT, Finished, Outcome, Step, output_of
+from .steps import ROOT, Finished, Outcome, Step, missing, output_of
 
 # Clippy compiles what the tests run. So its warnings, which are errors here, need no compilation of their own.
 LINTING = {"RUSTC_WORKSPACE_WRAPPER": "clippy-driver", "CLIPPY_ARGS": "-Dwarnings"}
@@ -20,6 +22,7 @@ class Package:
     links: frozenset[str]
     # What only its tests need.
     tests_link: frozenset[str]
+    has_property_tests: bool = False
 
 
 @dataclass(frozen=True)
@@ -44,11 +47,19 @@ def target_folder() -> Path:
     return Path(metadata()["target_directory"])
 
 
+def variables() -> dict[str, str]:
+    """What `cargo test` would add to the environment of a test."""
+    configured = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["env"]
+    return {name: os.environ.get(name, value) for name, value in configured.items()}
+
+
 def packages() -> list[Package]:
     def package(described: Any) -> Package:
         ours = [(other["name"], other["kind"]) for other in described["dependencies"] if "path" in other]
         links, tests_link = (frozenset(name for name, kind in ours if (kind == "dev") == dev) for dev in (False, True))
-        return Package(described["name"], Path(described["manifest_path"]).parent.relative_to(ROOT), links, tests_link)
+        folder = Path(described["manifest_path"]).parent.relative_to(ROOT)
+        has_property_tests = any(other["name"] == "proptest" for other in described["dependencies"])
+        return Package(described["name"], folder, links, tests_link, has_property_tests)
 
     return [package(described) for described in metadata()["packages"]]
 
@@ -56,7 +67,9 @@ def packages() -> list[Package]:
 def build(report: Report) -> Build:
     """Every test binary, and `meridian` and `simulate`, which tests start."""
     command = ["cargo", "test", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
-    finished = report.require(Step("build", command, read, variables=LINTING))
+    if no_clippy := missing("clippy"):
+        report.count("clippy", Outcome(skipped=[("", no_clippy)]))
+    finished = report.require(Step("build", command, read, variables={} if no_clippy else LINTING))
     by_manifest = {ROOT / package.folder / "Cargo.toml": package for package in packages()}
     tests, programs = [], {}
     for artifact in artifacts(finished):

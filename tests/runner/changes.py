@@ -9,11 +9,13 @@ from .steps import Step, output_of
 
 # These can break anything.
 FOUNDATIONS = (
+    ".cargo/",
     "Cargo.toml",
     "Cargo.lock",
     "tests/run",
     "tests/runner/",
     "tests/provision.sh",
+    "tests/requirements/",
     "tests/allowed-skips.txt",
 )
 
@@ -25,6 +27,7 @@ READERS = {
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate"],
+    "simulations/open-failures/": ["simulate"],
     "tests/chaos/": ["chaos", "migration"],
     "tests/compatibility/": ["compatibility"],
     "tests/fuzz/corpus/": ["fuzz-targets"],

@@ -18,7 +18,7 @@ NODE = ROOT / "tests/sdk/typescript"
 def steps() -> Iterator[Step]:
     sources = list(files(ROOT))
     python = [file for file in sources if is_python(ROOT / file)]
-    yield Step("rustfmt", ["cargo", "fmt", "--all", "--check"], subject="rust")
+    yield Step("rustfmt", ["cargo", "fmt", "--all", "--check"], subject="rust", needs=["rustfmt"])
     lock = ["cargo", "tree", "--locked", "--depth=0", "--manifest-path=tests/fuzz/Cargo.toml"]
     yield Step("lock file of tests/fuzz", lock, subject="manifests")
     for command in (["check"], ["format", "--check"]):
@@ -31,15 +31,23 @@ def steps() -> Iterator[Step]:
     tsc: list[str | Path] = [NODE / "node_modules/.bin/tsc", "--noEmit", "--allowJs", "--checkJs", "--strict"]
     declarations = [file for file in sources if is_vendored(file) and file.name.endswith(".d.ts")]
     yield Step(
-        "tsc", [*tsc, "--target", "es2022", "--lib", "es2022,dom", *scripts, *declarations], subject="javascript"
+        "tsc",
+        [*tsc, "--target", "es2022", "--lib", "es2022,dom", *scripts, *declarations],
+        subject="javascript",
+        needs=["node"],
     )
     eslint = NODE / "node_modules/.bin/eslint"
-    yield Step("eslint of tests", [eslint, "."], subject="javascript", folder=NODE)
-    yield Step("eslint", [eslint, "--config", NODE / "browser.config.js", *scripts], subject="javascript")
-    yield Step("go vet", ["go", "vet", "."], subject="go", folder=ROOT / "tests/sdk/go")
+    yield Step("eslint of tests", [eslint, "."], subject="javascript", needs=["node"], folder=NODE)
+    yield Step(
+        "eslint", [eslint, "--config", NODE / "browser.config.js", *scripts], subject="javascript", needs=["node"]
+    )
+    yield Step("go vet", ["go", "vet", "."], subject="go", needs=["go"], folder=ROOT / "tests/sdk/go")
     go = [file for file in sources if file.suffix == ".go"]
     yield Step(
-        "gofmt", ["sh", "-c", 'found=$(gofmt -l "$@") && echo "$found" && [ -z "$found" ]', "sh", *go], subject="go"
+        "gofmt",
+        ["sh", "-c", 'found=$(gofmt -l "$@") && echo "$found" && [ -z "$found" ]', "sh", *go],
+        subject="go",
+        needs=["go"],
     )
 
 

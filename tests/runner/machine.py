@@ -4,15 +4,10 @@ import subprocess
 
 from .steps import ROOT, Step, Stop
 
-# What only the machine's owner can install, each with a command that succeeds if it is there.
+# What every test needs, each with a command that succeeds if it is there.
 NEEDED = {
     "Rust 1.94 or newer: https://rustup.rs": "cargo --version",
-    "rustfmt: rustup component add rustfmt": "cargo fmt --version",
-    "clippy: rustup component add clippy": "cargo clippy --version",
     "a C compiler named cc (Debian: apt-get install gcc libc6-dev)": "command -v cc",
-    "Node.js 20 or newer, with npm": "npm -v && node -e 'process.exit(+(parseInt(process.versions.node) < 20))'",
-    "Go 1.21 or newer: https://go.dev/dl": "command -v go",
-    "curl (Debian: apt-get install curl)": "command -v curl",
 }
 
 

@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Collection
 
-from .steps import Finished, Outcome, Step, Stop
+from .steps import Finished, Outcome, Step, Stop, missing
 
 
 def allowed_skips(text: str) -> set[str]:
@@ -26,10 +26,14 @@ class Report:
         self.passed = 0
         self.failed: list[tuple[str, str]] = []
         self.skipped: list[tuple[str, str]] = []
+        self.notices: list[str] = []
         self.lock = threading.Lock()
 
     def run(self, step: Step) -> None:
         """Run a step, and count its tests."""
+        if reason := missing(*step.needs):
+            self.show(step.name, Finished(0, ""), self.count(step.name, Outcome(skipped=[("", reason)])))
+            return
         finished = step.run()
         self.show(step.name, finished, self.count(step.name, step.read(finished)))
 
@@ -58,6 +62,7 @@ class Report:
             self.passed += outcome.passed
             self.failed += failed
             self.skipped += skipped
+            self.notices += outcome.notices
         counts = [(outcome.passed, "passed"), (len(failed), "FAILED"), (len(skipped), "skipped")]
         said = ", ".join(f"{count} {what}" for count, what in counts if count) or "no tests"
         # A run that is cut short never prints its summary.
@@ -78,6 +83,7 @@ class Report:
         lines = [f"\n== {name}\n{text.strip()}" for name, text in self.failed]
         lines += ["", *(f"failed: {name}" for name, _ in self.failed)]
         lines += [f"skipped: {name}: {reason}" for name, reason in sorted(self.skipped)]
+        lines += [f"notice: {notice}" for notice in self.notices]
         return "\n".join([*lines, f"{self.passed} passed, {len(self.failed)} failed, {len(self.skipped)} skipped"])
 
 

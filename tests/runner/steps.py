@@ -1,5 +1,6 @@
 """A step is one command. This file runs it and measures it."""
 
+import functools
 import os
 import subprocess
 import tempfile
@@ -26,6 +27,8 @@ class Outcome:
     skipped: Sequence[tuple[str, str]] = ()
     # Printed below the step's line.
     remark: str = ""
+    # Printed in the summary: what the reader should act on, although nothing has failed.
+    notices: Sequence[str] = ()
 
 
 @dataclass(frozen=True)
@@ -56,6 +59,8 @@ class Step:
     variables: Mapping[str, str] = field(default_factory=dict)
     # It gets only the processor time that others leave.
     is_background: bool = False
+    # It is skipped without these tools of tests/requirements/check.
+    needs: Sequence[str] = ()
 
     def run(self) -> Finished:
         command = [*(["nice", "-n", "19"] if self.is_background else []), *self.command]
@@ -72,6 +77,15 @@ class Step:
             output.seek(0)
             text = output.read().decode(errors="replace")
         return Finished(process.returncode, text, time.monotonic() - begun, usage.ru_utime + usage.ru_stime)
+
+
+@functools.cache
+def missing(*tools: str) -> str:
+    """Names the packages of those tools that are not installed. Empty if all are."""
+    done = subprocess.run([ROOT / "tests/requirements/check", *tools], capture_output=True, text=True, check=False)
+    if done.returncode not in (0, 1):
+        raise Stop(f"tests/requirements/check does not know one of {', '.join(tools)}")
+    return "; ".join(done.stdout.splitlines())
 
 
 def output_of(*command: str | Path) -> str:

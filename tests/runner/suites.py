@@ -5,11 +5,15 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from . import libtest, unittests
+from . import cargo, libtest, unittests
 from .cargo import Build, TestProgram
 from .steps import PYTHON_TOOLS, ROOT, Finished, Outcome, Step, by_exit_code, output_of
 
-FRESH_SEEDS = 2_000
+# A plain `cargo test` ignores the tests of these programs, because they need more than Rust.
+IGNORED_BY_CARGO = ("simulations browser",)
+
+# The other scenarios also have workers of the Go SDK.
+PYTHON_ONLY_MIGRATIONS = ("blocked", "holdups", "activities", "imported-activities")
 
 # The steps that take longest start first, so that none of them runs alone in the end.
 LONGEST = (
@@ -32,7 +36,7 @@ def longest_first(step: Step) -> tuple[int, str]:
 def rust(build: Build) -> Iterator[Step]:
     for program in build.tests:
         folder = ROOT / program.package.folder
-        variables = {"CARGO_MANIFEST_DIR": str(folder), **under_test(build)}
+        variables = {"CARGO_MANIFEST_DIR": str(folder), **cargo.variables(), **under_test(build)}
         for name, filters in parts(program).items():
             command: list[str | Path] = [program.path, *filters]
             yield Step(name, command, libtest.read, program.package.name, folder, variables)
@@ -42,7 +46,7 @@ def parts(program: TestProgram) -> dict[str, list[str]]:
     """The processes of a test binary, by name. Each module of the package `tests` gets one; its servers end with it."""
     name = f"{program.package.name} {program.target}"
     if program.package.name != "tests" or program.target in ("lib", "house"):
-        return {name: []}
+        return {name: ["--include-ignored"] if name in IGNORED_BY_CARGO else []}
     modules: dict[str, list[str]] = defaultdict(lambda: ["--exact"])
     for line in output_of(program.path, "--list", "--format=terse").splitlines():
         modules[f"{name} {line.split(':')[0]}"].append(line.removesuffix(": test"))
@@ -54,20 +58,6 @@ def under_test(build: Build) -> dict[str, str]:
     return {"MERIDIAN_BIN": str(build.programs["meridian"])}
 
 
-def simulation(build: Build) -> Step:
-    """The corpus, and new seeds."""
-    command: list[str | Path] = [build.programs["simulate"], "run", f"--seeds={FRESH_SEEDS}"]
-    return Step("simulation", command, read_simulation, "simulate", is_background=True)
-
-
-def read_simulation(finished: Finished) -> Outcome:
-    """Also reports which seeds were run, so that `simulate run --from` can repeat them anywhere."""
-    if finished.code:
-        return by_exit_code(finished)
-    lines = [line for line in finished.output.splitlines() if "seeds " in line or " worlds " in line]
-    return Outcome(passed=1, remark="\n".join(f"{'':30}{line}" for line in lines))
-
-
 def compatibility(build: Build) -> Iterator[Step]:
     for file in sorted((ROOT / "tests/compatibility").glob("test_*.py")):
         yield python(file, under_test(build))
@@ -75,7 +65,9 @@ def compatibility(build: Build) -> Iterator[Step]:
 
 def chaos(build: Build, name: str, *options: str) -> Step:
     command: list[str | Path] = [PYTHON_TOOLS / "python", "-m", "chaos", *options]
-    return Step(f"chaos {name}", command, subject="chaos", folder=ROOT / "tests", variables=under_test(build))
+    return Step(
+        f"chaos {name}", command, subject="chaos", folder=ROOT / "tests", variables=under_test(build), needs=["go"]
+    )
 
 
 def short_chaos(build: Build) -> Step:
@@ -86,7 +78,8 @@ def short_chaos(build: Build) -> Step:
 def migration(build: Build, *words: str) -> Step:
     command: list[str | Path] = [PYTHON_TOOLS / "python", "-m", "migration", *words]
     name = " ".join(["migration", *words])
-    return Step(name, command, subject="migration", folder=ROOT / "tests", variables=under_test(build))
+    needs = [] if words[0] in PYTHON_ONLY_MIGRATIONS else ["go"]
+    return Step(name, command, subject="migration", folder=ROOT / "tests", variables=under_test(build), needs=needs)
 
 
 def short_migrations(build: Build) -> Iterator[Step]:

@@ -1,14 +1,16 @@
 """No failure or skip is lost between a test binary and the summary line."""
 
+import os
 import sys
 import tempfile
 import unittest
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
-from . import libtest, suites
+from . import libtest, simulation, suites
 from .results import Report, allowed_skips
-from .steps import Finished, Outcome
+from .steps import Finished, Outcome, Step
 
 PRINTED = """
 running 4 tests
@@ -66,6 +68,18 @@ class Reading(unittest.TestCase):
     def test_a_python_file_that_cannot_be_imported_has_failed(self):
         self.assertEqual(len(self.python("import nothing_of_this_name")[1]), 1)
 
+    def test_an_open_failure_is_skipped_with_its_invariant_until_it_passes(self):
+        printed = '{"broken": [{"name": "--plan simulations/open-failures/7.json", "promise": "clusters agree"}]}'
+        report = Report(None)
+        report.count("open failures", simulation.read_open_failures(["7", "8"], Finished(1, printed)))
+        skip, notice, total = report.summary().splitlines()[-3:]
+        self.assertEqual(skip, 'skipped: open failures: 7: violates "clusters agree"')
+        self.assertIn("8.json passes now", notice)
+        self.assertEqual(total, "1 passed, 0 failed, 1 skipped")
+
+    def test_an_unreadable_open_failure_fails(self):
+        self.assertTrue(simulation.read_open_failures(["7"], Finished(2, "7.json is not a valid plan")).failed)
+
     def python(self, text):
         file = Path(self.enterContext(tempfile.TemporaryDirectory())) / "test_some.py"
         file.write_text(text)
@@ -91,3 +105,9 @@ class Summary(unittest.TestCase):
     def test_an_allowed_skip_needs_a_reason(self):
         with self.assertRaisesRegex(SystemExit, "allowed-skips.txt:2: say why"):
             allowed_skips("\nstep: one\n")
+
+    def test_a_step_without_its_tool_is_skipped_and_names_the_package(self):
+        report = Report(None)
+        with mock.patch.dict(os.environ, PATH=self.enterContext(tempfile.TemporaryDirectory())):
+            report.run(Step("fetch", ["curl"], needs=["curl"]))
+        self.assertEqual((report.failed, report.skipped), ([], [("fetch", "needs curl (Debian: curl)")]))

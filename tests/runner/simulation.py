@@ -1,0 +1,61 @@
+"""The steps of the simulator: fixed seeds, the open failures, and the search with fresh seeds."""
+
+import json
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from . import suites
+from .cargo import Build
+from .steps import ROOT, Finished, Outcome, Step, by_exit_code
+
+SEEDS = 2_000
+OPEN_FAILURES = Path("simulations/open-failures")
+
+
+def fixed(build: Build) -> Iterator[Step]:
+    simulate = build.programs["simulate"]
+    command: list[str | Path] = [simulate, "run", "--corpus=simulations/corpus", "--from=1", f"--seeds={SEEDS}"]
+    yield Step("simulation", command, read, "simulate", is_background=True)
+    if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
+        command = [simulate, "run", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json"]
+        yield Step("open failures", command, partial(read_open_failures, plans), "simulate")
+
+
+def search(build: Build) -> Iterator[Step]:
+    """The seeds come from the clock, so these steps can fail on code that has passed before."""
+    simulate = build.programs["simulate"]
+    yield Step("search of worlds", [simulate, "run", "--for=5m", "--keep-going"], read)
+    yield Step("search of servers", [simulate, "servers", "--seeds=100"], read)
+    yield Step("search of quorums", [simulate, "servers", "--quorum", "--for=5m"], read)
+    seed = str(int(time.time()))
+    programs = [program for program in build.tests if program.package.has_property_tests]
+    for step in suites.rust(replace(build, tests=programs)):
+        name = f"search of {step.name} with PROPTEST_RNG_SEED={seed}"
+        yield replace(step, name=name, variables={**step.variables, "PROPTEST_RNG_SEED": seed})
+
+
+def read(finished: Finished) -> Outcome:
+    """Also reports the seeds and the hash of their traces, so that a run can be repeated and compared anywhere."""
+    if finished.code:
+        return by_exit_code(finished)
+    words = ("seeds ", " worlds ", "; trace ")
+    lines = [line for line in finished.output.splitlines() if any(word in line for word in words)]
+    return Outcome(passed=1, remark="\n".join(f"{'':30}{line}" for line in lines))
+
+
+def read_open_failures(plans: list[str], finished: Finished) -> Outcome:
+    """A plan that still fails counts as skipped."""
+    try:
+        violations = json.loads(finished.output)["broken"]
+    except ValueError:
+        return by_exit_code(replace(finished, code=finished.code or 1))
+    failing = {Path(one["name"]).stem: f'violates "{one["promise"]}"' for one in violations}
+    notices = [
+        f"{OPEN_FAILURES}/{plan}.json passes now. If its cause is fixed, move it to simulations/corpus."
+        for plan in plans
+        if plan not in failing
+    ]
+    return Outcome(len(notices), skipped=list(failing.items()), notices=notices)
