@@ -35,6 +35,12 @@ def meridian() -> Path:
     raise SystemExit("no meridian: `cargo build --bin meridian`, or name it in MERIDIAN_BIN")
 
 
+def earlier_meridian() -> Path | None:
+    """The binary of an earlier release, if `MERIDIAN_EARLIER` names one."""
+    named = os.environ.get("MERIDIAN_EARLIER")
+    return Path(named).resolve() if named else None
+
+
 def reserve_ports(cleanup: contextlib.AsyncExitStack) -> tuple[int, int]:
     """Two ports, reserved with the lock files of tests/servers/src/lib.rs."""
     for port in range(30_100, 30_960, 2):

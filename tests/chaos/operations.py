@@ -7,15 +7,17 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from datetime import timedelta
 from functools import partial
+from pathlib import Path
 
 from temporalio.service import RPCError
 
+from . import machine
 from .application import LEDGERS
 from .deployment import CLUSTERS, NAMESPACE, NO_FORWARDING, WITNESS, other
 from .evidence import Input
 from .faults import Faults
 from .load import Load
-from .regions import Regions, processes_of
+from .regions import PROCESSES, Regions, processes_of
 from .waiting import Failed, until
 
 # The mode of the deployment in which each operation runs. With synchronous replication, a cluster that is cut off could
@@ -31,13 +33,19 @@ OPERATIONS = {
 
 ROUNDS = 5
 FREEZE_SECONDS = 20
+# For this many inputs of the load, one workflow is started with the SDK's retries.
+INPUTS_PER_CALL = 3
 NEXT_RELEASE = {"MERIDIAN_TEST_NEXT_RELEASE": "1"}
+
+# A binary, and the variables with which it runs.
+Release = tuple[Path, dict[str, str]]
 
 
 class Operations(Faults):
-    def __init__(self, regions: Regions, load: Load, seed: int, operation: str) -> None:
+    def __init__(self, regions: Regions, load: Load, seed: int, operation: str, rate: float) -> None:
         super().__init__(regions, load, seed)
         self.regions, self.operation, self.numbers = regions, operation, itertools.count()
+        self.rate = rate
 
     async def run(self, count: int) -> None:
         """Performs the operation. It has its own number of faults."""
@@ -115,23 +123,84 @@ class Operations(Faults):
             await self.settle()
 
     async def upgrade(self) -> None:
+        """From `MERIDIAN_EARLIER` to the binary under test, or else from that to the next release of a test build."""
         regions = self.regions
+        earlier: Release = (regions.program, {})
+        later: Release = (machine.meridian(), {} if machine.earlier_meridian() else NEXT_RELEASE)
         async with self.calls_with_retries():
+            for regions.program, regions.variables in (later, earlier, later):
+                await self.restart_witness()
             for cluster in CLUSTERS:
-                regions.variables = NEXT_RELEASE
-                self.log((await regions.run("schema", "update", "--store", regions.url(cluster))).strip())
-                for regions.variables in (NEXT_RELEASE, {}, NEXT_RELEASE):
-                    for process in processes_of(cluster):
-                        await self.restart(process)
-                        await self.settle()
-                    await self.show_upgrade(cluster, "status")
-                await self.show_upgrade(cluster, "finalize")
-                await until("the backfills", partial(self.backfills_are_complete, cluster))
+                await self.upgrade_cluster(cluster, earlier, later)
+                # After the first cluster, these failovers are between the two releases.
+                for to in reversed(CLUSTERS):
+                    await until(f"a failover to {to}", partial(regions.json, to, f"failover {NAMESPACE} --to {to}"))
+                    await self.settle()
+                    self.log(f"failed over to {to}")
 
-    async def show_upgrade(self, cluster: str, verb: str) -> None:
-        status = await self.regions.json(cluster, f"upgrade {verb}")
-        releases = sorted({process["release"] for process in status["processes"]})
-        self.log(f"upgrade {verb} in {cluster}: {', '.join(releases)}; {status['state']}; format {status['format']}")
+    async def restart_witness(self) -> None:
+        async def has_spare(members: int) -> None:
+            if (status := await self.regions.json("a", "quorum status"))["spare"] != members:
+                raise Failed(status)
+
+        await self.regions.stop_process(WITNESS)
+        await until("the quorum to miss the witness", partial(has_spare, 0))
+        await self.regions.start_server(WITNESS)
+        await until("the witness to be back in the quorum", partial(has_spare, 1))
+        await self.settle()
+        self.log(f"the witness runs {(await self.regions.run('--version')).strip()}")
+
+    async def upgrade_cluster(self, cluster: str, earlier: Release, later: Release) -> None:
+        """Upgrades, rolls back, upgrades again and finalizes. The namespace must stay where it is."""
+        regions, before = self.regions, await self.regions.agreement()
+        seen = [await until("all processes to run one release", partial(self.release_and_format, cluster))]
+        regions.program, regions.variables = later
+        self.log((await regions.run("schema", "update", "--store", regions.url(cluster))).strip())
+        for regions.program, regions.variables in (later, earlier, later):
+            for process in processes_of(cluster):
+                await self.restart(process)
+                await self.settle()
+            seen.append(await until("all processes to run one release", partial(self.release_and_format, cluster)))
+        (old, old_format), (new, _) = seen[:2]
+        if old == new or seen != [(release, old_format) for release in (old, new, old, new)]:
+            raise Failed(f"the releases and formats of {cluster} were {seen}")
+
+        status = await regions.json(cluster, "upgrade finalize")
+        if status["state"] != "finalized":
+            raise Failed(f"the upgrade of {cluster} is not finalized: {status}")
+        self.log(f"finalized {cluster}: format {status['format']}")
+        await until("the backfills", partial(self.backfills_are_complete, cluster))
+        if status["format"] != old_format:
+            await self.expect_refusal(processes_of(cluster)[0], earlier, later)
+        if (now := await regions.agreement()) != before:
+            raise Failed(f"the namespace has moved to {now} during the upgrade of {cluster}")
+
+    async def release_and_format(self, cluster: str) -> tuple[str, int]:
+        """The release that all processes run, and the format that they write."""
+        status = await self.regions.json(cluster, "upgrade status")
+        releases = [process["release"] for process in status["processes"]]
+        if len(releases) != PROCESSES or len(set(releases)) != 1:
+            raise Failed(status)
+        self.log(f"{cluster} runs {releases[0]}: {status['state']}, format {status['format']}")
+        return releases[0], status["format"]
+
+    async def expect_refusal(self, process: str, earlier: Release, later: Release) -> None:
+        """The earlier release does not start once a new format is finalized."""
+        regions = self.regions
+
+        async def is_refused() -> None:
+            code, log = regions.processes[process].returncode, (regions.folder / f"{process}.log").read_text()
+            if not code or "cannot read its format" not in log:
+                raise Failed(f"exit code {code}")
+
+        await regions.stop_process(process)
+        regions.program, regions.variables = earlier
+        await regions.launch_process(process)
+        await until("the earlier release to refuse the new format", is_refused)
+        self.log(f"the earlier release no longer starts as {process}")
+        regions.program, regions.variables = later
+        await regions.start_process(process)
+        await self.settle()
 
     async def backfills_are_complete(self, cluster: str) -> None:
         if pending := (await self.regions.json(cluster, "upgrade status"))["backfills"]:
@@ -203,9 +272,10 @@ class Operations(Faults):
                 await started.describe()
                 errors.append(None)
             except RPCError as error:
+                self.log(f"call-{number} failed: {error}")
                 errors.append(error)
 
-        async with repeatedly(call, seconds=0.25):
+        async with repeatedly(call, seconds=INPUTS_PER_CALL / self.rate):
             yield
         failed = [error for error in errors if error]
         self.log(

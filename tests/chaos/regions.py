@@ -114,9 +114,12 @@ class Regions(Deployment):
 
     async def start_process(self, process: str) -> None:
         """Returns when the process responds."""
+        await self.launch_process(process)
+        await until(process, functools.partial(self.run, "status", "--address", self.address_of(process)))
+
+    async def launch_process(self, process: str) -> None:
         command = ["server", "--config", f"{process}.yaml", "--services", "history,matching,frontend"]
         await self.launch(process, command, self.variables)
-        await until(process, functools.partial(self.run, "status", "--address", self.address_of(process)))
 
     def address_of(self, process: str) -> str:
         return f"127.0.0.1:{self.process_ports[process][0]}"

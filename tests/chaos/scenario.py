@@ -5,7 +5,7 @@ import contextlib
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import application, checks, histories
+from . import application, checks, histories, machine
 from .application import LEDGERS
 from .collect import Collector
 from .deployment import CLUSTERS, Deployment
@@ -30,6 +30,8 @@ async def run(options: Options, folder: Path) -> list[Violation]:
     async with contextlib.AsyncExitStack() as cleanup:
         regions = Regions(OPERATIONS[options.mode], folder, cleanup) if options.mode in OPERATIONS else None
         deployment = regions or Deployment(options.mode, folder, cleanup)
+        if options.mode == "upgrade":
+            deployment.program = machine.earlier_meridian() or deployment.program
         await deployment.start("all-apis-forwarding" if options.seed % 2 else "selected-apis-forwarding")
         places = [(sdk, cluster) for sdk in DRIVERS for cluster in CLUSTERS]
         started = await asyncio.gather(*(Worker.start(deployment, *place) for place in places))
@@ -40,7 +42,9 @@ async def run(options: Options, folder: Path) -> list[Violation]:
         await deployment.converge()
 
         seed = options.seed
-        faults = Operations(regions, load, seed, options.mode) if regions else Faults(deployment, load, seed)
+        faults = (
+            Operations(regions, load, seed, options.mode, options.rate) if regions else Faults(deployment, load, seed)
+        )
         sending = asyncio.create_task(load.run(options.rate))
         try:
             await faults.run(options.faults)
