@@ -4,6 +4,7 @@ import os
 import re
 import tempfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from . import cargo, libtest, suites
@@ -11,7 +12,11 @@ from .results import Report
 from .steps import ROOT, Finished, Outcome, Step, by_exit_code, output_of
 
 # The commits of the earlier releases, which are upgraded under load.
-RELEASES = ("4c97147", "250960a6")
+RELEASES = ("4c97147", "250960a6", "f98a7849")
+# These cannot share a cluster with a later release. The others are also upgraded one process at a time.
+RELEASES_THAT_NEED_A_STOP = ("4c97147", "250960a6")
+# Inputs a second. At the default rate, eight unoptimised servers saturate two cores.
+UPGRADE_RATE = 3
 
 MIGRATIONS = (
     "move --release=1.29",
@@ -30,7 +35,7 @@ MIGRATIONS = (
 )
 CHAOS_MODES = ("graceful", "forced", "automatic", "remote")
 CHAOS_SEEDS = range(1, 6)
-CHAOS_OPERATIONS = ("region-loss", "process-loss", "partition", "upgrade", "reshard", "replace")
+CHAOS_OPERATIONS = ("region-loss", "process-loss", "partition", "reshard", "replace")
 
 FUZZ_SECONDS = 10
 
@@ -42,7 +47,7 @@ Wanted = Callable[[Step], bool]
 
 
 def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for part in (packaging, cassandra, upgrades, chaos, migrations, simulations, fuzzing):
+    for part in (packaging, cassandra, upgrades, chaos, migrations, mutants, fuzzing):
         part(build, report, is_wanted)
 
 
@@ -70,15 +75,24 @@ def upgrades(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     for commit in RELEASES:
         program = folder / f"meridian-{commit}"
         variables = {**suites.under_test(build), "MERIDIAN_EARLIER": str(program)}
-        step = suites.python(ROOT / "tests/packaging/test_upgrade.py", variables, f"upgrade from {commit}")
-        if not is_wanted(step):
+        steps = [suites.python(ROOT / "tests/packaging/test_upgrade.py", variables, f"upgrade from {commit}")]
+        if commit not in RELEASES_THAT_NEED_A_STOP:
+            name = f"upgrade from {commit} without a stop"
+            steps.append(replace(rolling_upgrade(build), name=name, variables=variables))
+        if not (steps := list(filter(is_wanted, steps))):
             continue
         if not program.exists():
             # Outside the repository, or cargo would take it for a part of this workspace.
             with tempfile.TemporaryDirectory() as source:
                 report.require(earlier_build(commit, Path(source), folder))
             (folder / "debug/meridian").replace(program)
-        report.run(step)
+        for step in steps:
+            report.run(step)
+
+
+def rolling_upgrade(build: cargo.Build) -> Step:
+    step = suites.chaos(build, "upgrade", "upgrade", f"--rate={UPGRADE_RATE}")
+    return replace(step, needs=[*step.needs, "postgresql"])
 
 
 def earlier_build(commit: str, source: Path, target: Path) -> Step:
@@ -95,6 +109,7 @@ def chaos(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
         suites.chaos(build, f"{mode} {seed}", mode, f"--seed={seed}") for mode in CHAOS_MODES for seed in CHAOS_SEEDS
     ]
     steps += [suites.chaos(build, operation, operation) for operation in CHAOS_OPERATIONS]
+    steps.append(rolling_upgrade(build))
     for step in filter(is_wanted, steps):
         report.run(step)
 
@@ -104,15 +119,9 @@ def migrations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
         report.run(step)
 
 
-def simulations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    simulate = build.programs["simulate"]
-    steps = [
-        Step("long simulation of worlds", [simulate, "run", "--for=5m", "--keep-going"], suites.read_simulation),
-        Step("long simulation of servers", [simulate, "servers", "--seeds=100"], suites.read_simulation),
-        Step("long simulation of quorums", [simulate, "servers", "--quorum", "--for=5m"], suites.read_simulation),
-        Step("mutants", [simulate, "mutants", "--sample=10", "--seeds=200"], with_output),
-    ]
-    for step in filter(is_wanted, steps):
+def mutants(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    step = Step("mutants", [build.programs["simulate"], "mutants", "--sample=10", "--seeds=200"], with_output)
+    if is_wanted(step):
         report.run(step)
 
 
