@@ -81,6 +81,7 @@ impl Quorum {
     pub fn found(a: Server, b: Server, witness: Witness) -> Self {
         let quorum = Self { a, b, witness };
         let _ = quorum.at_a(&["quorum", "add", "b"]).ok();
+        wait::until("the witness to listen", || std::net::TcpStream::connect(quorum.witness.address()).map(drop));
         let _ = quorum.at_a(&["quorum", "add", "--witness", quorum.witness.address()]).ok();
         // The quorum does not fail a namespace over to a cluster that has not fully replicated it yet.
         wait::until("b to be ready for the namespace", || {
