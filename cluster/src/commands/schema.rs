@@ -152,7 +152,10 @@ impl Restored {
             metadata::name_peers(&*store, &self.peer).await?;
             store.close().await;
         }
-        Ok(RestoreOutput { store: named.to_string().into(), life: store_incarnation })
+        Ok(RestoreOutput {
+            store: named.to_string().into(),
+            life: replicator::ids::StoreIncarnation::from_number(store_incarnation).sequence(),
+        })
     }
 }
 

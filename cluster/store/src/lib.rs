@@ -16,6 +16,7 @@ pub mod visibility;
 
 mod forward;
 mod group;
+mod incarnation;
 mod page;
 mod plan;
 mod reads;

@@ -74,9 +74,10 @@ async fn runs_of_earlier_releases_are_found_by_their_search_attributes() {
 async fn a_restored_database_starts_a_new_store_incarnation() {
     let scratch = Scratch::new();
     let before = scratch.open().await.store_incarnation().await.expect("it says");
-    assert_eq!(schema::restored(&scratch.0).await, Ok(2));
+    let restored = StoreIncarnation::from_number(schema::restored(&scratch.0).await.expect("it is marked"));
+    assert_eq!(restored.sequence(), 2);
     let after = scratch.open().await.store_incarnation().await;
-    assert_eq!((before, after), (StoreIncarnation::FIRST, Ok(StoreIncarnation::from_number(2))));
+    assert_eq!((before, after), (StoreIncarnation::FIRST, Ok(restored)));
 }
 
 /// Each process stores the database's fingerprints, because none has done so before.
@@ -122,8 +123,6 @@ async fn loading_a_dump_starts_a_new_store_incarnation_and_optimizing_does_not()
     optimize();
     assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
     server.query(&name, &server.dump(&name));
-    assert_eq!(
-        (store_incarnation().await, store_incarnation().await),
-        (Ok(StoreIncarnation::from_number(2)), Ok(StoreIncarnation::from_number(2)))
-    );
+    let restored = store_incarnation().await.expect("it opens");
+    assert_eq!((restored.sequence(), store_incarnation().await), (2, Ok(restored)));
 }

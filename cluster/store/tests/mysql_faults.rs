@@ -318,7 +318,8 @@ async fn a_database_in_use_cannot_be_marked_as_restored() {
             owner.store.close().await;
         }
     }
-    assert_eq!(schema::restored(&options).await, Ok(2));
+    let restored = schema::restored(&options).await.map(replicator_types::ids::StoreIncarnation::from_number);
+    assert_eq!(restored.map(|it| it.sequence()), Ok(2));
 }
 
 /// A fault-injecting proxy to the server, and a database behind it with the schema set up.

@@ -69,12 +69,16 @@ async fn a_restored_file_starts_a_new_store_incarnation() {
     std::fs::copy(&file, &copy).expect("copied");
     std::fs::rename(&copy, &file).expect("moved");
     let _ = std::fs::remove_file(scratch.0.path().join("cluster.db-wal"));
-    assert_eq!(
-        (store_incarnation().await, store_incarnation().await),
-        (StoreIncarnation::from_number(2), StoreIncarnation::from_number(2))
+    let restored = store_incarnation().await;
+    assert_eq!((restored.sequence(), store_incarnation().await), (2, restored));
+    std::fs::copy(&file, &copy).expect("copied");
+    let marked = StoreIncarnation::from_number(sqlite::restored(&file).await.expect("it is marked"));
+    assert_eq!((marked.sequence(), store_incarnation().await), (3, marked));
+    assert_ne!(
+        sqlite::restored(&copy).await.map(StoreIncarnation::from_number),
+        Ok(marked),
+        "two restores of one backup differ"
     );
-    assert_eq!(sqlite::restored(&file).await, Ok(3));
-    assert_eq!(store_incarnation().await, StoreIncarnation::from_number(3));
 }
 
 /// A machine may renumber its devices when it boots. Older releases included the device number in the stored

@@ -184,13 +184,27 @@ impl StoreIncarnation {
     /// The first incarnation: the store was never restored.
     pub const FIRST: Self = Self(Uuid::from_u128(1));
 
-    /// The incarnation with this sequence number within one store.
+    /// The incarnation that a store records as this number.
     #[must_use]
     pub fn from_number(number: i64) -> Self {
         Self(Uuid::from_u128(u128::from(number.unsigned_abs())))
     }
 
-    /// The sequence number of the incarnation within its store.
+    /// The incarnation that a restore begins. Its number has the sequence number in the upper half, and `random` in the
+    /// lower, so two restores of one backup differ. Earlier releases recorded only the sequence number.
+    #[must_use]
+    pub fn after_restore(self, random: u32) -> Self {
+        Self::from_number((self.sequence() + 1) << 32 | i64::from(random))
+    }
+
+    /// One more than the number of restores that led to the incarnation.
+    #[must_use]
+    pub fn sequence(self) -> i64 {
+        let number = self.number().cast_signed();
+        if number >> 32 == 0 { number } else { number >> 32 }
+    }
+
+    /// The number that the store records.
     #[must_use]
     pub fn number(self) -> u64 {
         self.0.as_u64_pair().1

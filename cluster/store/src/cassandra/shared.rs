@@ -157,8 +157,10 @@ impl Tables {
     pub(super) async fn store_incarnation(&self, is_restored: bool) -> Result<i64, Unavailable> {
         let store_incarnation = self.change_counters(|counters, changes| {
             let before = value(counters, Counter::Fingerprint);
-            let store_incarnation = value(counters, Counter::StoreIncarnation)
-                + i64::from(is_restored || ![0, self.fingerprint].contains(&before));
+            let mut store_incarnation = value(counters, Counter::StoreIncarnation);
+            if is_restored || ![0, self.fingerprint].contains(&before) {
+                store_incarnation = crate::incarnation::after_restore(store_incarnation);
+            }
             if is_restored || before != self.fingerprint {
                 set(changes, Counter::StoreIncarnation, store_incarnation);
                 set(changes, Counter::Fingerprint, self.fingerprint);

@@ -166,11 +166,13 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
     let mut connection = connect_exclusive(options).await?;
-    connection.execute("UPDATE counter SET value = value + 1 WHERE counter = 5").await.map_err(failed)?;
     let read = sqlx::query("SELECT value FROM counter WHERE counter = 5");
-    let store_incarnation = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+    let before = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+    let store_incarnation = crate::incarnation::after_restore(before.unwrap_or_default());
+    let write = sqlx::query("UPDATE counter SET value = ? WHERE counter = 5").bind(store_incarnation);
+    write.execute(&mut connection).await.map_err(failed)?;
     let _ = connection.close().await;
-    Ok(store_incarnation.unwrap_or_default())
+    Ok(store_incarnation)
 }
 
 /// Create the sequence in a database that was set up without it. If that fails, another fingerprint is used.

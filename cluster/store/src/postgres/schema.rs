@@ -160,10 +160,13 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 pub async fn restored(options: &Options) -> Result<i64, Failed> {
     let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
     let mut connection = connect_exclusive(options).await?;
-    let count = sqlx::query("UPDATE counter SET value = value + 1 WHERE counter = 5 RETURNING value");
-    let store_incarnation = count.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+    let read = sqlx::query("SELECT value FROM counter WHERE counter = 5");
+    let before = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+    let store_incarnation = crate::incarnation::after_restore(before.unwrap_or_default());
+    let write = sqlx::query("UPDATE counter SET value = $1 WHERE counter = 5").bind(store_incarnation);
+    write.execute(&mut connection).await.map_err(failed)?;
     let _ = connection.close().await;
-    Ok(store_incarnation.unwrap_or_default())
+    Ok(store_incarnation)
 }
 
 /// Check that no server is using the database.

@@ -341,8 +341,11 @@ pub(crate) async fn store_incarnation<D: Database>(
         stored.extend(found.first().map(|value| (fingerprint.counter.number(), *value)));
     }
     let stored = |counter: Counter| stored.get(&counter.number()).copied();
-    let store_incarnation =
-        (before + i64::from(primary::is_copy(&fingerprints, stored))).max(primary.min_store_incarnation());
+    let least = primary.min_store_incarnation();
+    let store_incarnation = match primary::is_copy(&fingerprints, stored) || before < least {
+        true => crate::incarnation::after_restore(before.max(least - 1)),
+        false => before,
+    };
     if store_incarnation != before {
         set_counter(&mut connection, Counter::StoreIncarnation, store_incarnation).await?;
         tracing::warn!(

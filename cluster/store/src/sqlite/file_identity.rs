@@ -80,7 +80,7 @@ pub(crate) async fn store_incarnation(
             (before, _) => identity.fingerprint() == before,
         };
         if !is_the_same {
-            store_incarnation += 1;
+            store_incarnation = crate::incarnation::after_restore(store_incarnation);
             tracing::warn!(
                 life = store_incarnation,
                 "the database is a different file than the one last opened: treating it as restored from a backup"

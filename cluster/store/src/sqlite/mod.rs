@@ -246,7 +246,10 @@ pub async fn restored(path: &Path) -> Result<i64, Failed> {
     let _lock = lock(path)?;
     let (mut connection, _) = connect(path, &Tuning::default()).await?;
     let failed = |error: WriteError| Failed(format!("{} cannot be changed: {}", path.display(), error.text));
-    let store_incarnation = counter(&mut connection, Counter::StoreIncarnation, 1).await.map_err(failed)? + 1;
+    let store_incarnation = counter(&mut connection, Counter::StoreIncarnation, 1)
+        .await
+        .map(crate::incarnation::after_restore)
+        .map_err(failed)?;
     let mut script = Script::default();
     put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
     FileIdentity::of(path)?.store_fingerprints(&mut script);
