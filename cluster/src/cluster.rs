@@ -193,6 +193,10 @@ impl Cluster {
         if let Ok(status) = self.quorum.status().await {
             families.quorum_leader.set(status.has_leader.into());
             families.quorum_spare_members.set(gauge(status.spare));
+            families.quorum_unprotected_namespaces.set(gauge(status.unprotected.len()));
+            families
+                .quorum_blocked_namespaces
+                .set(gauge(status.unprotected.iter().filter(|it| it.blocks_writes).count()));
             families.quorum_lease_seconds.set(status.lease.as_secs_f64());
         }
         self.metrics.render()

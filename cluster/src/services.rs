@@ -192,10 +192,12 @@ impl Services {
         let everywhere = history::ForTemporal { inner: everywhere, metadata: Arc::new(metadata.clone()) };
         let external_requests =
             ErrandServiceServer::new(ExternalRequests { history: history.clone(), hosts: hosts.clone() });
-        let operator = OperatorServiceServer::new(Operator::new(metadata.clone()).with_governed({
-            let quorum = engine.quorum.clone();
-            Arc::new(move |namespace| quorum.controls_failover(namespace))
-        }));
+        let operator = OperatorServiceServer::new(
+            Operator::new(metadata.clone()).with_confirmation(engine.confirm_settings.clone()).with_governed({
+                let quorum = engine.quorum.clone();
+                Arc::new(move |namespace| quorum.controls_failover(namespace))
+            }),
+        );
         let operator = operator.accept_compressed(Gzip).send_compressed(Gzip);
         let doors = AuthLayer::new(frontend.clone());
         let check = PeerCredentials {

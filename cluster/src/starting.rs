@@ -14,7 +14,7 @@ use matching::Matching;
 use membership::{JoinError, Membership};
 use metadata::{
     LocalCluster, Metadata, OpenError,
-    service::{FailoverHandler, NamespaceCalls, NamespaceFeatures},
+    service::{ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures},
 };
 use quorum::{MemberId, decisions::Versions};
 use replicator::{
@@ -91,7 +91,9 @@ impl Cluster {
         engine.subscribe_to_namespaces(&base, &ports).await;
         engine.begin(&base, &ports).await;
         let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
-        let namespaces = namespaces.with_failover_handler(failover_hook(engine.quorum.clone()));
+        let namespaces = namespaces
+            .with_failover_handler(failover_hook(engine.quorum.clone()))
+            .with_confirmation(engine.confirm_settings.clone());
         let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
         engine.dispatcher.set_frontend(frontend.clone());
         if let Some(jobs) = engine.jobs.take() {
@@ -240,6 +242,7 @@ pub(crate) struct Engine {
     jobs: Option<mpsc::UnboundedReceiver<WorkflowKey>>,
     /// What is needed to share shards and task queues with other hosts.
     multi_host: Option<MultiHost>,
+    pub(crate) confirm_settings: ConfirmSettings,
 }
 
 #[derive(Clone)]
@@ -316,7 +319,7 @@ impl Engine {
             spawn: ports.spawn.clone(),
             seed: entropy.next_u64(),
             transport: ways.clone(),
-            namespaces: Some(metadata.namespaces().clone()),
+            metadata: Some(metadata.clone()),
             hand_over: {
                 let (handover_service, spawn) = (handover_service.clone(), ports.spawn.clone());
                 Arc::new(move |namespace, to| {
@@ -333,7 +336,10 @@ impl Engine {
             evacuations: base.documents.evacuations.clone(),
         };
         let quorum = quorum_member::start(member_parts, cluster).await.map_err(StartError::Unavailable)?;
+        let shards =
+            crate::multi_host::AllShards { local: history.clone(), hosts: hosts.clone(), spawn: ports.spawn.clone() };
         Ok(Self {
+            confirm_settings: crate::failover::settings::hook(metadata.clone(), shards, quorum.clone()),
             history,
             matching,
             running,

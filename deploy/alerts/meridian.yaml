@@ -78,6 +78,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.cluster }} has no lease and cannot serve namespaces in mode automatic"
+      - alert: MeridianUnprotected
+        expr: max by (cluster) (quorum_unprotected_namespaces) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Zero RPO is not in force for a synchronous namespace (seen by {{ $labels.cluster }})"
+      - alert: MeridianNamespaceBlocked
+        expr: max by (cluster) (quorum_blocked_namespaces) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A synchronous namespace takes no writes (seen by {{ $labels.cluster }})"
       - alert: MeridianQuorumFragile
         expr: max by (cluster) (quorum_leader) == 1 and min by (cluster) (quorum_spare_members) == 0
         for: 1m

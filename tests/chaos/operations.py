@@ -137,6 +137,15 @@ class Operations(Faults):
                     await until(f"a failover to {to}", partial(regions.json, to, f"failover {NAMESPACE} --to {to}"))
                     await self.settle()
                     self.log(f"failed over to {to}")
+                is_pending = bool(machine.earlier_meridian()) and cluster != CLUSTERS[-1]
+                await until("the state of the guarantee", partial(self.expect_guarantee, cluster, is_pending))
+
+    async def expect_guarantee(self, cluster: str, is_pending: bool) -> None:
+        """In-sync sets are in force only when every member has finalized release 0.4, and `status` says so."""
+        findings = str((await self.regions.json(cluster, "status"))["findings"])
+        if ("Zero RPO is not in force" in findings, "finalized its upgrade" in findings) != (is_pending, is_pending):
+            raise Failed(findings)
+        self.log(f"{cluster} says that zero RPO is {'not ' if is_pending else ''}in force")
 
     async def restart_witness(self) -> None:
         async def has_spare(members: int) -> None:

@@ -93,12 +93,16 @@ class Upgrade:
             self.a.stop()
         for server in [self.a] if is_witness_late else first:
             server.start(stopped)
-        self.compare_answers()
+        self.compare_answers([call for call in self.expected["calls"] if not self.waits_for_b(call)])
+        # A quorum member may know its policies and its journal only after contact with the other members.
+        for line in self.expected["commands"]:
+            eventually("the recorded answer", functools.partial(self.compare_command, line))
         self.find_by_search_attribute()
         if is_witness_late:
             self.check_earlier_restore()
             self.witness.start(stopped)
             # Without `b`, `remote` falls back to asynchronous replication, and `remote-or-wait` does not.
+            self.a.call("UpdateNamespace", namespace="payments", updateInfo={"description": "written alone"})
             wait_for_replica(self.a, "payments", None)
             wait_for_replica(self.a, "ledger", "b")
         if self.restored:
@@ -116,6 +120,7 @@ class Upgrade:
         later = clock(self.expected["stopped"] + self.expected["due"] + 3600, frozen=False)
         for server in servers:
             server.start(later)
+        self.compare_answers(list(filter(self.waits_for_b, self.expected["calls"])))
         self.finish_workflows()
         if self.deployment.since("0.2"):
             self.continue_since_0_2()
@@ -128,23 +133,27 @@ class Upgrade:
     def recorded(self, method: str) -> list[Json]:
         return [call for call in self.expected["calls"] if call["method"] == method]
 
-    def compare_answers(self) -> None:
-        ignored = NOT_STORED | (CHANGED_BY_A_RESTORE if self.restored else set())
+    def waits_for_b(self, call: Json) -> bool:
+        """After a start, reads of a synchronous namespace wait until the replica has confirmed earlier writes."""
+        return not self.restored and call["request"].get("namespace") in SYNCHRONOUS and "execution" in call["request"]
+
+    @property
+    def ignored(self) -> set[str]:
+        return NOT_STORED | (CHANGED_BY_A_RESTORE if self.restored else set())
+
+    def compare_answers(self, calls: list[Json]) -> None:
         found = []
-        for call in self.expected["calls"]:
+        for call in calls:
             if self.restored and call["request"].get("execution", {}).get("workflowId") == "buffered":
                 continue  # Its workflow task may have timed out.
             answer = self.a.call(call["method"], **call["request"])
-            found += differences(call["answer"], answer, ignored, f"{call['method']} {call['request']}: ")
+            found += differences(call["answer"], answer, self.ignored, f"{call['method']} {call['request']}: ")
         if found:
             self.test.fail("\n".join(["answers differ from the recorded ones:", *found]))
-        # A quorum member may know its policies and its journal only after contact with the other members.
-        for line in self.expected["commands"]:
-            eventually("the recorded answer", functools.partial(self.compare_command, line, ignored))
 
-    def compare_command(self, line: Json, ignored: set[str]) -> bool:
+    def compare_command(self, line: Json) -> bool:
         answer = self.a.meridian(*line["arguments"])
-        found = list(differences(line["answer"], answer, ignored, f"meridian {' '.join(line['arguments'])}: "))
+        found = list(differences(line["answer"], answer, self.ignored, f"meridian {' '.join(line['arguments'])}: "))
         assert not found, "\n".join(found)
         return True
 

@@ -129,6 +129,26 @@ tests:
             exp_annotations: {summary: "The quorum cannot tolerate another member failure (seen by a)"}
   - interval: 1m
     input_series:
+      - {series: 'quorum_unprotected_namespaces{cluster="a"}', values: 0 1x5}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeridianUnprotected}
+      - eval_time: 3m
+        alertname: MeridianUnprotected
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a}
+            exp_annotations: {summary: "Zero RPO is not in force for a synchronous namespace (seen by a)"}
+  - interval: 1m
+    input_series:
+      - {series: 'quorum_blocked_namespaces{cluster="a"}', values: 0 1x5}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeridianNamespaceBlocked}
+      - eval_time: 3m
+        alertname: MeridianNamespaceBlocked
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: a}
+            exp_annotations: {summary: "A synchronous namespace takes no writes (seen by a)"}
+  - interval: 1m
+    input_series:
       - {series: 'up{job="meridian", instance="a:9090"}', values: 1 0 0}
     alert_rule_test:
       - {eval_time: 1m, alertname: MeridianDown}

@@ -69,16 +69,19 @@ impl Apply {
                 // An omitted order keeps its current value.
                 Some(before) => {
                     let order = if desired.order.is_empty() { before.order.clone() } else { desired.order.clone() };
-                    *before == wire::Policy { order, ..desired.clone() }
+                    let [replica_timeout, max_lag] = [desired.replica_timeout, desired.max_lag]
+                        .map(|time| time.filter(|it| *it != Default::default()));
+                    *before == wire::Policy { order, replica_timeout, max_lag, ..desired.clone() }
                 }
                 None => policy.mode == Mode::Manual,
             };
             if !is_same && !self.dry_run {
                 let (namespace, reason) = (policy.namespace.clone(), self.reason.clone());
                 let keep = if desired.order.is_empty() { vec!["order".to_owned()] } else { Vec::new() };
-                let request = SetPolicyRequest { namespace, policy: Some(desired), reason, keep };
+                let request = SetPolicyRequest { namespace, policy: Some(desired.clone()), reason, keep };
                 let doing = format!("set the policy of namespace {}", policy.namespace);
                 let set = client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
+                super::policy::check_supported(&desired, set.get_ref().policy.as_ref())?;
                 if !set.get_ref().notice.is_empty() {
                     write_note(&format!("meridian: namespace {}: {}", policy.namespace, set.get_ref().notice));
                 }
@@ -101,6 +104,9 @@ fn to_proto(policy: &config::Policy) -> wire::Policy {
         is_fast: policy.is_fast,
         minimum_stay: Some(proto_duration(policy.minimum_stay)),
         returns: policy.returns,
+        allows_data_loss: policy.allows_data_loss,
+        replica_timeout: Some(proto_duration(policy.replica_timeout)),
+        max_lag: Some(proto_duration(policy.max_lag)),
         durability: match policy.durability {
             Durability::Local => wire::Durability::Unspecified,
             Durability::Remote => wire::Durability::Remote,

@@ -14,37 +14,50 @@ use super::{
 
 /// Show failover policies, or set the policy of one namespace. Omitted options keep their current values.
 #[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("change").multiple(true))]
 pub struct SetPolicy {
     /// Namespace whose policy to show or set.
-    #[arg(required_if_eq_any = [("mode", "manual"), ("mode", "recommend"), ("mode", "automatic")])]
     namespace: Option<String>,
     /// Who initiates failovers: operators, operators acting on a recommendation, or the quorum.
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, requires = "namespace", group = "change")]
     mode: Option<FailoverMode>,
     /// Clusters that may be active, in order of preference. For a new policy: the active cluster, then the others.
-    #[arg(long, value_delimiter = ',', value_name = "CLUSTERS", requires = "mode")]
+    #[arg(long, value_delimiter = ',', value_name = "CLUSTERS", requires = "namespace", group = "change")]
     order: Vec<String>,
     /// Failure detection speed. `fast` fails over within five seconds, sometimes unnecessarily. For a new policy:
     /// [default: normal]
-    #[arg(long, value_enum, requires = "mode")]
+    #[arg(long, value_enum, requires = "namespace", group = "change")]
     detection: Option<Detection>,
     /// Minimum time before the namespace leaves a cluster that is still serving, such as a slow one. For a new policy:
     /// [default: 5m]
-    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "mode")]
+    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "namespace", group = "change")]
     minimum_stay: Option<Duration>,
     /// Fail back automatically to the first cluster in the order once it is healthy again.
-    #[arg(long, requires = "mode")]
+    #[arg(long, requires = "namespace", group = "change")]
     returns: bool,
     /// Disable automatic failback.
-    #[arg(long, requires = "mode", conflicts_with = "returns")]
+    #[arg(long, requires = "namespace", group = "change", conflicts_with = "returns")]
     no_returns: bool,
     /// Where a write must be durable before it is acknowledged: in the active cluster only, or also in a synchronous
     /// replica. If no replica confirms writes, `remote` continues without one and records that in the journal;
     /// `remote-or-wait` waits. For a new policy: [default: local]
-    #[arg(long, value_enum, requires = "mode")]
+    #[arg(long, value_enum, requires = "namespace", group = "change")]
     durability: Option<Durability>,
+    /// How long a write waits before the synchronous replica counts as missing. For a new policy, and with 0s: 2s
+    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "namespace", group = "change")]
+    replica_timeout: Option<Duration>,
+    /// If every cluster with all acknowledged writes is lost, promote another one instead of waiting.
+    #[arg(long, requires = "namespace", group = "change")]
+    allow_data_loss: bool,
+    /// Wait in that case. This is the default for a new policy.
+    #[arg(long, requires = "namespace", group = "change", conflicts_with = "allow_data_loss")]
+    no_allow_data_loss: bool,
+    /// Promote no cluster that is not known to have been within this lag when the lost cluster's lease ended. The bound
+    /// includes the 3 s of that lease. 0s removes the limit.
+    #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "namespace", group = "change")]
+    max_lag: Option<Duration>,
     /// Reason to record in the quorum's journal.
-    #[arg(long, default_value = "", requires = "mode")]
+    #[arg(long, default_value = "", requires = "change")]
     reason: String,
     #[command(flatten)]
     address: Address,
@@ -88,8 +101,8 @@ impl SetPolicy {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let known = match self.mode.zip(self.namespace.as_ref()) {
-            Some((mode, namespace)) => self.set(namespace, mode).await?,
+        let known = match self.namespace.as_ref().filter(|_| self.is_change()) {
+            Some(namespace) => self.set(namespace).await?,
             None => self.all().await?,
         };
         let mut policies = Policies { policies: Vec::new() };
@@ -111,6 +124,9 @@ impl SetPolicy {
                     },
                     confirmed_by: (!governed.partner.is_empty()).then(|| governed.partner.into()),
                     paused: governed.is_paused,
+                    allow_data_loss: policy.allows_data_loss,
+                    replica_timeout_seconds: policy.replica_timeout.map(|time| duration(Some(&time)).as_secs_f64()),
+                    max_lag_seconds: policy.max_lag.map(|time| duration(Some(&time)).as_secs_f64()),
                 });
             }
         }
@@ -121,40 +137,70 @@ impl SetPolicy {
         Ok(quorum::fetch_state(&self.address, "show policies").await?.decisions.unwrap_or_default().namespaces)
     }
 
-    /// Set the policy. Returns the resulting policies.
-    async fn set(&self, namespace: &str, mode: FailoverMode) -> Result<Vec<Governed>, Failed> {
-        let is_kept = [
+    /// The fields that the server keeps on request, and whether their options were omitted.
+    fn omitted(&self) -> [(&'static str, bool); 5] {
+        [
             ("order", self.order.is_empty()),
             ("is_fast", self.detection.is_none()),
             ("minimum_stay", self.minimum_stay.is_none()),
             ("returns", !self.returns && !self.no_returns),
             ("durability", self.durability.is_none()),
-        ];
+        ]
+    }
+
+    fn is_change(&self) -> bool {
+        self.mode.is_some()
+            || self.omitted().iter().any(|(_, is_omitted)| !is_omitted)
+            || self.allow_data_loss
+            || self.no_allow_data_loss
+            || self.replica_timeout.or(self.max_lag).is_some()
+    }
+
+    /// Set the policy. Returns the resulting policies.
+    async fn set(&self, namespace: &str) -> Result<Vec<Governed>, Failed> {
+        // A server of release 0.3 cannot keep the mode, and knows no later option. The administrator of one namespace may
+        // set its policy without being allowed to read the quorum.
+        let known = if self.mode.is_some() { self.all().await.unwrap_or_default() } else { self.all().await? };
+        let before = known.into_iter().find(|it| it.name == namespace).and_then(|it| it.policy);
+        if self.mode.is_none() && before.is_none() {
+            return Err(Failed(format!("namespace {namespace} has no policy yet: --mode is required")));
+        }
+        let policy = self.policy(&before.unwrap_or_default());
         let request = SetPolicyRequest {
             namespace: namespace.to_owned(),
-            policy: Some(self.policy(mode)),
+            policy: Some(policy.clone()),
             reason: self.reason.clone(),
-            keep: is_kept.into_iter().filter(|(_, is_kept)| *is_kept).map(|(field, _)| field.to_owned()).collect(),
+            keep: self
+                .omitted()
+                .into_iter()
+                .filter(|(_, is_kept)| *is_kept)
+                .map(|(field, _)| field.to_owned())
+                .collect(),
         };
         let response = QuorumServiceClient::new(self.address.connect().await?).set_policy(request).await;
         let response = response.map_err(|status| self.address.failed("set the policy", &status))?.into_inner();
+        check_supported(&policy, response.policy.as_ref())?;
         if !response.notice.is_empty() {
             write_note(&format!("meridian: namespace {namespace}: {}", response.notice));
         }
         match response.governed {
             Some(governed) => Ok(vec![governed]),
-            None if mode == FailoverMode::Manual => Ok(self.all().await.unwrap_or_default()),
+            None if policy.mode() == Mode::Unspecified => Ok(self.all().await.unwrap_or_default()),
             None => self.all().await,
         }
     }
 
-    fn policy(&self, mode: FailoverMode) -> Policy {
-        let mode = match mode {
-            FailoverMode::Manual => Mode::Unspecified,
-            FailoverMode::Recommend => Mode::Recommend,
-            FailoverMode::Automatic => Mode::Automatic,
+    fn policy(&self, before: &Policy) -> Policy {
+        let mode = match self.mode {
+            None => before.mode(),
+            Some(FailoverMode::Manual) => Mode::Unspecified,
+            Some(FailoverMode::Recommend) => Mode::Recommend,
+            Some(FailoverMode::Automatic) => Mode::Automatic,
         };
         Policy {
+            allows_data_loss: self.allow_data_loss || before.allows_data_loss && !self.no_allow_data_loss,
+            replica_timeout: self.replica_timeout.map(proto_duration),
+            max_lag: self.max_lag.map(proto_duration),
             mode: mode.into(),
             order: self.order.clone(),
             is_fast: self.detection == Some(Detection::Fast),
@@ -167,6 +213,17 @@ impl SetPolicy {
             }
             .into(),
         }
+    }
+}
+
+/// Fails if a server of an earlier release has set a policy without the options that it does not know.
+pub(crate) fn check_supported(sent: &Policy, set: Option<&Policy>) -> Result<(), Failed> {
+    let has_new_option = |it: &Policy| {
+        it.allows_data_loss || [it.max_lag, it.replica_timeout].iter().any(|time| !duration(time.as_ref()).is_zero())
+    };
+    match has_new_option(sent) && !set.is_some_and(has_new_option) {
+        true => Err(Failed("the policy is set, but without the options of release 0.4: upgrade the server".into())),
+        false => Ok(()),
     }
 }
 
@@ -198,6 +255,22 @@ struct PolicyRow {
     /// The synchronous replica, which has every acknowledged write.
     confirmed_by: Option<Text>,
     paused: bool,
+    allow_data_loss: bool,
+    /// `None` for the default.
+    replica_timeout_seconds: Option<f64>,
+    max_lag_seconds: Option<f64>,
+}
+
+impl PolicyRow {
+    /// The options that differ from their defaults and have no column, each after a comma.
+    fn options(&self) -> String {
+        let options = [
+            self.replica_timeout_seconds.map(|seconds| format!(", replica timeout {seconds}s")),
+            self.max_lag_seconds.map(|seconds| format!(", max lag {seconds}s")),
+            self.allow_data_loss.then(|| ", allows data loss".to_owned()),
+        ];
+        options.into_iter().flatten().collect()
+    }
 }
 
 impl fmt::Display for Policies {
@@ -229,7 +302,7 @@ impl fmt::Display for Policies {
                     (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),
                     (None, "local") => "local".to_owned(),
                     (None, durability) => format!("{durability} (no synchronous replica)"),
-                },
+                } + &shown.options(),
             ]);
         }
         table.fmt(f)

@@ -180,7 +180,13 @@ impl QuorumStatus {
             paused: decisions.is_paused,
             lease_seconds: response.lease.as_ref().map(|lease| duration(Some(lease)).as_secs_f64()),
             spare: present.saturating_sub(needed),
-            findings: response.findings.into_iter().map(Text::from).collect(),
+            findings: (response
+                .unprotected
+                .iter()
+                .map(|it| format!("namespace {}: zero RPO is not in force: {}", it.namespace, it.reason)))
+            .chain(response.findings)
+            .map(Text::from)
+            .collect(),
             members,
         }
     }
@@ -286,6 +292,7 @@ impl Journal {
                 Kind::Left => "left",
                 Kind::Advised => "should move",
                 Kind::Confirmed => CONFIRMED,
+                Kind::Blocked => "waits for its only current copy, or for a forced failover",
                 Kind::Alone => "is confirmed by no other cluster",
                 Kind::Unspecified => "unknown",
             };

@@ -25,6 +25,12 @@ pub struct Policy {
     pub returns: bool,
     /// Which clusters have a write when it is acknowledged to the caller.
     pub durability: Durability,
+    /// Whether the quorum may promote a cluster that lacks acknowledged writes of a synchronous namespace.
+    pub allows_data_loss: bool,
+    /// How long a write waits before the synchronous replica counts as missing; zero for the default.
+    pub replica_timeout: Duration,
+    /// The largest lag at which a cluster is promoted; zero for any.
+    pub max_lag: Duration,
 }
 
 /// Who initiates the failovers of a namespace.
@@ -99,6 +105,9 @@ impl Policy {
             ("remote-or-wait", Durability::RemoteOrWait),
         ];
         let durability = section.choice("durability", &durabilities, report);
+        let allows_data_loss = section.boolean("allowDataLoss", report);
+        let replica_timeout = section.duration("replicaTimeout", report);
+        let max_lag = section.duration("maxLag", report);
         section.finish_strictly(report);
         Some(Self {
             namespace: namespace.to_owned(),
@@ -108,6 +117,9 @@ impl Policy {
             minimum_stay: minimum_stay?,
             returns: returns?,
             durability: durability?,
+            allows_data_loss: allows_data_loss?,
+            replica_timeout: replica_timeout?,
+            max_lag: max_lag?,
         })
     }
 }
@@ -120,6 +132,7 @@ mod tests {
     #[test]
     fn a_policy_for_each_namespace() {
         let text = "policies:\n  shop: {mode: automatic, order: [a, b], detection: fast, minimumStay: 10m, returns: true, \
+                    allowDataLoss: true, replicaTimeout: 1s, maxLag: 30s, \
                     durability: remote}\n  reports: {mode: manual}\n";
         let (policies, notices) = parse_policies(text).unwrap();
         let shop = Policy {
@@ -130,6 +143,9 @@ mod tests {
             minimum_stay: Duration::from_secs(600),
             returns: true,
             durability: Durability::Remote,
+            allows_data_loss: true,
+            replica_timeout: Duration::from_secs(1),
+            max_lag: Duration::from_secs(30),
         };
         let reports = Policy {
             namespace: "reports".into(),
@@ -139,6 +155,9 @@ mod tests {
             minimum_stay: Policy::MINIMUM_STAY,
             returns: false,
             durability: Durability::Local,
+            allows_data_loss: false,
+            replica_timeout: Duration::ZERO,
+            max_lag: Duration::ZERO,
         };
         assert_eq!((policies, notices), (vec![shop, reports], vec![]));
     }

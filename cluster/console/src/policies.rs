@@ -58,7 +58,7 @@ pub(super) async fn set(channel: UserChannel, name: &str, page_request: &PageReq
         namespace: name.into(),
         policy: Some(read(page_request)?),
         reason: page_request.field("reason").into(),
-        keep: Vec::new(),
+        keep: vec!["allows_data_loss".into()],
     };
     QuorumServiceClient::new(channel).set_policy(request).await.map(drop)
 }
@@ -79,6 +79,7 @@ fn read(form: &PageRequest) -> Result<Policy, Status> {
         minimum_stay: Some(proto_duration(form.duration("stay")?)),
         returns: form.field("returns") == "yes",
         durability: durability.0.into(),
+        ..Policy::default()
     })
 }
 

@@ -58,6 +58,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
     Namespace {
         resumed_in: None,
         sync_replica: None,
+        next_sync_replica: None,
         kept_until: None,
         id: NamespaceId::from_bytes(id),
         name: name.into(),

@@ -36,6 +36,18 @@ impl Frontend {
         }
     }
 
+    /// Asks a shard to start a task. A poll may outlast the lease, and a task that its worker cannot be given would use
+    /// up an attempt.
+    pub(crate) async fn start_under_lease(&self, request: replicator::io::Request) -> replicator::io::Reply {
+        let namespace = self.namespaces.by_id(request.workflow.namespace);
+        if let Some(namespace) = namespace.filter(|it| it.is_active_in(&self.cluster_info.cluster))
+            && let Err(Error::Status(status)) = self.await_lease(&namespace).await
+        {
+            return Err(Failure::Unavailable(status.message().into()));
+        }
+        self.shards.call(request).await
+    }
+
     /// Fails if another cluster is known to be active. The quorum knows this before the namespace's record does,
     /// because the record needs a write and the store may be down.
     pub(crate) fn check_active_cluster(&self, namespace: &Namespace) -> Result<(), Error> {

@@ -101,7 +101,10 @@ impl Namespaces for Registry {
     }
 
     fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()> {
-        self.routings.change(id, decide).boxed()
+        Box::pin(async move {
+            self.routings.change(id, decide).await?;
+            self.calls.confirm(id).await
+        })
     }
 
     fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse> {

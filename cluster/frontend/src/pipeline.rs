@@ -234,7 +234,9 @@ impl Frontend {
         }
         let response = response.await?;
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
-        match self.check_lease(namespace) {
+        // A started task would be lost, so it waits out a short lapse.
+        let checked = if caller.rpc.is_poll { self.await_lease(namespace).await } else { self.check_lease(namespace) };
+        match checked {
             // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
             Err(Error::Refused(_)) if caller.rpc.is_poll => {
                 Err(Failure::Unavailable("the namespace has failed over to another cluster; poll again".into()).into())

@@ -313,9 +313,13 @@ impl Driver {
                 let _ = caller.send(self.shard.is_synced(namespace));
             }
             Event::IsResynced(..) => {}
-            Event::Confirmation(namespace, caller) => {
+            Event::Confirmation(namespace, in_sync_at, caller) => {
                 if let Some(confirmation) = self.shard.poll_confirmation(now, namespace) {
-                    let _ = caller.send(confirmation);
+                    let _ = caller.send(replicator::shard::ReplicaStatus {
+                        confirmation,
+                        lags: self.shard.poll_lags(now, namespace),
+                        complete_version: self.shard.poll_earlier_writes(now, namespace, in_sync_at),
+                    });
                 }
             }
             Event::NamespaceStatus(namespace, caller) => _ = caller.send(self.shard.namespace_status(namespace)),

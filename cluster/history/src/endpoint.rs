@@ -55,7 +55,7 @@ impl Endpoint {
             run => Some(RunId::parse(run).map_err(|_| Status::invalid_argument("execution.run_id is not a UUID"))?),
         };
         let workflow = WorkflowKey { namespace, workflow: execution.workflow_id.as_str().into() };
-        match self.history.call(Ask { workflow, run, call: Call::View }).await {
+        match self.history.call(Ask { workflow, run, call: Call::UnconfirmedView }).await {
             Ok(Answer::View(view)) => Ok(*view),
             Ok(_) => Err(Status::internal("unexpected response type")),
             Err(failure) => Err(status(failure)),

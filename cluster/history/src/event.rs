@@ -7,9 +7,10 @@ use replicator::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::NamespaceSnapshot,
-    shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
+    shard::{NamespaceStatus, PeerReplicationStatus, ReplicaStatus},
     time::Timestamp,
     version::ClusterName,
+    version::FailoverVersion,
     workflow::transaction::limits::Limits,
 };
 use tokio::sync::oneshot;
@@ -44,7 +45,7 @@ pub(crate) enum Event {
     /// Asks whether the shard has completed a resync of a namespace.
     IsResynced(NamespaceId, oneshot::Sender<bool>),
     /// Asks how the writes of a namespace are confirmed.
-    Confirmation(NamespaceId, oneshot::Sender<ConfirmationStatus>),
+    Confirmation(NamespaceId, Option<FailoverVersion>, oneshot::Sender<ReplicaStatus>),
     /// Asks which clusters' writes to a namespace may be missing.
     MissingWriters(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
     /// Asks what the shard knows of a namespace and its clusters.

@@ -11,9 +11,10 @@ use replicator::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
-    shard::{ConfirmationStatus, NamespaceStatus, PeerReplicationStatus},
+    shard::{NamespaceStatus, PeerReplicationStatus, ReplicaStatus},
     time::Timestamp,
     version::ClusterName,
+    version::FailoverVersion,
     workflow::transaction::limits::Limits,
 };
 use store::HistoryError;
@@ -247,8 +248,13 @@ impl History {
     }
 
     /// For every shard that replies: how the writes of a namespace are confirmed.
-    pub async fn confirmations(&self, namespace: NamespaceId) -> BTreeMap<ShardId, ConfirmationStatus> {
-        self.query_shards(|reply_to| Event::Confirmation(namespace, reply_to)).await
+    /// `in_sync_at`: the failover version under which this cluster is the synchronous replica.
+    pub async fn confirmations(
+        &self,
+        namespace: NamespaceId,
+        in_sync_at: Option<FailoverVersion>,
+    ) -> BTreeMap<ShardId, ReplicaStatus> {
+        self.query_shards(|reply_to| Event::Confirmation(namespace, in_sync_at, reply_to)).await
     }
 
     /// Clusters whose writes to a namespace may be missing in some shard. Neither this cluster nor the active one is

@@ -267,6 +267,7 @@ fn namespace() -> Namespace {
     Namespace {
         resumed_in: None,
         sync_replica: None,
+        next_sync_replica: None,
         kept_until: None,
         id: namespace_id(),
         name: "n".into(),

@@ -7,7 +7,7 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::{MemberId, Peer},
+    decisions::{MemberId, Peer, Rules},
     policy::Policy,
 };
 
@@ -50,6 +50,8 @@ pub enum Action {
         revision: u64,
         /// The cluster.
         by: ClusterName,
+        /// Its member, which fills this in. Release 0.3 does not.
+        member: Option<MemberId>,
         /// The cluster's process incarnation.
         incarnation: u64,
         /// The cluster's failover version for the namespace.
@@ -66,6 +68,8 @@ pub enum Action {
         revision: u64,
         /// The replica; `None` if from here on no other cluster is guaranteed to have every write.
         sync_replica: Option<ClusterName>,
+        /// The member of that cluster whose store has the writes. Release 0.3 names none.
+        member: Option<MemberId>,
     },
     /// Pauses or resumes automatic failover for one namespace or for all.
     Pause {
@@ -80,7 +84,9 @@ pub enum Action {
     Promote(MemberId),
     /// Removes a member.
     Leave(MemberId),
-    /// Recommends a failover.
+    /// Switches to newer rules, which every member knows.
+    Upgrade(Rules),
+    /// Leaves a failover to an operator: in mode `recommend`, or because it could lose acknowledged writes.
     Advise {
         /// The namespace.
         namespace: NamespaceId,
@@ -106,6 +112,8 @@ pub struct Failover {
     pub is_forced_takeover: bool,
     /// Whether the target cluster has every write that the old one acknowledged.
     pub is_complete: bool,
+    /// Whether the quorum itself has initiated the failover.
+    pub is_automatic: bool,
 }
 
 impl Command {

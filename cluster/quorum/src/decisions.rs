@@ -1,6 +1,18 @@
 //! The quorum's replicated state machine. Members that have applied the same log prefix have the same state.
+//!
+//! # The in-sync set
+//!
+//! Each namespace has a set of members whose stores have every acknowledged write: that of the active cluster, and that
+//! of the synchronous replica, if there is one. A restored store has a new member, which is in no set. Unless its policy
+//! allows data loss, only an operator can give a synchronous namespace to a cluster outside the set.
+//!
+//! | Decision | The set afterwards |
+//! | --- | --- |
+//! | A replica enters, replaces another, or is dropped | The active cluster, and the new replica if any |
+//! | Handover | Both sides |
+//! | Any other failover; a pause | The active cluster |
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use replicator_types::{
     ids::{ClusterId, NamespaceId},
@@ -17,6 +29,18 @@ use crate::{
 /// Identifies a member within one store incarnation. Never 0.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct MemberId(pub u64);
+
+/// A version of the rules by which the log is applied. Every member must apply it alike, so new rules begin with an
+/// entry.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Rules(pub u32);
+
+impl Rules {
+    /// The rules of release 0.4.
+    pub const IN_SYNC_SETS: Self = Self(1);
+    /// The newest rules that this release knows.
+    pub const NEWEST: Self = Self::IN_SYNC_SETS;
+}
 
 /// A member of the group.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -47,6 +71,8 @@ pub struct Versions {
 pub struct Decisions {
     /// The index of the last applied entry.
     pub index: u64,
+    /// The rules in force.
+    pub rules: Rules,
     /// The members.
     pub members: BTreeMap<MemberId, Peer>,
     /// Namespaces that have, or had, a policy that is not manual.
@@ -84,17 +110,10 @@ pub struct Governed {
     pub governed_from: u64,
     /// The synchronous replica, if there is a cluster that is guaranteed to have every acknowledged write.
     pub sync_replica: Option<ClusterName>,
-}
-
-impl Governed {
-    /// Whether a cluster has every acknowledged write, or is not required to.
-    #[must_use]
-    pub fn is_safe_in(&self, cluster: &ClusterName) -> bool {
-        match &self.sync_replica {
-            Some(sync_replica) => sync_replica == cluster,
-            None => self.policy.durability != Durability::RemoteOrWait,
-        }
-    }
+    /// The in-sync set. Empty before [`Rules::IN_SYNC_SETS`].
+    pub in_sync: BTreeSet<MemberId>,
+    /// When the namespace last lost its synchronous replica. Only for messages.
+    pub unprotected_since: Option<Timestamp>,
 }
 
 /// Who may serve a namespace.
@@ -134,19 +153,71 @@ impl Decisions {
         namespace.policy.mode == Mode::Automatic && !namespace.is_paused && !self.is_paused
     }
 
+    /// Whether in-sync sets are in force.
+    #[must_use]
+    pub fn has_in_sync_sets(&self) -> bool {
+        Rules::IN_SYNC_SETS <= self.rules
+    }
+
+    /// Whether a cluster's store is in the in-sync set of a namespace.
+    #[must_use]
+    pub fn is_in_sync(&self, namespace: &Governed, cluster: &ClusterName) -> bool {
+        self.cluster(cluster).is_some_and(|peer| namespace.in_sync.contains(&peer.id))
+    }
+
+    /// Whether the quorum may promote a cluster: it has every acknowledged write, or is not required to.
+    #[must_use]
+    pub fn may_promote(&self, namespace: &Governed, cluster: &ClusterName) -> bool {
+        if self.has_in_sync_sets() {
+            return !namespace.policy.is_lossless() || self.is_in_sync(namespace, cluster);
+        }
+        match &namespace.sync_replica {
+            Some(sync_replica) => sync_replica == cluster,
+            None => namespace.policy.durability != Durability::RemoteOrWait,
+        }
+    }
+
+    /// Whether a member of the active cluster must not serve a namespace, because its store was restored.
+    #[must_use]
+    pub fn has_lost_writes(&self, namespace: &Governed, member: MemberId) -> bool {
+        self.has_in_sync_sets()
+            && namespace.policy.is_lossless()
+            && namespace.ownership != Ownership::Unleased
+            && !namespace.in_sync.contains(&member)
+    }
+
     /// Applies the entry at `index`.
     pub(crate) fn apply(&mut self, index: u64, command: &Command) -> Result<(), Refusal> {
         self.index = index;
+        let protected = self.namespaces.iter().filter(|(_, governed)| governed.sync_replica.is_some());
+        let protected: Vec<NamespaceId> = protected.map(|(id, _)| *id).collect();
+        self.apply_action(index, command)?;
+        if self.has_in_sync_sets() {
+            protected.into_iter().for_each(|namespace| self.record_lost_replica(index, command, namespace));
+        }
+        Ok(())
+    }
+
+    /// If a command has left a namespace without its synchronous replica, shrinks the in-sync set and tells operators.
+    fn record_lost_replica(&mut self, index: u64, command: &Command, namespace: NamespaceId) {
+        let Some(governed) = self.namespaces.get_mut(&namespace).filter(|it| it.sync_replica.is_none()) else { return };
+        governed.in_sync.retain(|id| self.members.get(id).is_some_and(|peer| peer.name == governed.active_cluster));
+        governed.unprotected_since = Some(command.at);
+        let name = governed.name.clone();
+        self.append_journal(index, command, name, Kind::SyncReplicaCleared);
+    }
+
+    fn apply_action(&mut self, index: u64, command: &Command) -> Result<(), Refusal> {
         match &command.action {
             Action::SetPolicy { namespace, name, policy, active_cluster, version } => {
                 self.set_policy(index, command, *namespace, (name, policy, active_cluster, *version))
             }
-            Action::Accept { namespace, revision, by, incarnation, version } => {
-                self.accept(index, command, (*namespace, *revision), (by, *incarnation, *version))
+            Action::Accept { namespace, revision, by, member, incarnation, version } => {
+                self.accept(index, command, (*namespace, *revision), (by, *member, *incarnation, *version))
             }
             Action::Failover(request) => self.fail_over(index, command, request),
-            Action::SetSyncReplica { namespace, revision, sync_replica } => {
-                self.set_sync_replica(index, command, (*namespace, *revision), sync_replica.as_ref())
+            Action::SetSyncReplica { namespace, revision, sync_replica, member } => {
+                self.set_sync_replica(index, command, (*namespace, *revision), sync_replica.as_ref(), *member)
             }
             Action::Pause { namespace, is_paused } => self.pause(index, command, *namespace, *is_paused),
             Action::Join(peer) => {
@@ -156,21 +227,46 @@ impl Decisions {
                 Ok(())
             }
             Action::Promote(_) => Ok(()),
+            Action::Upgrade(rules) => {
+                self.upgrade(index, *rules);
+                Ok(())
+            }
             Action::Leave(id) => {
                 let gone = self.members.remove(id).ok_or("it is not a member")?;
                 // Should the cluster join again, it gets no lease before it has applied that later entry.
                 if self.named(&gone.name).is_none() {
                     self.last_takeover.remove(&gone.name);
                 }
+                for governed in self.namespaces.values_mut() {
+                    if governed.in_sync.remove(id) && governed.sync_replica.take_if(|name| *name == gone.name).is_some()
+                    {
+                        governed.revision = index;
+                    }
+                }
                 self.append_journal(index, command, gone.name.to_string(), Kind::Left);
                 Ok(())
             }
             Action::Advise { namespace, to } => {
-                let name = self.governed(*namespace)?.name.clone();
-                self.append_journal(index, command, name, Kind::Advised(to.clone()));
+                let governed = self.governed(*namespace)?;
+                let (name, is_automatic) = (governed.name.clone(), governed.policy.mode == Mode::Automatic);
+                let kind = if is_automatic && self.has_in_sync_sets() { Kind::Blocked } else { Kind::Advised };
+                self.append_journal(index, command, name, kind(to.clone()));
                 Ok(())
             }
         }
+    }
+
+    /// A replica that was named under the earlier rules may lack the writes of a third cluster, so it must enter again.
+    fn upgrade(&mut self, index: u64, rules: Rules) {
+        if !self.has_in_sync_sets() {
+            let mut namespaces = std::mem::take(&mut self.namespaces);
+            for governed in namespaces.values_mut() {
+                governed.in_sync.extend(self.cluster(&governed.active_cluster).map(|peer| peer.id));
+                (governed.sync_replica, governed.revision) = (None, index);
+            }
+            self.namespaces = namespaces;
+        }
+        self.rules = self.rules.max(rules);
     }
 
     fn governed(&mut self, namespace: NamespaceId) -> Result<&mut Governed, Refusal> {
@@ -202,6 +298,8 @@ impl Decisions {
             is_paused: false,
             governed_from: index,
             sync_replica: None,
+            in_sync: BTreeSet::new(),
+            unprotected_since: None,
         };
         let next = known.map(|known| Governed { policy: policy.clone(), governed_from: index, ..known });
         let next = next.unwrap_or_else(fresh);
@@ -219,8 +317,12 @@ impl Decisions {
         index: u64,
         command: &Command,
         (namespace, revision): (NamespaceId, u64),
-        (by, incarnation, version): (&ClusterName, u64, FailoverVersion),
+        (by, member, incarnation, version): (&ClusterName, Option<MemberId>, u64, FailoverVersion),
     ) -> Result<(), Refusal> {
+        let member = member.filter(|_| self.has_in_sync_sets());
+        if self.namespaces.get(&namespace).zip(member).is_some_and(|(it, member)| self.has_lost_writes(it, member)) {
+            return Err(format!("cluster {by} may lack acknowledged writes"));
+        }
         let is_leased = self.namespaces.get(&namespace).is_some_and(|governed| self.is_leased(governed));
         let governed = self.governed(namespace)?;
         if governed.revision != revision {
@@ -229,6 +331,10 @@ impl Decisions {
         let has_failed_over = governed.ownership == Ownership::Unleased && governed.version < version;
         if governed.active_cluster != *by && !has_failed_over {
             return Err(format!("the namespace is active in cluster {}", governed.active_cluster));
+        }
+        // Under a version that the log has not assigned, the cluster may have written alone.
+        if let Some(member) = member.filter(|it| governed.version < version || !governed.in_sync.contains(it)) {
+            (governed.in_sync, governed.sync_replica) = ([member].into(), None);
         }
         let from = std::mem::replace(&mut governed.active_cluster, by.clone());
         governed.version = governed.version.max(version);
@@ -244,34 +350,55 @@ impl Decisions {
     }
 
     fn fail_over(&mut self, index: u64, command: &Command, request: &Failover) -> Result<(), Refusal> {
-        let Failover { namespace, revision, from, to, version, is_forced_takeover, is_complete } = request;
+        let Failover { namespace, from, to, version, is_forced_takeover, is_complete, .. } = request;
         if *is_forced_takeover {
             self.last_takeover.insert(from.clone(), index);
         }
-        let versions = self.cluster(to).and_then(|peer| peer.versions);
-        let versions = versions.ok_or_else(|| format!("cluster {to} has no member in the quorum"))?;
-        let is_leased = self.namespaces.get(namespace).is_some_and(|governed| self.is_leased(governed));
-        let governed = self.governed(*namespace)?;
-        if governed.revision != *revision || governed.active_cluster != *from {
-            return Err(STALE_REVISION.into());
-        }
-        if *is_forced_takeover && !(is_leased && matches!(governed.ownership, Ownership::Held(_))) {
-            return Err("the active cluster may be serving the namespace without a lease".into());
-        }
-        if let Some(sync_replica) =
-            governed.sync_replica.as_ref().filter(|sync_replica| !is_complete && *sync_replica != to)
-        {
-            return Err(not_sync_replica(sync_replica, to));
+        let target = self.cluster(to).and_then(|peer| Some((peer.id, peer.versions?)));
+        let (target, versions) = target.ok_or_else(|| format!("cluster {to} has no member in the quorum"))?;
+        let mut governed = self.governed(*namespace)?.clone();
+        self.check_failover(&governed, request)?;
+        let mut command = command.clone();
+        governed.sync_replica = None;
+        if self.has_in_sync_sets() {
+            let is_synchronous = governed.policy.is_synchronous() && self.is_leased(&governed);
+            let old_side = self.cluster(from).map(|peer| peer.id).filter(|id| governed.in_sync.contains(id));
+            let old_side = old_side.filter(|_| *is_complete && is_synchronous);
+            if is_synchronous && old_side.is_none() && !governed.in_sync.contains(&target) {
+                let separator = if command.reason.is_empty() { "" } else { "; " };
+                command.reason += &format!("{separator}{to} was not in sync, so acknowledged writes may be lost");
+            }
+            governed.in_sync = old_side.into_iter().chain([target]).collect();
+            governed.sync_replica = old_side.map(|_| from.clone());
         }
         governed.version = next_version(versions.initial, versions.increment, governed.version.max(*version));
         governed.active_cluster = to.clone();
-        governed.sync_replica = None;
         governed.revision = index;
         governed.since = command.at;
-        governed.ownership = if is_leased { Ownership::Vacant } else { Ownership::Unleased };
+        governed.ownership = if self.is_leased(&governed) { Ownership::Vacant } else { Ownership::Unleased };
         let (name, version) = (governed.name.clone(), governed.version);
-        self.append_journal(index, command, name, Kind::FailedOver { from: from.clone(), to: to.clone(), version });
+        self.namespaces.insert(*namespace, governed);
+        self.append_journal(index, &command, name, Kind::FailedOver { from: from.clone(), to: to.clone(), version });
         Ok(())
+    }
+
+    fn check_failover(&self, governed: &Governed, request: &Failover) -> Result<(), Refusal> {
+        let Failover { revision, from, to, is_forced_takeover, is_complete, is_automatic, .. } = request;
+        if governed.revision != *revision || governed.active_cluster != *from {
+            return Err(STALE_REVISION.into());
+        }
+        if *is_forced_takeover && !(self.is_leased(governed) && matches!(governed.ownership, Ownership::Held(_))) {
+            return Err("the active cluster may be serving the namespace without a lease".into());
+        }
+        match (self.has_in_sync_sets(), &governed.sync_replica) {
+            (true, _) if *is_automatic && !self.may_promote(governed, to) => {
+                Err(format!("cluster {to} may lack acknowledged writes"))
+            }
+            (false, Some(sync_replica)) if !is_complete && sync_replica != to => {
+                Err(not_sync_replica(sync_replica, to))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn set_sync_replica(
@@ -280,24 +407,29 @@ impl Decisions {
         command: &Command,
         (namespace, revision): (NamespaceId, u64),
         sync_replica: Option<&ClusterName>,
+        member: Option<MemberId>,
     ) -> Result<(), Refusal> {
-        let governed = self.governed(namespace)?;
+        let mut governed = self.governed(namespace)?.clone();
         if governed.revision != revision {
             return Err(STALE_REVISION.into());
         }
-        // Invalidates commands that were based on the previous state.
-        governed.revision = index;
-        let before = std::mem::replace(&mut governed.sync_replica, sync_replica.cloned());
         let name = governed.name.clone();
-        if before.as_ref() == sync_replica {
-            return Ok(());
+        match sync_replica {
+            _ if governed.sync_replica.as_ref() == sync_replica => {}
+            Some(replica) if self.has_in_sync_sets() => {
+                let member = member.filter(|id| self.members.contains_key(id)).ok_or("the replica is not a member")?;
+                governed.in_sync.retain(|id| self.members.get(id).is_some_and(|it| it.name == governed.active_cluster));
+                governed.in_sync.insert(member);
+                self.append_journal(index, command, name, Kind::SyncReplicaSet(replica.clone()));
+            }
+            Some(replica) => self.append_journal(index, command, name, Kind::SyncReplicaSet(replica.clone())),
+            // `record_lost_replica` follows.
+            None if self.has_in_sync_sets() => {}
+            None => self.append_journal(index, command, name, Kind::SyncReplicaCleared),
         }
-        self.append_journal(
-            index,
-            command,
-            name,
-            sync_replica.map_or(Kind::SyncReplicaCleared, |sync_replica| Kind::SyncReplicaSet(sync_replica.clone())),
-        );
+        // The new revision invalidates commands that were based on the previous state.
+        self.namespaces
+            .insert(namespace, Governed { revision: index, sync_replica: sync_replica.cloned(), ..governed });
         Ok(())
     }
 

@@ -44,7 +44,8 @@ impl Log {
 
     fn accept(&mut self, by: &str, revision: u64, version: i64) -> Result<(), Refusal> {
         let version = FailoverVersion(version);
-        self.append(Action::Accept { namespace: id(), revision, by: by.into(), incarnation: 5, version })
+        let member = self.decisions.cluster(&by.into()).map(|peer| peer.id);
+        self.append(Action::Accept { namespace: id(), revision, by: by.into(), member, incarnation: 5, version })
     }
 
     fn fail_over(&mut self, to: &str, is_forced_takeover: bool) -> Result<(), Refusal> {
@@ -58,11 +59,18 @@ impl Log {
             version,
             is_forced_takeover,
             is_complete: false,
+            is_automatic: is_forced_takeover,
         }))
     }
 
     fn set_sync_replica(&mut self, revision: u64, sync_replica: Option<&str>) -> Result<(), Refusal> {
-        self.append(Action::SetSyncReplica { namespace: id(), revision, sync_replica: sync_replica.map(Into::into) })
+        let member = sync_replica.and_then(|name| self.decisions.cluster(&name.into())).map(|peer| peer.id);
+        self.append(Action::SetSyncReplica {
+            namespace: id(),
+            revision,
+            member,
+            sync_replica: sync_replica.map(Into::into),
+        })
     }
 
     fn shop(&self) -> &Governed {
@@ -168,4 +176,52 @@ fn what_a_policy_needs() {
     let stranger = Policy { order: vec!["a".into(), "b".into()], mode: Mode::Recommend, ..Policy::default() };
     assert_eq!(stranger.check(&log.decisions).unwrap_err(), "names cluster b, which has no member in the quorum");
     assert_eq!(Policy::default().minimum_stay, Duration::from_secs(300));
+}
+
+/// `a` serves the namespace with durability `remote`, and has dropped its replica `b`.
+fn after_a_dropped_replica(rules: Rules, allows_data_loss: bool) -> Log {
+    let mut log = Log::new();
+    if rules != Rules::default() {
+        log.append(Action::Upgrade(rules)).unwrap();
+    }
+    log.policy(Mode::Automatic).unwrap();
+    let Governed { name, policy, active_cluster, version, .. } = log.shop().clone();
+    let policy = Policy { durability: Durability::Remote, allows_data_loss, ..policy };
+    log.append(Action::SetPolicy { namespace: id(), name, policy, active_cluster, version }).unwrap();
+    log.accept("a", log.shop().revision, 1).unwrap();
+    for replica in [Some("b"), None] {
+        log.set_sync_replica(log.shop().revision, replica).unwrap();
+    }
+    log
+}
+
+#[test]
+fn a_dropped_replica_is_promoted_only_by_choice_and_the_journal_records_the_risk() {
+    let mut forced = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    assert_eq!(forced.fail_over("b", true), Err("cluster b may lack acknowledged writes".into()));
+    forced.fail_over("b", false).unwrap();
+    let mut allowed = after_a_dropped_replica(Rules::IN_SYNC_SETS, true);
+    allowed.fail_over("b", true).unwrap();
+    for log in [forced, allowed] {
+        let reason = &log.decisions.journal.back().unwrap().reason;
+        assert_eq!(reason, "why; b was not in sync, so acknowledged writes may be lost");
+    }
+}
+
+#[test]
+fn before_the_upgrade_the_log_is_applied_as_in_release_0_3() {
+    let mut log = after_a_dropped_replica(Rules::default(), false);
+    log.fail_over("b", true).unwrap();
+    assert_eq!((log.shop().in_sync.len(), log.shop().unprotected_since), (0, None));
+    assert_eq!(log.decisions.journal.back().unwrap().reason, "why");
+}
+
+#[test]
+fn a_pause_shrinks_the_in_sync_set_and_the_journal_says_so() {
+    let mut log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
+    assert_eq!(log.shop().in_sync, [MemberId(1), MemberId(2)].into());
+    log.append(Action::Pause { namespace: None, is_paused: true }).unwrap();
+    assert_eq!(log.shop().in_sync, [MemberId(1)].into());
+    assert_eq!(log.decisions.journal.back().unwrap().kind, Kind::SyncReplicaCleared);
 }

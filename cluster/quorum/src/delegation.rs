@@ -110,6 +110,11 @@ impl LeaseState {
             lease: self.lease.map(|until| proto_duration(until.since(now))),
             stepped_down: self.stepped_down.iter().map(stepped_down).collect(),
             forced: self.forced.iter().map(forced).collect(),
+            moved: self
+                .moved
+                .iter()
+                .map(|(id, (by, version))| wire::Accept { by: by.to_string(), ..forced((id, version)) })
+                .collect(),
             sync_replicated_namespace_ids: self.sync_replicated.iter().copied().map(namespace_bytes).collect(),
             ..internal::RenewLeaseResponse::default()
         }
@@ -125,6 +130,9 @@ impl LeaseState {
         let stepped_down = response.stepped_down.iter().map(|it| Ok((namespace_of(&it.namespace_id)?, it.revision)));
         let forced = response.forced.iter();
         let forced = forced.map(|it| Ok((namespace_of(&it.namespace_id)?, FailoverVersion(it.failover_version))));
+        let moved = response.moved.iter().map(|it| {
+            Ok((namespace_of(&it.namespace_id)?, (it.by.as_str().into(), FailoverVersion(it.failover_version))))
+        });
         let sync_replicated = response.sync_replicated_namespace_ids.iter().map(|id| namespace_of(id));
         Ok(Self {
             decisions: decisions.map_or_else(|| self.decisions.clone(), std::sync::Arc::new),
@@ -134,6 +142,7 @@ impl LeaseState {
             copy_expires_at: Some(asked_at + LEASE - DRIFT),
             stepped_down: stepped_down.collect::<Result<_, _>>()?,
             forced: forced.collect::<Result<_, _>>()?,
+            moved: moved.collect::<Result<_, _>>()?,
             sync_replicated: sync_replicated.collect::<Result<_, _>>()?,
         })
     }

@@ -5,12 +5,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use replicator_types::{ids::NamespaceId, time::Timestamp, version::ClusterName};
+use replicator_types::{ids::NamespaceId, version::ClusterName};
 
 use crate::{
     decisions::{Decisions, Governed, Ownership},
+    observed::Observed,
     policy::Mode,
-    reports::{ClusterFault, NamespaceStatus, Reports},
+    reports::{ClusterFault, NamespaceStatus, Report, Reports},
     timing::MonotonicTime,
 };
 
@@ -38,8 +39,8 @@ pub(crate) struct Evaluator<'a> {
     pub(crate) reports: &'a Reports,
     pub(crate) voters: &'a [u64],
     pub(crate) now: MonotonicTime,
-    pub(crate) wall: Timestamp,
-    /// When this member became leader. It may have missed reports before that.
+    pub(crate) observed: &'a Observed,
+    /// When this member became leader, or else when it started. It may have missed reports before that.
     pub(crate) leader_since: MonotonicTime,
 }
 
@@ -99,9 +100,12 @@ impl Evaluator<'_> {
         let found = |reason: String, to, is_graceful| {
             Some(Finding { namespace, name: governed.name.clone(), reason, to, is_graceful })
         };
-        let stay = self.wall.since(governed.since);
-        if let Some((fault, is_down)) = self.fault(active_cluster, governed.policy.fault_timeout(), stay) {
+        let stay = self.observed.stay(namespace, active_cluster, self.now);
+        if let Some((fault, is_down)) = self.active_fault((namespace, governed)) {
             let to = match is_down || governed.policy.minimum_stay <= stay {
+                true if governed.policy.mode == Mode::Automatic && self.voters.len() < 3 => {
+                    Err("Automatic failover takes effect once the quorum has three voters".into())
+                }
                 true if self.is_stuck(governed) => Err("It has not taken a lease yet, and may still be serving".into()),
                 // The members may have different synchronous replicas. They gather again once they are served.
                 true if is_down => self.successor(members).or_else(|_| self.successor(&members[..1])),
@@ -122,7 +126,9 @@ impl Evaluator<'_> {
         let (mut findings, (_, first)) = (Vec::new(), members[0]);
         let to = &first.active_cluster;
         for member @ (namespace, governed) in members.iter().copied().filter(|(_, it)| it.active_cluster != *to) {
-            let fault = self.fault(&governed.active_cluster, first.policy.fault_timeout(), Duration::MAX);
+            let fault = self
+                .restore_fault(governed)
+                .or_else(|| self.fault(&governed.active_cluster, first.policy.fault_timeout(), Duration::MAX));
             let obstacle = if fault.is_some() { self.obstacle(member, to) } else { self.unsuitability(member, to) };
             let (reason, to) = match (&fault, obstacle) {
                 (None, _) if !findings.is_empty() => continue,
@@ -146,11 +152,46 @@ impl Evaluator<'_> {
     /// If a group's first member cannot leave a cluster that is down, evaluates the other members there one by one.
     fn leave_first_behind(&self, members: &[Judged<'_>]) -> Vec<Finding> {
         let cluster = &members[0].1.active_cluster;
-        let is_down = |governed: &Governed| {
-            let fault = self.fault(cluster, governed.policy.fault_timeout(), self.wall.since(governed.since));
-            governed.active_cluster == *cluster && fault.is_some_and(|(_, is_down)| is_down)
+        let is_down = |member: &&Judged<'_>| {
+            member.1.active_cluster == *cluster && self.active_fault(**member).is_some_and(|(_, is_down)| is_down)
         };
-        members[1..].iter().filter(|(_, it)| is_down(it)).filter_map(|member| self.evaluate(&[*member])).collect()
+        members[1..].iter().filter(is_down).filter_map(|member| self.evaluate(&[*member])).collect()
+    }
+
+    /// The fault of a namespace's active cluster, and whether it serves nothing.
+    pub(crate) fn active_fault(&self, (namespace, governed): Judged<'_>) -> Option<(String, bool)> {
+        let (cluster, timeout) = (&governed.active_cluster, governed.policy.fault_timeout());
+        self.restore_fault(governed)
+            .or_else(|| self.fault(cluster, timeout, self.observed.stay(namespace, cluster, self.now)))
+    }
+
+    fn restore_fault(&self, governed: &Governed) -> Option<(String, bool)> {
+        let active = self.decisions.cluster(&governed.active_cluster)?;
+        let has_lost_writes = self.decisions.has_lost_writes(governed, active.id);
+        has_lost_writes.then(|| (format!("cluster {} was restored from a backup", active.name), true))
+    }
+
+    /// A cluster's report, if it is recent.
+    pub(crate) fn report_of(&self, cluster: &ClusterName) -> Option<&Report> {
+        self.reports.fresh(self.decisions.cluster(cluster)?.id, self.now)
+    }
+
+    /// What a cluster has recently reported of a namespace.
+    pub(crate) fn status_in(&self, namespace: NamespaceId, cluster: &ClusterName) -> Option<&NamespaceStatus> {
+        self.report_of(cluster)?.statuses.get(&namespace)
+    }
+
+    /// An upper bound on a standby's lag when the active cluster's last lease ended. Whatever that cluster wrote after
+    /// its last report counts as missing.
+    fn lag(&self, (namespace, governed): Judged<'_>, cluster: &ClusterName) -> Option<Duration> {
+        if self.decisions.is_in_sync(governed, cluster) {
+            return Some(Duration::ZERO);
+        }
+        let active = self.decisions.cluster(&governed.active_cluster)?;
+        let (report, ago) = self.reports.latest(active.id, self.now)?;
+        let status = report.statuses.get(&namespace).filter(|it| it.active_version == Some(governed.version))?;
+        let unreported = self.observed.lease_end(&active.name, self.now).since(self.now - ago);
+        Some(status.lags.get(cluster)?.saturating_add(unreported))
     }
 
     /// A cluster's fault, once it has lasted for `timeout`, and whether the cluster is down.
@@ -169,19 +210,24 @@ impl Evaluator<'_> {
         (timeout <= *lasted + ago).then(|| (format!("cluster {cluster}: {text}"), *is_down && timeout <= stay))
     }
 
+    /// The most advanced of the clusters that can take over. Among those that are about equal, the order decides.
     fn successor(&self, members: &[Judged<'_>]) -> Result<ClusterName, String> {
         let (mut obstacles, (first, governed)) = (Vec::new(), members[0]);
+        let mut eligible = Vec::new();
         for cluster in governed.policy.order.iter().filter(|cluster| **cluster != governed.active_cluster) {
             let mut moving = members.iter().filter(|(_, it)| it.active_cluster != *cluster);
             match moving.find_map(|member| Some((member, self.obstacle(*member, cluster)?))) {
-                None => return Ok(cluster.clone()),
+                None if self.decisions.is_in_sync(governed, cluster) => return Ok(cluster.clone()),
+                None => eligible.push((self.lag(members[0], cluster).unwrap_or(Duration::MAX), cluster)),
                 Some(((id, _), obstacle)) if *id == first => obstacles.push(format!("{cluster}: {obstacle}")),
                 Some(((_, other), obstacle)) => {
                     obstacles.push(format!("{cluster}: for {} of its group, {obstacle}", other.name))
                 }
             }
         }
-        Err(obstacles.join("; "))
+        let least = eligible.iter().map(|(lag, _)| *lag).min().unwrap_or_default();
+        let best = eligible.into_iter().find(|(lag, _)| *lag <= least.saturating_add(LAG_TOLERANCE));
+        best.map(|(_, cluster)| cluster.clone()).ok_or_else(|| obstacles.join("; "))
     }
 
     /// Why a cluster cannot become active at all. A cluster that does not know that the quorum governs the namespace
@@ -194,8 +240,18 @@ impl Evaluator<'_> {
 
     /// What prevents a cluster from taking over a namespace by force.
     fn obstacle(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
-        if !member.1.is_safe_in(cluster) {
+        if !self.decisions.may_promote(member.1, cluster) {
             return Some("it may lack acknowledged writes".into());
+        }
+        if let Some(limit) = member.1.policy.max_lag {
+            match self.lag(member, cluster) {
+                None => return Some("its lag is unknown, and the policy has a maximum".into()),
+                Some(lag) if limit < lag => {
+                    let (lag, limit) = (lag.as_secs_f64(), limit.as_secs_f64());
+                    return Some(format!("it may lag by {lag:.1} s, and the policy's maximum is {limit} s"));
+                }
+                Some(_) => {}
+            }
         }
         self.unsuitability(member, cluster)
     }
@@ -232,6 +288,9 @@ impl Evaluator<'_> {
     }
 }
 
+/// Lag is sampled twice a second, so a smaller difference says nothing.
+const LAG_TOLERANCE: Duration = Duration::from_secs(1);
+
 impl Finding {
     /// Formats the finding as a sentence.
     #[must_use]
@@ -250,10 +309,7 @@ mod tests {
     use replicator_types::ids::ClusterId;
 
     use super::*;
-    use crate::{
-        decisions::{MemberId, Peer, Versions},
-        reports::Report,
-    };
+    use crate::decisions::{MemberId, Peer, Versions};
 
     #[test]
     fn a_new_member_is_silent_only_since_it_joined() {
@@ -265,9 +321,15 @@ mod tests {
             let mut reports = Reports::default();
             reports.set_members(&decisions.members, at(20));
             reports.record(MemberId(1), now, Report::default());
-            let wall = Timestamp::ZERO;
-            let evaluator =
-                Evaluator { decisions: &decisions, reports: &reports, voters: &[1], now, wall, leader_since: at(0) };
+            let observed = &Observed::default();
+            let evaluator = Evaluator {
+                decisions: &decisions,
+                reports: &reports,
+                voters: &[1],
+                now,
+                observed,
+                leader_since: at(0),
+            };
             evaluator.fault(&"a".into(), Duration::from_secs(5), Duration::ZERO).map(|(text, _)| text)
         };
         assert_eq!(fault_at(at(21)), None);

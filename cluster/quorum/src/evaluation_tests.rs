@@ -13,13 +13,17 @@ use crate::{
     Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Peer, Policy, Report,
     decisions::{Ownership, Versions},
     evaluation::Evaluator,
+    observed::Observed,
     reports::Reports,
 };
+
+/// When the reports arrive: an hour after the namespaces became active.
+const NOW: MonotonicTime = MonotonicTime(Duration::from_secs(3_600));
 
 /// Evaluates the namespaces `n0`, `n1` and so on, which are active in the clusters of these letters. `status` gets a cluster
 /// and a namespace's number.
 fn findings(active: &str, down: &str, status: impl Fn(char, u8) -> NamespaceStatus) -> Vec<String> {
-    findings_after(active, down, status, |_, _| MonotonicTime::default())
+    findings_after(active, down, status, |_, _| NOW)
 }
 
 /// `change` also returns the time of the evaluation.
@@ -29,7 +33,7 @@ fn findings_after(
     status: impl Fn(char, u8) -> NamespaceStatus,
     change: impl FnOnce(&mut Decisions, &mut Reports) -> MonotonicTime,
 ) -> Vec<String> {
-    let (mut decisions, mut reports, now) = (Decisions::default(), Reports::default(), MonotonicTime::default());
+    let (mut decisions, mut reports, now) = (Decisions::default(), Reports::default(), NOW);
     for (name, number) in ('a'..='c').zip(1..) {
         let (id, versions) = (MemberId(number as u64), Some(Versions { initial: ClusterId(number), increment: 10 }));
         decisions
@@ -56,9 +60,11 @@ fn findings_after(
         let (requester, reason) = Default::default();
         decisions.apply(1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).unwrap();
     }
-    let wall = Timestamp::from_millis(3_600_000);
+    let observed = &mut Observed::default();
+    observed.update(&decisions, |_| false, MonotonicTime::default());
     let (leader_since, now) = (now, change(&mut decisions, &mut reports));
-    let evaluator = Evaluator { decisions: &decisions, reports: &reports, voters: &[1, 2, 3], now, wall, leader_since };
+    let evaluator =
+        Evaluator { decisions: &decisions, reports: &reports, voters: &[1, 2, 3], now, observed, leader_since };
     let line = |it: crate::Finding| match it.to {
         Ok(to) => format!("{} {} {to}", it.name, if it.is_graceful { "to" } else { "by force to" }),
         Err(why) => format!("{} stays: {why}", it.name),
@@ -115,7 +121,7 @@ fn a_member_does_not_stay_in_a_dead_cluster_for_the_sake_of_its_group() {
 #[test]
 fn a_member_that_cannot_be_fenced_does_not_hold_up_its_group() {
     let a_falls_silent = |decisions: &mut Decisions, reports: &mut Reports| {
-        let later = MonotonicTime(Duration::from_secs(60));
+        let later = NOW + Duration::from_secs(60);
         for id in [MemberId(2), MemberId(3)] {
             let report = reports.latest(id, later).unwrap().0.clone();
             reports.record(id, later, report);
@@ -125,4 +131,51 @@ fn a_member_that_cannot_be_fenced_does_not_hold_up_its_group() {
     };
     let found = findings_after("aa", "", |_, number| grouped(number, false), a_falls_silent);
     assert_eq!(found, ["n0 stays: It has not taken a lease yet, and may still be serving", "n1 by force to b"]);
+}
+
+/// The findings when `a` is down, and has reported these lags of `b` and `c` in seconds.
+fn findings_with_lags(lags: [Option<u64>; 2], max_lag: Option<u64>) -> Vec<String> {
+    let known =
+        ["b", "c"].into_iter().zip(lags).filter_map(|(name, lag)| Some((name.into(), Duration::from_secs(lag?))));
+    let status =
+        NamespaceStatus { lags: known.collect(), active_version: Some(FailoverVersion(1)), ..Default::default() };
+    findings_after(
+        "a",
+        "a",
+        |_, _| status.clone(),
+        |decisions, _| {
+            decisions.namespaces.values_mut().for_each(|it| it.policy.max_lag = max_lag.map(Duration::from_secs));
+            NOW + Duration::from_secs(1)
+        },
+    )
+}
+
+#[test]
+fn the_most_advanced_cluster_is_promoted() {
+    assert_eq!(findings_with_lags([Some(9), Some(0)], None), ["n0 by force to c"]);
+    assert_eq!(findings_with_lags([None, Some(60)], None), ["n0 by force to c"]);
+    assert_eq!(findings_with_lags([Some(1), Some(0)], None), ["n0 by force to b"]);
+    assert_eq!(findings_with_lags([None, None], None), ["n0 by force to b"]);
+}
+
+#[test]
+fn a_maximum_lag_needs_evidence_and_counts_the_time_since_the_last_report() {
+    assert_eq!(findings_with_lags([Some(29), None], Some(30)), ["n0 by force to b"]);
+    let refusal = "n0 stays: b: it may lag by 31.0 s, and the policy's maximum is 30 s; \
+                   c: its lag is unknown, and the policy has a maximum";
+    assert_eq!(findings_with_lags([Some(30), None], Some(30)), [refusal]);
+}
+
+#[test]
+fn a_failover_does_not_depend_on_the_wall_clock_that_dated_the_last_one() {
+    let findings = findings_after(
+        "a",
+        "a",
+        |_, _| NamespaceStatus::default(),
+        |decisions, _| {
+            decisions.namespaces.values_mut().for_each(|governed| governed.since = Timestamp::MAX);
+            NOW
+        },
+    );
+    assert_eq!(findings, ["n0 by force to b"]);
 }

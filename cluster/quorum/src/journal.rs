@@ -50,6 +50,8 @@ pub enum Kind {
     SyncReplicaCleared,
     /// A failover to this cluster is recommended.
     Advised(ClusterName),
+    /// The only current copy is lost. The namespace waits for it, or for a forced failover, such as to this cluster.
+    Blocked(ClusterName),
 }
 
 /// How many journal entries are kept.

@@ -34,7 +34,9 @@ pub struct LeaseState {
     pub stepped_down: BTreeMap<NamespaceId, u64>,
     /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub forced: BTreeMap<NamespaceId, FailoverVersion>,
-    /// Namespaces for which every local shard already waits for a synchronous replica.
+    /// Failovers that the new active cluster has reported, and that are not durable here, as when the disk is full.
+    pub moved: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
+    /// Namespaces whose writes a synchronous replica can be expected to confirm.
     pub sync_replicated: BTreeSet<NamespaceId>,
 }
 
@@ -85,6 +87,9 @@ impl LeaseState {
         let Some(governed) = self.decisions.namespaces.get(&namespace) else { return Ok(()) };
         if self.forced.get(&namespace) == Some(&version) {
             return Ok(());
+        }
+        if let Some((active, _)) = self.moved.get(&namespace).filter(|(_, moved)| version < *moved) {
+            return Err(Denied::Elsewhere(active.clone()));
         }
         // These decisions may be slightly older than those under which the cluster stepped down.
         if self.stepped_down.get(&namespace).is_some_and(|stepped_down| governed.revision <= *stepped_down) {

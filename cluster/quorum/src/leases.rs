@@ -86,7 +86,9 @@ impl Lease {
             voters.iter().filter_map(|voter| self.granted.get(&MemberId(*voter)).copied()).collect();
         since.sort_unstable_by(|one, other| other.cmp(one));
         let length = if planted(Defect::LeaseIgnoresDrift) { LEASE } else { LEASE - DRIFT };
-        since.get(voters.len() / 2).map(|since| *since + length)
+        // Of two voters, each is in every majority, so one grant blocks a takeover.
+        let needed = if voters.len() == 2 { 1 } else { voters.len() / 2 + 1 };
+        since.get(needed - 1).map(|since| *since + length)
     }
 }
 

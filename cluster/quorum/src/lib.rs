@@ -31,6 +31,10 @@ pub mod command;
 pub mod decisions;
 pub mod journal;
 
+pub mod in_sync;
+#[cfg(test)]
+mod in_sync_tests;
+
 mod entry;
 mod wire;
 
@@ -39,10 +43,14 @@ mod log;
 mod leases;
 mod reports;
 
+mod links;
+mod observed;
+
 mod evaluation;
 #[cfg(test)]
 mod evaluation_tests;
 mod pending_failover;
+mod protection;
 mod stored;
 
 pub mod lease_state;
@@ -52,13 +60,15 @@ mod delegation;
 pub mod member;
 
 pub use command::{Action, Command};
-pub use decisions::{Decisions, Governed, MemberId, Ownership, Peer};
+pub use decisions::{Decisions, Governed, MemberId, Ownership, Peer, Rules};
 pub use evaluation::Finding;
+pub use in_sync::Enforced;
 pub use journal::{JournalEntry, Kind};
 pub use lease_state::{Denied, LeaseState};
 pub use member::{Confirmation, Identity, Member, Output};
 pub use policy::{Durability, Mode, Policy};
-pub use reports::{ClusterFault, NamespaceStatus, Report, SyncReplica};
+pub use protection::Unprotected;
+pub use reports::{ClusterFault, NamespaceStatus, Report};
 pub use stored::belonged_to_group;
 pub use timing::MonotonicTime;
 pub use wire::Malformed;

@@ -8,6 +8,7 @@ mod delegating;
 mod leading;
 mod leasing;
 mod outbox;
+mod sending;
 mod suggestions;
 mod sync_replica;
 
@@ -32,14 +33,18 @@ pub use self::delegating::Confirmation;
 use self::{outbox::Outbox, sync_replica::SyncReplicaState};
 use crate::{
     command::{Action, Command, Failover},
-    decisions::{Decisions, MemberId, Ownership, Peer},
+    decisions::{Decisions, MemberId, Ownership, Peer, Rules},
     delegation::Delegations,
     entry,
     evaluation::Finding,
+    in_sync::Enforced,
     lease_state::LeaseState,
     leases::{Lease, LeaseGrants},
+    links::Links,
     log::Log,
+    observed::Observed,
     pending_failover::PendingFailover,
+    protection::Unprotected,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
     stored::{self, Stored},
     timing::{CLAIM, DRIFT, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE, MonotonicTime, RENEWAL_INTERVAL, TICK},
@@ -73,9 +78,9 @@ pub enum Output {
     Decided(Arc<Decisions>),
     /// The result of the proposal with this ticket.
     ProposalResult(u64, Result<(), String>),
-    /// Set or clear the synchronous replica, which must have every write of the namespace before it is acknowledged,
-    /// then call [`Member::handle_sync_replica_set`].
-    SetSyncReplica(NamespaceId, Option<ClusterName>),
+    /// Make the shards wait until these clusters have a write of the namespace before it is acknowledged, then call
+    /// [`Member::handle_sync_replica_set`].
+    SetSyncReplica(NamespaceId, Enforced),
     /// The quorum asks this cluster for a graceful handover of a namespace.
     HandOver {
         /// The namespace.
@@ -120,6 +125,7 @@ pub struct Member {
     entropy: Entropy,
     now: MonotonicTime,
     wall: Timestamp,
+    started: MonotonicTime,
     ticked: MonotonicTime,
     renewed: Option<MonotonicTime>,
     grants: LeaseGrants,
@@ -129,6 +135,8 @@ pub struct Member {
     /// The member that added this one, until the log contains that member.
     inviter: Option<Peer>,
     reports: Reports,
+    links: Links,
+    observed: Observed,
     own_report: Report,
     /// The active cluster and failover version of each namespace, according to this cluster's records.
     records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
@@ -203,6 +211,7 @@ impl Member {
             entropy,
             now,
             wall: Timestamp::ZERO,
+            started: now,
             ticked: now,
             renewed: None,
             grants: LeaseGrants::new(alone_at),
@@ -210,7 +219,9 @@ impl Member {
             blocked_takeovers: BTreeMap::new(),
             inviter: None,
             reports: Reports::default(),
-            own_report: Report::default(),
+            links: Links::default(),
+            observed: Observed::default(),
+            own_report: Report { known_rules: Rules::NEWEST, ..Report::default() },
             records: BTreeMap::new(),
             stepped_down: stepped_down.into_iter().map(|(namespace, revision)| (namespace, (revision, now))).collect(),
             forced,
@@ -284,6 +295,7 @@ impl Member {
             copy_expires_at: None,
             stepped_down: self.step_downs().collect(),
             forced: self.forced.clone(),
+            moved: self.reported_failovers(),
             sync_replicated: self.sync_replicated(),
         }
     }
@@ -292,6 +304,17 @@ impl Member {
     #[must_use]
     pub fn findings(&self) -> Vec<Finding> {
         self.evaluator().findings()
+    }
+
+    /// The synchronous namespaces that lack their protection, in this member's view.
+    #[must_use]
+    pub fn unprotected(&self) -> Vec<Unprotected> {
+        self.evaluator().unprotected()
+    }
+
+    /// Records the newest rules that no rollback can take from this member.
+    pub fn handle_finalized(&mut self, rules: Rules) {
+        self.own_report.finalized_rules = rules;
     }
 
     /// Bootstraps a new group. Returns `false`, and does nothing, if the member already belongs to one.
@@ -352,6 +375,8 @@ impl Member {
             self.renewed = Some(now);
             self.renew();
         }
+        let log = self.node.store();
+        self.observed.update(&log.decisions, |name| self.reports.is_lease_expired(name, &log.members.voters, now), now);
         self.accept();
         self.reconcile_sync_replicas();
         self.resend();
@@ -386,6 +411,9 @@ impl Member {
     /// Records that the backup's group has since removed this cluster, which will therefore not be readmitted.
     pub fn handle_removal(&mut self) {
         self.is_restored = false;
+        for namespace in Vec::from_iter(self.records.keys().copied()) {
+            self.enforce(namespace, Enforced::default());
+        }
         self.outbox.mark_changed();
     }
 
@@ -398,10 +426,21 @@ impl Member {
     /// Submits a proposal. Returns the ticket that identifies its [`Output::ProposalResult`].
     ///
     /// `has_stepped_down`: this cluster steps down for the namespace that is to fail over.
-    pub fn submit(&mut self, requester: String, reason: String, action: Action, has_stepped_down: bool) -> u64 {
+    pub fn submit(&mut self, requester: String, reason: String, mut action: Action, has_stepped_down: bool) -> u64 {
+        if let Action::Accept { member, .. } = &mut action {
+            *member = Some(self.me.id);
+        }
         let ticket = self.entropy.next_u64() | 1;
         if has_stepped_down && let Action::Failover(Failover { namespace, revision, .. }) = &action {
             self.step_down_for(*namespace, *revision);
+        }
+        // A leader of release 0.3 would drop the options that it does not know.
+        if let Action::SetPolicy { policy, .. } = &action
+            && policy.needs_in_sync_sets()
+            && let Err(refusal) = policy.check(self.decisions())
+        {
+            self.outbox.push_now(Output::ProposalResult(ticket, Err(refusal)));
+            return ticket;
         }
         let command = Command { at: self.wall, requester, reason, ticket, action };
         self.enqueue_proposal(command, has_stepped_down, true);
@@ -428,7 +467,11 @@ impl Member {
     pub fn handle_packet(&mut self, now: MonotonicTime, packet: &wire::Packet) -> Result<(), Malformed> {
         // A grant counts from now. Counted from the last tick, it could expire before the lease that it is part of.
         self.now = self.now.max(now);
-        if packet.to != self.me.id.0 || packet.group == 0 || packet.from == self.me.id.0 {
+        if packet.group == 0 || packet.from == self.me.id.0 {
+            return Ok(());
+        }
+        if packet.to != self.me.id.0 {
+            self.relay(packet);
             return Ok(());
         }
         if self.group == 0 && matches!(packet.body, Some(Body::Message(_))) {
@@ -440,6 +483,9 @@ impl Member {
             return Ok(());
         }
         let from = MemberId(packet.from);
+        if !packet.is_relayed {
+            self.links.record(from, self.now);
+        }
         if let Some(sender) = packet.sender.as_ref().filter(|_| !self.decisions().members.contains_key(&from)) {
             self.inviter = Some(Peer::try_from(sender)?).filter(|sender| sender.id == from);
         }
@@ -658,31 +704,13 @@ impl Member {
     }
 
     fn complete_proposal(&mut self, ticket: u64, verdict: Result<(), String>) {
-        if self.proposals.remove(&ticket).is_some_and(|proposal| proposal.has_waiter) {
+        let Some(proposal) = self.proposals.remove(&ticket) else { return };
+        if verdict.is_ok() {
+            self.on_own_entry(&proposal.command.action);
+        }
+        if proposal.has_waiter {
             self.outbox.push_after_write(Output::ProposalResult(ticket, verdict));
         }
-    }
-
-    /// Sends a message that depends on the state, once that state is durable.
-    fn send(&mut self, to: MemberId, body: Body) {
-        if let Some(output) = self.packet(to, body) {
-            self.outbox.push_after_write(output);
-        }
-    }
-
-    /// Sends a transient message immediately.
-    fn send_now(&mut self, to: MemberId, body: Body) {
-        if let Some(output) = self.packet(to, body) {
-            self.outbox.push_now(output);
-        }
-    }
-
-    fn packet(&self, to: MemberId, body: Body) -> Option<Output> {
-        let inviter = self.inviter.as_ref().filter(|inviter| inviter.id == to);
-        let peer = self.decisions().members.get(&to).or(inviter)?.clone();
-        let sender = matches!(body, Body::Message(_)).then(|| (&self.me).into());
-        let packet = wire::Packet { group: self.group, from: self.me.id.0, to: to.0, sender, body: Some(body) };
-        Some(Output::Send(peer, Box::new(packet)))
     }
 }
 

@@ -21,6 +21,13 @@ pub struct Policy {
     pub fails_back: bool,
     /// Which clusters have a write when it is acknowledged.
     pub durability: Durability,
+    /// If no cluster of the in-sync set is left, promote another one, and lose the writes that it lacks. Kafka calls this
+    /// an unclean leader election.
+    pub allows_data_loss: bool,
+    /// How long a write waits before its synchronous replica counts as missing; `None` for the default.
+    pub replica_timeout: Option<Duration>,
+    /// The largest replication lag at which a cluster outside the in-sync set is promoted.
+    pub max_lag: Option<Duration>,
 }
 
 /// Who initiates the failovers of a namespace.
@@ -68,6 +75,9 @@ impl Default for Policy {
             minimum_stay: Duration::from_secs(300),
             fails_back: false,
             durability: Durability::Local,
+            allows_data_loss: false,
+            replica_timeout: None,
+            max_lag: None,
         }
     }
 }
@@ -77,6 +87,24 @@ impl Policy {
     #[must_use]
     pub fn fault_timeout(&self) -> Duration {
         if self.is_fast { Duration::from_millis(1_500) } else { Duration::from_secs(5) }
+    }
+
+    /// Whether writes wait for a synchronous replica.
+    #[must_use]
+    pub fn is_synchronous(&self) -> bool {
+        self.durability != Durability::Local
+    }
+
+    /// Whether the quorum may only promote a cluster that has every acknowledged write.
+    #[must_use]
+    pub fn is_lossless(&self) -> bool {
+        self.is_synchronous() && !self.allows_data_loss
+    }
+
+    /// How long a write waits before its synchronous replica counts as missing.
+    #[must_use]
+    pub fn replica_timeout(&self) -> Duration {
+        self.replica_timeout.unwrap_or(Duration::from_secs(2))
     }
 
     /// Copies the named fields from the policy `before`. Returns a notice if a field cannot be kept.
@@ -92,6 +120,9 @@ impl Policy {
                 "is_fast" => self.is_fast = before.is_fast,
                 "minimum_stay" => self.minimum_stay = before.minimum_stay,
                 "returns" => self.fails_back = before.fails_back,
+                "allows_data_loss" => self.allows_data_loss = before.allows_data_loss,
+                "replica_timeout" => self.replica_timeout = before.replica_timeout,
+                "max_lag" => self.max_lag = before.max_lag,
                 "durability" if self.mode == Mode::Automatic || before.durability == Durability::Local => {
                     self.durability = before.durability;
                 }
@@ -100,6 +131,11 @@ impl Policy {
             }
         }
         Ok(notice)
+    }
+
+    /// Whether it has an option that a member without in-sync sets would drop.
+    pub(crate) fn needs_in_sync_sets(&self) -> bool {
+        self.allows_data_loss || self.replica_timeout.is_some() || self.max_lag.is_some()
     }
 
     /// Checks that the group can carry out the policy.
@@ -111,6 +147,13 @@ impl Policy {
         if self.durability != Durability::Local && self.mode != Mode::Automatic {
             return Err(
                 "needs mode automatic for this durability, because the quorum decides who confirms writes".into()
+            );
+        }
+        if self.needs_in_sync_sets() && !decisions.has_in_sync_sets() {
+            return Err(
+                "cannot set a maximum lag or a replica timeout, or allow data loss, until the quorum has three \
+                        voters, and every member runs release 0.4 and has finalized its upgrade"
+                    .into(),
             );
         }
         if self.mode == Mode::Manual {

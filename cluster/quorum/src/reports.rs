@@ -11,11 +11,12 @@ use replicator_types::{
     ids::NamespaceId,
     namespace::GroupMembership,
     time::{duration, proto_duration},
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 
 use crate::{
-    decisions::{MemberId, Peer},
+    decisions::{MemberId, Peer, Rules},
+    in_sync::Enforced,
     timing::{MAX_REPORT_AGE, MonotonicTime},
     wire::{Malformed, names, namespace_bytes, namespace_of},
 };
@@ -31,6 +32,12 @@ pub struct Report {
     pub fault: Option<ClusterFault>,
     /// The cluster's status for each namespace that the quorum governs.
     pub statuses: BTreeMap<NamespaceId, NamespaceStatus>,
+    /// The newest rules that the member's program knows.
+    pub known_rules: Rules,
+    /// The newest rules that no rollback can take from the member.
+    pub finalized_rules: Rules,
+    /// The members whose packets reach this one directly.
+    pub heard: BTreeSet<MemberId>,
 }
 
 /// A fault that prevents a cluster from serving normally.
@@ -53,22 +60,20 @@ pub struct NamespaceStatus {
     pub evacuated: Vec<ClusterName>,
     /// The group that the namespace moves with.
     pub group: Option<GroupMembership>,
-    /// If the cluster is active: the synchronous replica, which must have a write before it is acknowledged. Not sent
-    /// to other members.
-    pub sync_replica: Option<SyncReplica>,
+    /// The failover version under which the quorum has made the cluster active. The member sets this.
+    pub active_version: Option<FailoverVersion>,
+    /// The cluster has the writes that third clusters made before this failover version.
+    pub complete_version: FailoverVersion,
+    /// If the cluster is active: an upper bound on the lag of each peer for which one is known.
+    pub lags: BTreeMap<ClusterName, Duration>,
+    /// If the cluster is active: whether a write has waited for longer than the policy's replica timeout.
+    pub is_replica_late: bool,
+    /// The replicas that every shard waits for, or would wait for if it were active. Not sent to other members.
+    pub enforced: Enforced,
+    /// Whether the newest of them has every write of this cluster that was acknowledged. Not sent to other members.
+    pub is_replica_complete: bool,
     /// If the cluster is active: the clusters that lack only the most recent writes. Not sent to other members.
     pub nearly_caught_up: BTreeSet<ClusterName>,
-}
-
-/// The synchronous replica that the shards currently use.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct SyncReplica {
-    /// The replica's cluster.
-    pub name: ClusterName,
-    /// Whether the replica has every write that was ever acknowledged.
-    pub is_complete: bool,
-    /// Whether callers have waited too long for the replica.
-    pub is_late: bool,
 }
 
 impl From<&Report> for wire::Report {
@@ -80,6 +85,10 @@ impl From<&Report> for wire::Report {
             evacuated: status.evacuated.iter().map(ToString::to_string).collect(),
             group: status.group.as_ref().map(|it| it.group.clone()).unwrap_or_default(),
             position: status.group.as_ref().map_or(0, |it| it.position),
+            active_version: status.active_version.unwrap_or_default().0,
+            complete_version: status.complete_version.0,
+            lags: status.lags.iter().map(|(name, lag)| (name.to_string(), proto_duration(*lag))).collect(),
+            is_replica_late: status.is_replica_late,
         };
         Self {
             applied: report.applied,
@@ -87,6 +96,9 @@ impl From<&Report> for wire::Report {
             trouble: text,
             troubled_for: Some(proto_duration(lasted)),
             is_down,
+            known_rules: report.known_rules.0,
+            finalized_rules: report.finalized_rules.0,
+            heard: report.heard.iter().map(|id| id.0).collect(),
             standings: report.statuses.iter().map(status).collect(),
         }
     }
@@ -105,6 +117,10 @@ impl TryFrom<&wire::Report> for Report {
                     obstacle: given(&status.obstacle),
                     evacuated: names(&status.evacuated),
                     group: given(&status.group).map(|group| GroupMembership { group, position: status.position }),
+                    active_version: (status.active_version != 0).then_some(FailoverVersion(status.active_version)),
+                    complete_version: FailoverVersion(status.complete_version),
+                    lags: status.lags.iter().map(|(name, lag)| (name.as_str().into(), duration(Some(lag)))).collect(),
+                    is_replica_late: status.is_replica_late,
                     ..NamespaceStatus::default()
                 },
             );
@@ -118,6 +134,9 @@ impl TryFrom<&wire::Report> for Report {
                 is_down: report.is_down,
             }),
             statuses,
+            known_rules: Rules(report.known_rules),
+            finalized_rules: Rules(report.finalized_rules),
+            heard: report.heard.iter().copied().map(MemberId).collect(),
         })
     }
 }

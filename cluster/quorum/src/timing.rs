@@ -60,8 +60,8 @@ pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// namespace.
 pub(crate) const RECLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a cluster continues without a synchronous replica after one was late to confirm writes.
-pub(crate) const SYNC_REPLICA_BACKOFF: Duration = Duration::from_secs(30);
+/// A link counts as broken when two reports in a row have not arrived on it.
+pub(crate) const LINK_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 /// Ticks between two leader heartbeats, and ticks without a heartbeat after which a member starts an election. The
 /// actual timeout is up to twice as long, so that two members rarely campaign at the same time.

@@ -11,7 +11,7 @@ use replicator_types::{
 
 use crate::{
     command::{Action, Command, Failover},
-    decisions::{Decisions, Governed, MemberId, Ownership, Peer, Versions},
+    decisions::{Decisions, Governed, MemberId, Ownership, Peer, Rules, Versions},
     journal::{JournalEntry, Kind},
     policy::{Durability, Mode, Policy},
 };
@@ -60,6 +60,9 @@ impl From<&Policy> for wire::Policy {
             is_fast: policy.is_fast,
             minimum_stay: Some(proto_duration(policy.minimum_stay)),
             returns: policy.fails_back,
+            allows_data_loss: policy.allows_data_loss,
+            replica_timeout: policy.replica_timeout.map(proto_duration),
+            max_lag: policy.max_lag.map(proto_duration),
             durability: match policy.durability {
                 Durability::Local => wire::Durability::Unspecified,
                 Durability::Remote => wire::Durability::Remote,
@@ -86,6 +89,9 @@ impl TryFrom<&wire::Policy> for Policy {
             is_fast: policy.is_fast,
             minimum_stay: duration(policy.minimum_stay.as_ref()),
             fails_back: policy.returns,
+            allows_data_loss: policy.allows_data_loss,
+            replica_timeout: Some(duration(policy.replica_timeout.as_ref())).filter(|time| !time.is_zero()),
+            max_lag: Some(duration(policy.max_lag.as_ref())).filter(|time| !time.is_zero()),
             durability: match wire::Durability::try_from(policy.durability) {
                 Ok(wire::Durability::Unspecified) => Durability::Local,
                 Ok(wire::Durability::Remote) => Durability::Remote,
@@ -151,6 +157,8 @@ impl From<&Governed> for wire::Governed {
             since: Some(governed.since.into()),
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
+            in_sync: governed.in_sync.iter().map(|id| id.0).collect(),
+            unprotected_since: governed.unprotected_since.map(Into::into),
             partner: governed.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
     }
@@ -177,6 +185,8 @@ impl TryFrom<&wire::Governed> for Governed {
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
             sync_replica: name(&governed.partner),
+            in_sync: governed.in_sync.iter().copied().map(member).collect::<Result<_, _>>()?,
+            unprotected_since: governed.unprotected_since.as_ref().map(Timestamp::from),
         })
     }
 }
@@ -206,6 +216,10 @@ impl From<&JournalEntry> for wire::Deed {
                 wire::Kind::Confirmed
             }
             Kind::SyncReplicaCleared => wire::Kind::Alone,
+            Kind::Blocked(to) => {
+                message.to = to.to_string();
+                wire::Kind::Blocked
+            }
             Kind::Advised(to) => {
                 message.to = to.to_string();
                 wire::Kind::Advised
@@ -233,6 +247,7 @@ impl TryFrom<&wire::Deed> for JournalEntry {
             Ok(wire::Kind::Left) => Kind::Left,
             Ok(wire::Kind::Confirmed) => Kind::SyncReplicaSet(entry.to.as_str().into()),
             Ok(wire::Kind::Alone) => Kind::SyncReplicaCleared,
+            Ok(wire::Kind::Blocked) => Kind::Blocked(entry.to.as_str().into()),
             Ok(wire::Kind::Advised) => Kind::Advised(entry.to.as_str().into()),
             Ok(wire::Kind::Unspecified) | Err(_) => return Err(Malformed("kind")),
         };
@@ -253,6 +268,7 @@ impl From<&Decisions> for wire::Decisions {
             index: decisions.index,
             is_paused: decisions.is_paused,
             journal: decisions.journal.iter().map(Into::into).collect(),
+            rules: decisions.rules.0,
             deposed: decisions.last_takeover.iter().map(|(name, index)| (name.to_string(), *index)).collect(),
         }
     }
@@ -274,6 +290,7 @@ impl TryFrom<&wire::Decisions> for Decisions {
             namespaces,
             is_paused: decisions.is_paused,
             journal: decisions.journal.iter().map(JournalEntry::try_from).collect::<Result<_, _>>()?,
+            rules: rules(decisions.rules)?,
             last_takeover: decisions.deposed.iter().map(|(name, index)| (name.as_str().into(), *index)).collect(),
         })
     }
@@ -292,10 +309,11 @@ impl From<&Command> for wire::Order {
                     failover_version: version.0,
                 })
             }
-            Action::Accept { namespace, revision, by, incarnation, version } => Wire::Accept(wire::Accept {
+            Action::Accept { namespace, revision, by, member, incarnation, version } => Wire::Accept(wire::Accept {
                 namespace_id: namespace_bytes(*namespace),
                 revision: *revision,
                 by: by.to_string(),
+                member: member.map_or(0, |id| id.0),
                 incarnation: *incarnation,
                 failover_version: version.0,
             }),
@@ -307,8 +325,10 @@ impl From<&Command> for wire::Order {
                 failover_version: failover.version.0,
                 is_seizure: failover.is_forced_takeover,
                 is_complete: failover.is_complete,
+                is_automatic: failover.is_automatic,
             }),
-            Action::SetSyncReplica { namespace, revision, sync_replica } => Wire::Pair(wire::Pair {
+            Action::SetSyncReplica { namespace, revision, sync_replica, member } => Wire::Pair(wire::Pair {
+                member: member.map_or(0, |id| id.0),
                 namespace_id: namespace_bytes(*namespace),
                 revision: *revision,
                 partner: sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -319,6 +339,7 @@ impl From<&Command> for wire::Order {
             }),
             Action::Join(peer) => Wire::Join(peer.into()),
             Action::Promote(id) => Wire::Enfranchise(id.0),
+            Action::Upgrade(rules) => Wire::Upgrade(rules.0),
             Action::Leave(id) => Wire::Leave(id.0),
             Action::Advise { namespace, to } => {
                 Wire::Advise(wire::Advise { namespace_id: namespace_bytes(*namespace), to: to.to_string() })
@@ -346,6 +367,7 @@ impl TryFrom<&wire::Order> for Command {
                 namespace: namespace_of(&accept.namespace_id)?,
                 revision: accept.revision,
                 by: accept.by.as_str().into(),
+                member: member(accept.member).ok(),
                 incarnation: accept.incarnation,
                 version: FailoverVersion(accept.failover_version),
             },
@@ -357,11 +379,13 @@ impl TryFrom<&wire::Order> for Command {
                 version: FailoverVersion(failover.failover_version),
                 is_forced_takeover: failover.is_seizure,
                 is_complete: failover.is_complete,
+                is_automatic: failover.is_automatic,
             }),
             Wire::Pair(pair) => Action::SetSyncReplica {
                 namespace: namespace_of(&pair.namespace_id)?,
                 revision: pair.revision,
                 sync_replica: name(&pair.partner),
+                member: member(pair.member).ok(),
             },
             Wire::Pause(pause) => Action::Pause {
                 namespace: (!pause.namespace_id.is_empty()).then(|| namespace_of(&pause.namespace_id)).transpose()?,
@@ -369,6 +393,7 @@ impl TryFrom<&wire::Order> for Command {
             },
             Wire::Join(peer) => Action::Join(peer.try_into()?),
             Wire::Enfranchise(id) => Action::Promote(member(*id)?),
+            Wire::Upgrade(version) => Action::Upgrade(rules(*version)?),
             Wire::Leave(id) => Action::Leave(member(*id)?),
             Wire::Advise(advise) => {
                 Action::Advise { namespace: namespace_of(&advise.namespace_id)?, to: advise.to.as_str().into() }
@@ -377,6 +402,10 @@ impl TryFrom<&wire::Order> for Command {
         let (requester, reason, ticket) = (command.who.clone(), command.why.clone(), command.ticket);
         Ok(Self { at: time(command.at.as_ref()), requester, reason, ticket, action })
     }
+}
+
+fn rules(version: u32) -> Result<Rules, Malformed> {
+    Some(Rules(version)).filter(|rules| *rules <= Rules::NEWEST).ok_or(Malformed("rules"))
 }
 
 fn member(id: u64) -> Result<MemberId, Malformed> {

@@ -195,7 +195,7 @@ mod tests {
             "meridian quorum add",
             "meridian quorum add b --witness w:1",
             "meridian policy --mode automatic",
-            "meridian policy default --order a,b",
+            "meridian policy --order a,b",
             "meridian failover default --to b --plan --force",
             "meridian failover default --to b --max-pause soon",
             "meridian replication returned",

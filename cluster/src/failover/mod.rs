@@ -7,6 +7,7 @@ pub(crate) mod log;
 pub(crate) mod pause_reaper;
 pub(crate) mod quorum_member;
 pub(crate) mod readiness;
+pub(crate) mod settings;
 pub mod witness;
 
 mod from_temporal;

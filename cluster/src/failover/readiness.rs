@@ -17,6 +17,7 @@ use proto::{
 };
 use replicator::{
     history::content::content_hash,
+    ids::NamespaceId,
     namespace::{Namespace, replication},
     routing::Routing,
     version::ClusterName,
@@ -92,6 +93,17 @@ impl Inspector<'_> {
             self.query(namespace, &namespace.active).await.ok()
         };
         Takeover { namespace, to, target: &target, active: active.as_ref(), waivers }.unmet()
+    }
+
+    /// Whether a cluster says that it has a namespace's settings, deployments, task queue settings and rules, as they
+    /// were when it was asked or are now.
+    pub(crate) async fn has_settings(self, id: NamespaceId, cluster: &ClusterName) -> bool {
+        let digests = |it: NamespaceMetadata| [it.settings, it.worker_deployments, it.task_queues, it.workflow_rules];
+        let ours = || self.metadata.namespaces().get_by_id(id).map(|it| digests(self.local_metadata(&it)));
+        let (before, Some(namespace)) = (ours(), self.metadata.namespaces().get_by_id(id)) else { return false };
+        // Release 0.2 does not report them.
+        let theirs = self.query(&namespace, cluster).await.map(|readiness| readiness.metadata.map(digests));
+        theirs.is_ok_and(|theirs| [None, before, ours()].contains(&theirs))
     }
 
     /// The readiness of this cluster.

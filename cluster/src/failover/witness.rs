@@ -106,7 +106,7 @@ pub async fn start_on(
         spawn: ports.spawn.clone(),
         seed: entropy.next_u64(),
         transport: transport.clone(),
-        namespaces: None,
+        metadata: None,
         hand_over: Arc::new(|_, _| {}),
     };
     let service = Service {

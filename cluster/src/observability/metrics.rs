@@ -78,6 +78,10 @@ pub struct Families {
     pub quorum_leader: IntGauge,
     /// How many more quorum members can fail without losing the majority.
     pub quorum_spare_members: IntGauge,
+    /// How many synchronous namespaces lack the protection of their replica.
+    pub quorum_unprotected_namespaces: IntGauge,
+    /// How many of them take no writes for that reason.
+    pub quorum_blocked_namespaces: IntGauge,
     /// The time left on this cluster's lease for the namespaces that the quorum governs.
     pub quorum_lease_seconds: prometheus::Gauge,
     /// How long a limit has kept tasks from being sent.
@@ -465,6 +469,16 @@ impl Families {
                 registry,
                 "quorum_spare_members",
                 "Quorum members that can fail without losing the majority",
+            ),
+            quorum_unprotected_namespaces: unlabelled_gauge(
+                registry,
+                "quorum_unprotected_namespaces",
+                "Synchronous namespaces for which zero RPO is not in force",
+            ),
+            quorum_blocked_namespaces: unlabelled_gauge(
+                registry,
+                "quorum_blocked_namespaces",
+                "Synchronous namespaces that take no writes for lack of a cluster that is in sync",
             ),
             quorum_lease_seconds: {
                 let help = "Seconds left on this cluster's lease for the namespaces that the quorum governs";

@@ -120,7 +120,7 @@ async fn batches_here(
     workflow: WorkflowKey,
     request: &ListBatchDigestsRequest,
 ) -> Result<ListBatchDigestsResponse, Status> {
-    let ask = ShardRequest { workflow, run: run_id(&request.run_id)?, call: Call::View };
+    let ask = ShardRequest { workflow, run: run_id(&request.run_id)?, call: Call::UnconfirmedView };
     let ShardResponse::View(view) = operations.history.call(ask).await.map_err(failure_status)? else {
         return Err(Status::internal("unexpected response type"));
     };

@@ -19,6 +19,8 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
     };
     let interrupted = records().flat_map(|record| record.interrupted_recoveries.iter().cloned());
     let mut record = ShardRecord {
+        // Unknown: the new shard checks again.
+        complete_versions: Default::default(),
         // The later parents' tasks lie above the first one's floor. A gap in theirs needs a floor that a peer can be below.
         floor: records().next().map_or(0, |first| first.floor).max(records().any(|it| 0 < it.floor).into()),
         seeded: Vec::from_iter(of_all(|record| record.seeded.iter().cloned().collect())),

@@ -48,6 +48,7 @@ impl Shard {
             }
         }
         for row in in_flight.replication_tasks {
+            self.add_unconfirmed(&row.task);
             self.schedule_frontier(now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {

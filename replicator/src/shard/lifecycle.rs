@@ -1,6 +1,6 @@
 //! How a shard is acquired, loads its record and its queues, becomes ready, and is lost or released.
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -51,6 +51,18 @@ impl Shard {
         }
     }
 
+    /// Handles the task ids that a peer has received from the incarnations of this store.
+    pub(super) fn on_used_task_ids(&mut self, now: Timestamp, watermarks: &BTreeMap<u64, i64>) {
+        self.used_task_ids.add(watermarks);
+        if self.storage.is_retained()
+            && self
+                .store_incarnation
+                .is_some_and(|own| self.used_task_ids.may_contain(own, self.storage.next_task_id()))
+        {
+            self.reload(now);
+        }
+    }
+
     /// Handles the result of acquiring the shard.
     pub(super) fn on_shard_loaded(&mut self, now: Timestamp, skip_ahead: bool, loaded: Loaded) {
         let Loaded::Shard { range, state, store_incarnation } = loaded else {
@@ -70,6 +82,10 @@ impl Shard {
             return self.acquire_range(true);
         }
         self.storage.become_owned(range);
+        if self.used_task_ids.may_contain(store_incarnation, self.storage.next_task_id()) {
+            return self.acquire_range(true);
+        }
+        self.failover.on_acquired(self.storage.next_task_id());
         if written_in != Some(store_incarnation) || has_retired_peer {
             self.timers.set(Timer::Record, now);
         }
@@ -215,6 +231,10 @@ impl Shard {
     /// retrying. Parked work waits until the shard is reacquired; the tasks of closed streams are then dropped.
     pub(super) fn on_ownership_lost(&mut self, now: Timestamp, outcome: CommitOutcome) {
         self.report(Report::OwnershipLost { outcome });
+        self.reload(now);
+    }
+
+    fn reload(&mut self, now: Timestamp) {
         for (id, in_flight) in self.storage.take_writes() {
             self.on_write_failed(now, id, in_flight);
         }
@@ -227,7 +247,7 @@ impl Shard {
         self.outbound.clear();
         self.exhausted_range = None;
         self.queues_loaded = false;
-        self.failover.reset_watermarks();
+        self.failover.on_ownership_lost();
         self.sender.rewind();
         self.sender.abandon_reads();
         self.acquire();

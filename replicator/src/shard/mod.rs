@@ -39,7 +39,7 @@ mod tasks;
 mod timeouts;
 
 pub use shard::Shard;
-pub use status::{CacheStats, ConfirmationStatus, NamespaceStatus, PeerReplicationStatus, Unreplicated};
+pub use status::{CacheStats, ConfirmationStatus, NamespaceStatus, PeerReplicationStatus, ReplicaStatus, Unreplicated};
 
 #[cfg(test)]
 mod tests;

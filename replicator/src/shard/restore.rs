@@ -1,11 +1,14 @@
 //! What a shard remembers of the last restore of its store.
 
+use alloc::collections::BTreeMap;
+
 use bytes::Bytes;
 use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 
 use crate::{
     ids::{StoreIncarnation, TaskId},
     time::Timestamp,
+    workflow::transaction::draft::TaskIds,
 };
 
 /// A restore from a backup.
@@ -54,3 +57,32 @@ impl Restore {
         }
     }
 }
+
+/// The task ids that peers have received from each incarnation of this store. The ranges that a restore skips are counted
+/// from the backup, so an earlier restore of the same backup may have used the ids after them.
+#[derive(Debug, Default)]
+pub(super) struct UsedTaskIds(BTreeMap<u64, i64>);
+
+impl UsedTaskIds {
+    /// Adds a peer's watermarks, by the number of the incarnation.
+    pub(super) fn add(&mut self, watermarks: &BTreeMap<u64, i64>) {
+        for (incarnation, below) in
+            watermarks.iter().filter(|(_, below)| **below / TaskIds::restore_distance() < MAX_RESTORES)
+        {
+            let known = self.0.entry(*incarnation).or_default();
+            *known = (*known).max(*below);
+            if MAX_RESTORES < self.0.len() as i64 {
+                self.0.pop_first();
+            }
+        }
+    }
+
+    /// Whether a restored store must skip further, because another incarnation may have used its next id.
+    pub(super) fn may_contain(&self, own: StoreIncarnation, next: TaskId) -> bool {
+        let mut others = self.0.iter().filter(|(incarnation, _)| **incarnation != own.number());
+        own != StoreIncarnation::FIRST && others.any(|(_, below)| next.0 < below + TaskIds::restore_distance())
+    }
+}
+
+/// Bounds what a peer's watermarks can cause. Range ids have room for more.
+const MAX_RESTORES: i64 = 1_000;

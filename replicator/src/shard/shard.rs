@@ -9,7 +9,7 @@ use super::{
     outbound::Outbound,
     quarantine::Quarantine,
     receiver::Receiver,
-    restore::Restore,
+    restore::{Restore, UsedTaskIds},
     sender::Sender,
     status::CacheStats,
     storage::{ReadPurpose, Storage},
@@ -95,6 +95,8 @@ pub struct Shard {
     pub(super) store_incarnation: Option<StoreIncarnation>,
     /// The last restore of the store, if this release has seen one.
     pub(super) restore: Option<Restore>,
+    /// The task ids that other incarnations of the store have used.
+    pub(super) used_task_ids: UsedTaskIds,
     /// The store has existed at least since this time. Older events may be those of a cluster that was rebuilt.
     pub(super) existed_since: Timestamp,
     /// Whether other hosts may acquire the shard without notice.
@@ -128,6 +130,7 @@ impl Shard {
             is_record_loaded: false,
             store_incarnation: None,
             restore: None,
+            used_task_ids: UsedTaskIds::default(),
             existed_since: Timestamp::MAX,
             is_multi_host: false,
         }
@@ -248,9 +251,7 @@ impl Shard {
             self.storage.fail_request(id, failure);
             return;
         }
-        if request.call.acknowledges_write() {
-            self.failover.track_request(id, &key, &request.call);
-        }
+        self.failover.track_request(id, &key, &request.call);
         self.park_and_advance(now, key, Work::Request(id, Box::new(request)));
     }
 
@@ -324,6 +325,7 @@ impl Shard {
 
     /// Handles an event of a replication stream.
     pub fn handle_stream(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
+        self.failover.set_time(now);
         match key.role {
             StreamRole::Source => self.on_source_event(now, key, event),
             StreamRole::Target => self.on_target_event(now, key, event),
@@ -354,6 +356,7 @@ impl Shard {
     /// Handles a snapshot in which these namespaces, and no others, are new or have changed. The cost does not depend on
     /// how many others there are.
     pub fn handle_namespaces(&mut self, now: Timestamp, snapshot: &NamespaceSnapshot, changed: &[NamespaceId]) {
+        self.failover.set_time(now);
         let before = core::mem::replace(&mut self.namespaces, snapshot.clone());
         for namespace in changed.iter().filter_map(|id| snapshot.get(id)) {
             let (id, previous) = (namespace.id, before.get(&namespace.id));
@@ -378,7 +381,7 @@ impl Shard {
     /// Returns the next output. The driver drains all outputs after every input.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
-            let output = self.storage.poll()?;
+            let Some(output) = self.storage.poll() else { return self.failover.poll_released() };
             if let Some(output) = self.hold_unconfirmed(output) {
                 return Some(output);
             }

@@ -148,12 +148,25 @@ impl NamespaceStatus {
 /// The synchronous replication status of a namespace in one shard.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ConfirmationStatus {
-    /// The cluster for which replies are held.
+    /// The cluster for which outputs are held whenever the namespace is active here.
     pub sync_replica: Option<ClusterName>,
-    /// Whether that cluster has every write that was ever acknowledged to a caller.
+    /// The cluster that is to replace it, for which they are held too.
+    pub next_sync_replica: Option<ClusterName>,
+    /// Whether the last of these has every write that this cluster has acknowledged to a caller.
     pub is_in_sync: bool,
-    /// How long the oldest held reply has been waiting.
+    /// How long the oldest output has been waiting, even if its caller has given up.
     pub oldest_wait: Duration,
     /// The clusters that have everything that had been written at the previous poll.
     pub caught_up: Vec<ClusterName>,
+}
+
+/// All that the quorum must know of a namespace in one shard.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ReplicaStatus {
+    /// The state of synchronous replication.
+    pub confirmation: ConfirmationStatus,
+    /// An upper bound on the lag of each peer for which one is known.
+    pub lags: BTreeMap<ClusterName, Duration>,
+    /// The shard has the writes that third clusters made before this failover version.
+    pub complete_version: Option<FailoverVersion>,
 }

@@ -139,18 +139,18 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
             ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
         }
         IncomingKind::Activity { versions, attributes } if !attributes.meridian_signals.is_empty() => {
-            receive_signals(draft, id, versions, &attributes.meridian_signals)
+            receive_buffered(draft, id, versions, &attributes.meridian_signals)
         }
         IncomingKind::Activity { versions, attributes } => receive_attempt(draft, id, versions, attributes),
     }
 }
 
-/// Keep the signals that a peer has buffered on the branch `versions`. They count even if that branch has lost.
-fn receive_signals(
+/// Keep the events that a peer has buffered on the branch `versions`. Signals count even if that branch has lost.
+fn receive_buffered(
     draft: &mut Draft<'_>,
     id: RunId,
     versions: &VersionHistory,
-    signals: &[HistoryEvent],
+    events: &[HistoryEvent],
 ) -> ReceiveOutcome {
     let Some(run) = draft.runs.get(&id) else {
         return ReceiveOutcome::MissingEvents { after: None, before: None };
@@ -161,7 +161,7 @@ fn receive_signals(
     if run.changes.is_touched() && !run.changes.passive {
         return ReceiveOutcome::AfterWrite;
     }
-    if !draft.keep_peer_signals(id, signals) {
+    if !draft.keep_peer_events(id, versions, events) {
         return ReceiveOutcome::Duplicate;
     }
     let run = draft.runs.get_mut(&id).expect("it was just read");

@@ -51,6 +51,10 @@ pub struct Target {
     pub store_incarnation: Option<StoreIncarnation>,
     /// If the peer is resending tasks from a backup: the incarnation that wrote them, and the id that they are below.
     pub backup: Option<(StoreIncarnation, TaskId)>,
+    /// Whether this stream has named those incarnations. The peer may have been restored since an earlier one did.
+    pub has_named_incarnation: bool,
+    /// The synchronous namespaces that have failed over since the last acknowledgement; `None` before the first.
+    pub failed_over: Option<BTreeSet<NamespaceId>>,
     /// Whether the current stream has shown which features the peer supports.
     pub has_shown_features: bool,
     /// When the peer last sent anything.
@@ -119,6 +123,8 @@ impl Target {
             quiesced: Table::default(),
             store_incarnation: None,
             backup: None,
+            has_named_incarnation: false,
+            failed_over: None,
             has_shown_features: false,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
@@ -146,6 +152,7 @@ impl Target {
     pub fn open(&mut self) {
         self.is_open = true;
         self.has_shown_features = false;
+        (self.has_named_incarnation, self.failed_over) = (false, None);
         (self.high_watermark, self.awaited_below, self.lanes) = (TaskId(0), TaskId(0), None);
         self.acknowledged = TaskId(0);
         self.reported_quarantine = None;

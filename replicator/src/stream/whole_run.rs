@@ -68,7 +68,7 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunT
         tasks.push((task, Vec::new()));
     }
     tasks.extend(state.callback_sync_task(draft.now, Some(to)).map(|task| (task, Vec::new())));
-    let signals = state.signal_resync_task(draft.now, to);
+    let signals = state.buffer_resync_task(draft.now, to);
     let signals = signals.filter(|_| draft.peer_features.supports(to, Feature::BufferedSignals));
     tasks.extend(signals.map(|task| (task, Vec::new())));
     WholeRunTasks::Tasks(assign_ids(state, tasks, draft.task_ids))

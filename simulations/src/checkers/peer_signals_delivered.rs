@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use replicator::{
     ids::RunKey,
-    workflow::{MutableState, conflicts::buffered_signals::request_id},
+    workflow::{MutableState, conflicts::buffered_events::request_id},
 };
 
 use super::{Checker, Finding, Observation};
@@ -64,7 +64,7 @@ impl Checker for PeerSignalsDelivered {
 }
 
 fn copies(state: &MutableState) -> Vec<(String, i64)> {
-    state.local.peer_signals.iter().filter_map(|it| Some((request_id(it)?.to_owned(), it.version))).collect()
+    state.local.peer_events.iter().filter_map(|it| Some((request_id(it)?.to_owned(), it.version))).collect()
 }
 
 fn is_started(state: &MutableState) -> bool {

@@ -76,9 +76,9 @@ fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
         {
             return Ok(true);
         }
-        // A signal is replicated while it is still buffered, and whichever cluster is active delivers it.
-        let mut waiting = state.local.buffered.iter().chain(&state.local.peer_signals);
-        if matches!(fact, Fact::Signaled { .. }) && waiting.any(|event| is_match(run.run, event)) {
+        // An event is replicated while it is still buffered, and whichever cluster is active delivers it.
+        let mut waiting = state.local.buffered.iter().chain(&state.local.peer_events);
+        if waiting.any(|event| is_match(run.run, event)) {
             return Ok(true);
         }
         for history in state.histories.all() {

@@ -177,11 +177,18 @@ impl Host {
                 let evacuated = Vec::from_iter(self.evacuated.clone());
                 statuses.insert(
                     namespace(number),
-                    NamespaceStatus { group, evacuated, ..writes.status(now, &self.clusters) },
+                    // Whole servers check the exchange of third clusters' writes.
+                    NamespaceStatus {
+                        group,
+                        evacuated,
+                        complete_version: self.records[number].1,
+                        ..writes.status(now, &self.clusters)
+                    },
                 );
             }
         }
         self.with(|member| {
+            member.handle_finalized(quorum::Rules::NEWEST);
             member.handle_state(fault, statuses);
             member.handle_time(monotonic_now, now);
         });
@@ -219,7 +226,7 @@ impl Host {
     }
 
     /// Sets or clears the synchronous replica for which callers wait.
-    pub(super) fn set_sync_replica(&mut self, number: usize, sync_replica: Option<ClusterName>) {
+    pub(super) fn set_sync_replica(&mut self, number: usize, sync_replica: quorum::Enforced) {
         self.writes[number].set_sync_replica(sync_replica);
         self.with(|member| member.handle_sync_replica_set(namespace(number)));
     }

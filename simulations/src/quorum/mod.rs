@@ -48,7 +48,7 @@ enum Event {
     /// The writing cluster receives the confirmation.
     Confirmed(usize, usize, Vec<u64>),
     /// A cluster's callers start waiting for a synchronous replica, in the given process incarnation.
-    SyncReplicaSet(usize, u64, usize, Option<ClusterName>),
+    SyncReplicaSet(usize, u64, usize, quorum::Enforced),
     Fault(Fault),
     Healed(Fault),
     Operator,
@@ -255,10 +255,22 @@ impl QuorumWorld {
         for number in 0..self.plan.namespaces {
             let id = namespace(number);
             let Some((old, new)) = before.namespaces.get(&id).zip(after.namespaces.get(&id)) else { continue };
-            let mut since =
-                after.journal.iter().filter(|entry| before.index < entry.index && entry.subject == old.name);
-            let is_plain = since.all(|entry| matches!(entry.kind, Kind::FailedOver { .. }));
-            if old.active_cluster == new.active_cluster || old.sync_replica.is_none() {
+            let since = after.journal.iter().filter(|entry| before.index < entry.index && entry.subject == old.name);
+            let (failovers, others): (Vec<_>, Vec<_>) =
+                since.partition(|entry| matches!(entry.kind, Kind::FailedOver { .. }));
+            let (is_guaranteed, is_plain) = match before.has_in_sync_sets() {
+                // Only an operator may cause a loss, and the journal must then say so.
+                true => (
+                    old.policy.is_synchronous()
+                        && before.is_leased(old)
+                        && failovers
+                            .iter()
+                            .all(|it| it.requester == "the quorum" || !it.reason.contains("may be lost")),
+                    failovers.len() == 1 && old.governed_from == new.governed_from,
+                ),
+                false => (old.sync_replica.is_some(), others.is_empty()),
+            };
+            if old.active_cluster == new.active_cluster || !is_guaranteed {
                 continue;
             }
             if !is_plain {
@@ -567,6 +579,7 @@ impl QuorumWorld {
             minimum_stay: Duration::from_secs(5),
             fails_back: self.plan.returns,
             durability: if mode == Mode::Automatic { self.plan.durability } else { Durability::Local },
+            ..Policy::default()
         };
         let (namespace, name) = (namespace(number), format!("n{number}"));
         self.submit(asked, Action::SetPolicy { namespace, name, policy, active_cluster, version });
@@ -598,6 +611,7 @@ impl QuorumWorld {
             version,
             is_forced_takeover: false,
             is_complete: has_stepped_down,
+            is_automatic: false,
         };
         self.note(host, "is asked", &format!("{failover:?}"));
         self.hosts[host].submit(Action::Failover(failover), has_stepped_down);
@@ -665,7 +679,19 @@ impl QuorumWorld {
         }
         for (number, silent) in silent.iter_mut().enumerate() {
             let Some(governed) = decisions.namespaces.get(&namespace(number)) else { continue };
-            let may_wait = governed.policy.durability == Durability::RemoteOrWait || self.needs_evacuated(governed);
+            // If the store with the only current copy was replaced, the namespace waits for an operator.
+            let is_in_sync = |host: &Host| host.id().is_some_and(|id| governed.in_sync.contains(&id));
+            let has_lost_writes = decisions
+                .cluster(&governed.active_cluster)
+                .is_some_and(|it| decisions.has_lost_writes(governed, it.id));
+            let is_lost = has_lost_writes
+                && !self
+                    .hosts
+                    .iter()
+                    .any(|it| it.can_write() && is_in_sync(it) && governed.policy.order.contains(&it.name));
+            let may_wait = governed.policy.durability == Durability::RemoteOrWait
+                || self.needs_evacuated(&decisions, governed)
+                || is_lost;
             if !decisions.is_leased(governed) || governed.ownership == Ownership::Unleased || may_wait {
                 self.coverage.exemptions.hit_if(decisions.is_leased(governed), Exemption::QuorumNamespaceMayWait);
                 continue;

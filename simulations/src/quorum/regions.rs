@@ -26,11 +26,14 @@ impl QuorumWorld {
     }
 
     /// Whether the cluster of a namespace is lost, and only the evacuated one could take it over, or what its group needs.
-    pub(super) fn needs_evacuated(&self, governed: &Governed) -> bool {
+    pub(super) fn needs_evacuated(&self, decisions: &Decisions, governed: &Governed) -> bool {
         let Some(evacuated) = self.plan.evacuated.map(|cluster| &self.hosts[cluster].name) else { return false };
         let is_up = |name: &ClusterName| self.hosts.iter().any(|host| host.name == *name && host.can_write());
-        let mut targets =
-            governed.policy.order.iter().filter(|it| *it != evacuated && is_up(it) && governed.is_safe_in(it));
+        let mut targets = governed
+            .policy
+            .order
+            .iter()
+            .filter(|it| *it != evacuated && is_up(it) && decisions.may_promote(governed, it));
         !is_up(&governed.active_cluster) && targets.next().is_none()
     }
 

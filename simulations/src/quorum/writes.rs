@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use quorum::{NamespaceStatus, SyncReplica};
+use quorum::{Enforced, NamespaceStatus};
 use replicator::{time::Timestamp, version::ClusterName};
 
 /// The writes of one namespace in one cluster. Writes are numbered, and other clusters receive them in order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
-    /// The synchronous replica, which must have a write before it is acknowledged.
-    pub(super) sync_replica: Option<ClusterName>,
+    /// The synchronous replicas, which must have a write before it is acknowledged.
+    enforced: Enforced,
     /// The number of writes made before the synchronous replica was set.
     written_before_sync: u64,
     written: u64,
@@ -21,6 +21,8 @@ pub(super) struct Writes {
     confirmed: Vec<u64>,
     /// The number of writes at the last status check.
     last_checked: u64,
+    /// A write that the replicas have not confirmed, and since when it has been waiting.
+    waiting: Option<(u64, Timestamp)>,
     /// The number of writes that this cluster has received from each other cluster.
     pub(super) received: Vec<u64>,
 }
@@ -33,13 +35,14 @@ impl Writes {
     /// Makes one write, and acknowledges the writes that are confirmed.
     pub(super) fn write(&mut self, now: Timestamp, names: &[ClusterName]) {
         self.written += 1;
-        let confirmed = match &self.sync_replica {
-            None => self.written,
-            Some(sync_replica) => self.confirmed_by(sync_replica, names),
-        };
+        let confirmed = self.confirmed_by_replicas(names);
         if self.acknowledged < confirmed {
             (self.acknowledged, self.acknowledged_at) = (confirmed, now);
         }
+    }
+
+    fn confirmed_by_replicas(&self, names: &[ClusterName]) -> u64 {
+        self.enforced.clusters().map(|name| self.confirmed_by(name, names)).fold(self.written, u64::min)
     }
 
     fn confirmed_by(&self, sync_replica: &ClusterName, names: &[ClusterName]) -> u64 {
@@ -54,9 +57,9 @@ impl Writes {
         self.confirmed[by] = self.confirmed[by].max(written);
     }
 
-    pub(super) fn set_sync_replica(&mut self, sync_replica: Option<ClusterName>) {
-        if self.sync_replica != sync_replica {
-            (self.sync_replica, self.written_before_sync) = (sync_replica, self.written);
+    pub(super) fn set_sync_replica(&mut self, enforced: Enforced) {
+        if self.enforced != enforced {
+            (self.enforced, self.written_before_sync) = (enforced, self.written);
         }
     }
 
@@ -73,11 +76,16 @@ impl Writes {
             .filter(|(_, has)| last_checked <= **has)
             .map(|(name, _)| name.clone())
             .collect();
-        let sync_replica = self.sync_replica.clone().map(|name| SyncReplica {
-            is_complete: self.written_before_sync <= self.confirmed_by(&name, names),
-            is_late: self.acknowledged < self.written && now.since(self.acknowledged_at).as_millis() > 1_500,
-            name,
-        });
-        NamespaceStatus { sync_replica, nearly_caught_up, ..NamespaceStatus::default() }
+        let confirmed = self.confirmed_by_replicas(names);
+        self.waiting =
+            [self.waiting, Some((self.written, now))].into_iter().flatten().find(|(write, _)| confirmed < *write);
+        let newest = self.enforced.clusters().last();
+        NamespaceStatus {
+            enforced: self.enforced.clone(),
+            is_replica_complete: newest.is_some_and(|name| self.written_before_sync <= self.confirmed_by(name, names)),
+            is_replica_late: self.waiting.is_some_and(|(_, since)| now.since(since).as_millis() > 2_000),
+            nearly_caught_up,
+            ..NamespaceStatus::default()
+        }
     }
 }

@@ -208,7 +208,7 @@ impl World {
         if self.are_disconnected(cluster, number_of(from)) {
             return self.after(Duration::ZERO, Event::Loaded(node, load, Loaded::Failed("disconnected".into()).into()));
         }
-        let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call: io::Call::View };
+        let request = Request { workflow: run.workflow.clone(), run: Some(run.run), call: io::Call::UnconfirmedView };
         let fetch = PeerHistory { node, load, after, before, found: None };
         self.call(cluster, number_of(from), request, Purpose::PeerHistory(Box::new(fetch)));
     }

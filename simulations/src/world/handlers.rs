@@ -41,9 +41,11 @@ impl World {
                 let result = Some(Payload { data: operation.request_id.clone().into(), ..Payload::default() });
                 let request = match operation.operation.as_str() {
                     // These operations only take the time of a call.
-                    SYNCHRONOUS | NEVER => {
-                        Request { workflow: id.run.workflow.clone(), run: Some(id.run.run), call: Call::View }
-                    }
+                    SYNCHRONOUS | NEVER => Request {
+                        workflow: id.run.workflow.clone(),
+                        run: Some(id.run.run),
+                        call: Call::UnconfirmedView,
+                    },
                     program => self.at_handler(&operation.endpoint, &token, start(&token, program, &reference)),
                 };
                 let ended = Delivery::Ended(Outcome { result, ..Outcome::default() }, Vec::new());

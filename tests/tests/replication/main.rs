@@ -33,3 +33,4 @@ mod server_runs;
 mod upgrades;
 mod worker_caches;
 mod workers;
+mod zero_rpo;

@@ -125,7 +125,7 @@ async fn start_on_shard(
 ) -> Result<Result<PollActivityTaskQueueResponse, Failure>, Error> {
     let call = io::Call::StartActivity { scheduled, attempt, request_id, poll: Box::new(poll) };
     let request = io::Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-    match frontend.shards.call(request).await {
+    match frontend.start_under_lease(request).await {
         Ok(Response::ActivityTask(started)) => Ok(Ok(activity_task(frontend, run, *started))),
         Ok(other) => Err(unexpected(&other)),
         Err(failure) => Ok(Err(failure)),

@@ -152,7 +152,7 @@ async fn start_on_shard(
 ) -> Result<Result<StartedWorkflowTask, Failure>, Error> {
     let call = io::Call::StartWorkflowTask { scheduled, request_id, poll: Box::new(poll) };
     let request = io::Request { workflow: run.workflow.clone(), run: Some(run.run), call };
-    match frontend.shards.call(request).await {
+    match frontend.start_under_lease(request).await {
         Ok(Response::WorkflowTask(started)) => Ok(Ok(*started)),
         Ok(other) => Err(unexpected(&other)),
         Err(failure) => Ok(Err(failure)),

@@ -8,5 +8,5 @@ mod operator;
 
 pub use admin::{Admin, ServerInfo};
 pub use attributes::all_search_attributes;
-pub use namespaces::{FailoverHandler, NamespaceCalls, NamespaceFeatures};
+pub use namespaces::{ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures};
 pub use operator::{IsGoverned, Operator, listed_cluster};

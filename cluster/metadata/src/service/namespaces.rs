@@ -29,7 +29,11 @@ pub struct NamespaceCalls {
     namespaces: Namespaces,
     features: NamespaceFeatures,
     failover_handler: Option<FailoverHandler>,
+    confirm: Option<ConfirmSettings>,
 }
+
+/// Waits until a namespace's synchronous replica, if it has one, has its settings.
+pub type ConfirmSettings = Arc<dyn Fn(NamespaceId) -> BoxFuture<Result<(), Status>> + Send + Sync>;
 
 /// Fails a namespace over to a cluster, if the quorum governs it. Returns the new failover version, or `None` if the
 /// namespace is not governed. Also gets the name of the caller, if known.
@@ -55,13 +59,29 @@ impl NamespaceCalls {
     /// A service for `namespaces` that announces `features`.
     #[must_use]
     pub fn new(namespaces: Namespaces, features: NamespaceFeatures) -> Self {
-        Self { namespaces, features, failover_handler: None }
+        Self { namespaces, features, failover_handler: None, confirm: None }
     }
 
     /// Sets the handler that is tried first for a failover.
     #[must_use]
     pub fn with_failover_handler(self, failover_handler: FailoverHandler) -> Self {
         Self { failover_handler: Some(failover_handler), ..self }
+    }
+
+    /// Makes changes of settings wait for the synchronous replica.
+    #[must_use]
+    pub fn with_confirmation(self, confirm: ConfirmSettings) -> Self {
+        Self { confirm: Some(confirm), ..self }
+    }
+
+    /// Waits until a change of a namespace's settings may be acknowledged.
+    ///
+    /// # Errors
+    ///
+    /// UNAVAILABLE, if the synchronous replica does not confirm it.
+    pub async fn confirm(&self, namespace: NamespaceId) -> Result<(), Status> {
+        let Some(confirm) = &self.confirm else { return Ok(()) };
+        confirm(namespace).await
     }
 
     /// RegisterNamespace. When this returns, the namespace is visible to every other call.
@@ -163,6 +183,7 @@ impl NamespaceCalls {
             None => Err(Refusal::NotFound(request.namespace.clone())),
         };
         self.namespaces.check_names(&name, decide).await?;
+        let old = self.namespaces.get(&name).filter(|_| request.config.is_some() || request.update_info.is_some());
         let new = match self.delegate_failover(&request, by).await? {
             Some(failed_over) => failed_over,
             None => {
@@ -177,6 +198,10 @@ impl NamespaceCalls {
             version = %new.failover_version,
             "namespace updated"
         );
+        // An operator ends an outage by changing the active cluster or the list of clusters, so those never wait.
+        if old.is_some_and(|old| (&old.active, &old.clusters) == (&new.active, &new.clusters)) {
+            self.confirm(new.id).await?;
+        }
         Ok(UpdateNamespaceResponse {
             namespace_info: Some(self.info(&new)),
             config: Some(config(&new)),
@@ -211,7 +236,8 @@ impl NamespaceCalls {
     pub async fn deprecate(&self, request: DeprecateNamespaceRequest) -> Result<DeprecateNamespaceResponse, Status> {
         check_name(&request.namespace)?;
         let deprecate = |old: &Namespace, _, federation: &_| update::deprecate(old, federation);
-        self.namespaces.change(request.namespace, deprecate).await?;
+        let deprecated = self.namespaces.change(request.namespace, deprecate).await?;
+        self.confirm(deprecated.id).await?;
         Ok(DeprecateNamespaceResponse::default())
     }
 

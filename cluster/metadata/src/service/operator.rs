@@ -33,6 +33,7 @@ use crate::{
 pub struct Operator {
     metadata: Metadata,
     is_governed: IsGoverned,
+    confirm: Option<super::ConfirmSettings>,
 }
 
 /// Returns whether the quorum governs a namespace.
@@ -42,7 +43,7 @@ impl Operator {
     /// A service for `metadata`.
     #[must_use]
     pub fn new(metadata: Metadata) -> Self {
-        Self { metadata, is_governed: Arc::new(|_| false) }
+        Self { metadata, confirm: None, is_governed: Arc::new(|_| false) }
     }
 
     /// Refuses to delete the namespaces for which `is_governed` holds.
@@ -51,14 +52,23 @@ impl Operator {
         Self { is_governed, ..self }
     }
 
+    /// Makes changes of search attributes wait for the synchronous replica.
+    #[must_use]
+    pub fn with_confirmation(self, confirm: super::ConfirmSettings) -> Self {
+        Self { confirm: Some(confirm), ..self }
+    }
+
     /// Change the search attributes of a namespace, unless nothing has to change.
     async fn change(
         &self,
         namespace: String,
         decide: impl Fn(&Namespace, Timestamp, &Federation) -> Result<Option<Change>, Refusal> + Send + 'static,
     ) -> Result<(), Status> {
-        if let Some(new) = self.metadata.namespaces().change_if(namespace, decide).await? {
+        if let Some(new) = self.metadata.namespaces().change_if(namespace.clone(), decide).await? {
             tracing::info!(namespace = new.name, config = new.config_version, "search attributes changed");
+        }
+        if let Some((confirm, known)) = self.confirm.as_ref().zip(self.metadata.namespaces().get(&namespace)) {
+            confirm(known.id).await?;
         }
         Ok(())
     }

@@ -10,11 +10,12 @@ use super::{Member, Output, PRIME, PROPOSAL_TIMEOUT};
 use crate::{
     Kind,
     command::{Action, Command, Failover},
-    decisions::{MemberId, not_sync_replica},
+    decisions::{MemberId, Rules, not_sync_replica},
     entry,
     evaluation::{Evaluator, Finding},
     pending_failover::{Next, PendingFailover},
     policy::Mode,
+    protection::Unprotected,
     timing::RETRY_INTERVAL,
     wire::namespace_bytes,
 };
@@ -26,8 +27,8 @@ impl Member {
             reports: &self.reports,
             voters: self.voters(),
             now: self.now,
-            wall: self.wall,
-            leader_since: self.leader_since.unwrap_or(self.now),
+            observed: &self.observed,
+            leader_since: self.leader_since.unwrap_or(self.started),
         }
     }
 
@@ -98,13 +99,17 @@ impl Member {
                         Err("the quorum has made that decision, or a later one".into())
                     }
                     Some(ineligibility) => Err(format!("cluster {}: {ineligibility}", request.to)),
-                    None => match governed
-                        .sync_replica
-                        .as_ref()
-                        .filter(|sync_replica| !has_stepped_down && **sync_replica != request.to)
-                    {
-                        Some(sync_replica) => Err(not_sync_replica(sync_replica, &request.to)),
-                        None => Ok(()),
+                    // An operator may accept a loss, but not while a failover without one is possible.
+                    None => match &governed.sync_replica {
+                        Some(replica) if !has_stepped_down && *replica != request.to => {
+                            let is_lost =
+                                self.evaluator().replica_problem(request.namespace, governed, replica).is_some();
+                            match decisions.has_in_sync_sets() && (is_lost || request.is_complete) {
+                                true => Ok(()),
+                                false => Err(not_sync_replica(replica, &request.to)),
+                            }
+                        }
+                        _ => Ok(()),
                     },
                 }
             }
@@ -133,10 +138,14 @@ impl Member {
     /// The leader's periodic work.
     pub(super) fn lead(&mut self) {
         self.reconcile_voters();
+        self.upgrade_rules();
+        self.report_blocked_namespaces();
         let findings = self.findings();
-        // A cluster that has recovered keeps its namespaces.
-        let is_found = |namespace: &NamespaceId| findings.iter().any(|finding| finding.namespace == *namespace);
-        self.pending_failovers.retain(|namespace, pending| !pending.is_automatic || is_found(namespace));
+        // A cluster that has recovered keeps its namespaces, and a target must stay eligible.
+        let is_found = |namespace: &NamespaceId, pending: &PendingFailover| {
+            findings.iter().any(|finding| finding.namespace == *namespace && finding.to.as_ref() == Ok(&pending.to))
+        };
+        self.pending_failovers.retain(|namespace, pending| !pending.is_automatic || is_found(namespace, pending));
         for finding in findings {
             let Finding { namespace, reason, to, is_graceful, .. } = finding;
             let Some(governed) = self.decisions().namespaces.get(&namespace).cloned() else { continue };
@@ -204,6 +213,37 @@ impl Member {
         self.advance_failovers();
     }
 
+    /// Switches to the newest rules once no member can be rolled back to a release without them. A quorum that is still
+    /// being formed may yet get such a member.
+    fn upgrade_rules(&mut self) {
+        let (decisions, ticket) = (self.decisions(), u64::from(Rules::NEWEST.0).wrapping_mul(PRIME) | 1);
+        let is_finalized =
+            |id: &MemberId| self.reports.fresh(*id, self.now).is_some_and(|it| Rules::NEWEST <= it.finalized_rules);
+        if decisions.rules < Rules::NEWEST
+            && 3 <= self.voters().len()
+            && !self.node.raft.has_pending_conf()
+            && !self.proposed.contains(&ticket)
+            && decisions.members.keys().all(is_finalized)
+        {
+            let (reason, action) = ("every member is upgraded".into(), Action::Upgrade(Rules::NEWEST));
+            self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
+        }
+    }
+
+    /// Records in the journal, once, that a namespace waits for its only current copy.
+    fn report_blocked_namespaces(&mut self) {
+        for Unprotected { namespace, name, reason, force_target, .. } in self.unprotected() {
+            let Some(to) = force_target else { continue };
+            let revision = self.decisions().namespaces[&namespace].revision;
+            let mut since = self.decisions().journal.iter().rev().take_while(|entry| revision < entry.index);
+            let is_recorded = since.any(|entry| entry.subject == name && matches!(entry.kind, Kind::Blocked(_)));
+            let (ticket, action) = (namespace_ticket(namespace, revision), Action::Advise { namespace, to });
+            if !is_recorded && !self.proposed.contains(&ticket) {
+                self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
+            }
+        }
+    }
+
     /// Promotes learners that have caught up, and removes members of earlier store incarnations.
     pub(super) fn reconcile_voters(&mut self) {
         if self.node.raft.has_pending_conf() {
@@ -212,8 +252,11 @@ impl Member {
         let log = self.node.store();
         let learner = log.members.learners.iter().find(|learner| {
             let progress = self.node.raft.prs().get(**learner);
-            progress
-                .is_some_and(|progress| 0 < progress.matched && log.applied.0 <= progress.matched + MAX_PROMOTION_LAG)
+            let known_rules = self.last_report(MemberId(**learner)).map(|(report, _)| report.known_rules);
+            log.decisions.rules <= known_rules.unwrap_or_default()
+                && progress.is_some_and(|progress| {
+                    0 < progress.matched && log.applied.0 <= progress.matched + MAX_PROMOTION_LAG
+                })
         });
         let learner = learner.map(|learner| MemberId(*learner));
         let decisions = log.decisions.clone();
@@ -240,7 +283,7 @@ impl Member {
             let Some(governed) = governed.filter(|governed| governed.active_cluster != pending.to) else {
                 return false;
             };
-            if pending.is_automatic && !governed.is_safe_in(&pending.to) {
+            if pending.is_automatic && !decisions.may_promote(governed, &pending.to) {
                 return false;
             }
             if PROPOSAL_TIMEOUT <= now.since(pending.since) {
@@ -250,7 +293,9 @@ impl Member {
                 return true;
             }
             let active = &governed.active_cluster;
-            let is_lease_expired = !self.grants.blocks_takeover(active, u64::MAX, now)
+            // The cluster may count its grants by a membership that is not applied here yet.
+            let is_lease_expired = !self.node.raft.has_pending_conf()
+                && !self.grants.blocks_takeover(active, u64::MAX, now)
                 && self.reports.is_lease_expired(active, &voters, now);
             pending.tried = Some(now);
             next.push((*namespace, governed.clone(), pending.clone(), pending.next(governed, is_lease_expired)));
@@ -260,7 +305,8 @@ impl Member {
             let revision = governed.revision;
             match next {
                 Next::Propose { is_forced_takeover } => {
-                    let PendingFailover { to, requester, reason, at, ticket, version, complete, .. } = pending;
+                    let PendingFailover { to, requester, reason, at, ticket, version, complete, is_automatic, .. } =
+                        pending;
                     let (from, is_complete) = (governed.active_cluster, complete == Some(revision));
                     let action = Action::Failover(Failover {
                         namespace,
@@ -270,6 +316,7 @@ impl Member {
                         version,
                         is_forced_takeover,
                         is_complete,
+                        is_automatic,
                     });
                     self.propose(&Command { at, requester, reason, ticket, action });
                 }
@@ -315,7 +362,7 @@ const MAX_PROMOTION_LAG: u64 = 8;
 mod tests {
     use std::sync::Arc;
 
-    use replicator_types::{ids::ClusterId, time::Timestamp, version::FailoverVersion};
+    use replicator_types::{ids::ClusterId, version::FailoverVersion};
 
     use super::*;
     use crate::{
@@ -342,8 +389,16 @@ mod tests {
         advice(&mut leader, Duration::ZERO, &[]);
         let verdict = |version| {
             let (namespace, from, to, version) = (namespace(), "a".into(), "b".into(), FailoverVersion(version));
-            let failover =
-                Failover { namespace, revision: 1, from, to, version, is_forced_takeover: false, is_complete: true };
+            let failover = Failover {
+                namespace,
+                revision: 1,
+                from,
+                to,
+                version,
+                is_forced_takeover: false,
+                is_complete: true,
+                is_automatic: false,
+            };
             let (requester, reason) = Default::default();
             leader.check(
                 &Command { at: leader.wall, requester, reason, ticket: 3, action: Action::Failover(failover) },
@@ -378,7 +433,8 @@ mod tests {
             version: FailoverVersion(1),
         };
         leader.propose(&Command { at: leader.wall, requester: "who".into(), reason: "why".into(), ticket: 2, action });
-        leader.wall = Timestamp::from_millis(3_600_000);
+        leader.observed.update(&leader.decisions().clone(), |_| false, leader.now);
+        leader.now = leader.now + Duration::from_secs(3_600);
         leader
     }
 

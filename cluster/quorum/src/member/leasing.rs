@@ -1,9 +1,12 @@
 //! A member's status reports, and the lease of its cluster.
 
+use std::collections::BTreeMap;
+
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
 use replicator_types::{
     defects::{Defect, planted},
-    version::ClusterName,
+    ids::NamespaceId,
+    version::{ClusterName, FailoverVersion},
 };
 
 use super::{Member, Proposal};
@@ -21,6 +24,11 @@ impl Member {
         let granted =
             clusters.map(|peer| peer.name.clone()).filter(|name| self.grants.blocks_takeover(name, u64::MAX, self.now));
         self.own_report.granted_to = granted.collect();
+        self.own_report.heard = self.links.heard(self.now);
+        for (id, status) in &mut self.own_report.statuses {
+            let governed = self.outbox.decided.namespaces.get(id);
+            status.active_version = governed.filter(|it| it.active_cluster == self.me.name).map(|it| it.version);
+        }
         let reports = self.may_report || self.decisions().namespaces.is_empty();
         if reports {
             self.reports.record(self.me.id, self.now, self.own_report.clone());
@@ -44,6 +52,19 @@ impl Member {
                 self.send_now(other, Body::Report((&self.own_report).into()));
             }
         }
+    }
+
+    /// The failovers that other clusters report, and that this one cannot store.
+    pub(super) fn reported_failovers(&self) -> BTreeMap<NamespaceId, (ClusterName, FailoverVersion)> {
+        let (stored, evaluator) = (&self.outbox.decided, self.evaluator());
+        let newest = |id: NamespaceId| {
+            let others = stored.members.values().map(|peer| &peer.name).filter(|name| **name != self.me.name);
+            others.filter_map(|name| Some((evaluator.status_in(id, name)?.active_version?, name))).max()
+        };
+        let namespaces = stored.namespaces.iter().take_while(|_| self.own_report.fault.is_some());
+        let moved =
+            namespaces.filter_map(|(id, it)| Some((*id, newest(*id).filter(|(version, _)| it.version < *version)?)));
+        moved.map(|(id, (version, name))| (id, (name.clone(), version))).collect()
     }
 
     /// A cluster whose store is down cannot apply the log, so it may not understand a request to step down. It lets its
@@ -127,7 +148,10 @@ impl Member {
             }
             let (namespace, revision, version) = (*id, governed.revision, *version);
             let is_taken = governed.active_cluster != self.me.name && governed.ownership != Ownership::Unleased;
+            let may_accept = !decisions.has_lost_writes(governed, self.me.id)
+                && (governed.version < version || self.is_ready_to_accept(namespace, governed));
             let action = match is_taken {
+                false if !may_accept => continue,
                 // The namespace was failed over without the quorum.
                 true => Action::Failover(Failover {
                     namespace,
@@ -138,11 +162,13 @@ impl Member {
                     is_forced_takeover: false,
                     // An operator ordered the failover.
                     is_complete: true,
+                    is_automatic: false,
                 }),
                 false => Action::Accept {
                     namespace,
                     revision,
                     by: self.me.name.clone(),
+                    member: Some(self.me.id),
                     incarnation: self.incarnation,
                     version,
                 },
@@ -199,11 +225,7 @@ impl Member {
 mod tests {
     use std::{sync::Arc, time::Duration};
 
-    use replicator_types::{
-        ids::{ClusterId, NamespaceId},
-        time::Timestamp,
-        version::FailoverVersion,
-    };
+    use replicator_types::{ids::ClusterId, time::Timestamp};
 
     use super::*;
     use crate::{
@@ -240,6 +262,8 @@ mod tests {
             is_paused: false,
             governed_from: 2,
             sync_replica: None,
+            in_sync: [].into(),
+            unprotected_since: None,
         };
         Arc::make_mut(&mut member.node.mut_store().decisions).namespaces.insert(id, governed);
         member.handle_record(id, Some(("a".into(), version)));
@@ -258,7 +282,9 @@ mod tests {
         Arc::make_mut(&mut member.node.mut_store().decisions).members.insert(MemberId(2), peer(2, "a"));
         let body = Some(Body::Renewal(wire::Renewal { cluster: "a".into(), number: 1, applied: 5 }));
         let asked = MonotonicTime(Duration::from_secs(10));
-        member.handle_packet(asked, &wire::Packet { group: member.group, from: 2, to: 1, body, sender: None }).unwrap();
+        member
+            .handle_packet(asked, &wire::Packet { group: member.group, from: 2, to: 1, body, ..Default::default() })
+            .unwrap();
         assert!(member.grants.blocks_takeover(&"a".into(), 6, asked + (LEASE - Duration::from_millis(1))));
     }
 }

@@ -1,8 +1,4 @@
-//! Manages the synchronous replicas of this cluster's namespaces, which receive each write before it is acknowledged.
-//!
-//! The shards first start waiting for a replica. Only when it also has all earlier writes does the quorum record it:
-//! from then on no other cluster may take over the namespace automatically. In the other direction, the quorum first
-//! decides that there is no synchronous replica, and only then do the shards stop waiting.
+//! Chooses the synchronous replicas of this cluster's namespaces, and takes the steps of [`crate::in_sync`].
 
 use std::collections::BTreeSet;
 
@@ -12,49 +8,32 @@ use replicator_types::{
     version::ClusterName,
 };
 
-use super::{Member, Output, Proposal};
+use super::{Member, Output};
 use crate::{
     command::{Action, Command},
     decisions::{Governed, Ownership},
+    in_sync::{Enforced, Replicas, Step},
     policy::Durability,
-    reports::SyncReplica,
-    timing::{MonotonicTime, SYNC_REPLICA_BACKOFF},
+    reports::NamespaceStatus,
 };
 
 /// What is known about this cluster's shards, for one namespace.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SyncReplicaState {
-    /// The shards are being switched to another synchronous replica.
+    /// The shards are being switched to other replicas.
     is_changing: bool,
     /// How often this cluster has checked the shards since then.
     checks: u8,
-    /// The revision at which the replica was proposed to the quorum, which may still commit it.
-    proposed_at: Option<u64>,
-    /// A synchronous replica was late. None is selected until this time.
-    backoff_until: Option<MonotonicTime>,
-}
-
-impl SyncReplicaState {
-    /// Whether the last check certainly happened after the last change.
-    fn is_known(&self) -> bool {
-        !self.is_changing && 1 < self.checks
-    }
-}
-
-/// Whether a synchronous replica has every write that was ever acknowledged.
-fn is_complete(sync_replica: &SyncReplica) -> bool {
-    sync_replica.is_complete || planted(Defect::PartnerIsNamedTooEarly)
+    /// An entry of this process has taken effect since it last proposed a replica. At the start, a proposal of the
+    /// previous process may be in flight.
+    is_fenced: bool,
 }
 
 impl Member {
-    /// Reports that this cluster's shards wait for the synchronous replica that [`Output::SetSyncReplica`] named.
+    /// Reports that this cluster's shards wait for the replicas that [`Output::SetSyncReplica`] named.
     pub fn handle_sync_replica_set(&mut self, namespace: NamespaceId) {
         let state = self.sync_replica_states.entry(namespace).or_default();
         (state.is_changing, state.checks) = (false, 0);
-    }
-
-    fn backoff_until(&self, namespace: NamespaceId) -> Option<MonotonicTime> {
-        self.sync_replica_states.get(&namespace).and_then(|state| state.backoff_until)
     }
 
     /// Counts another check of the shards.
@@ -65,119 +44,145 @@ impl Member {
         }
     }
 
-    /// Namespaces whose shards wait for a synchronous replica.
+    /// Records that a proposal of this process has taken effect. Its new revision voids all earlier ones.
+    pub(super) fn on_own_entry(&mut self, action: &Action) {
+        if let Action::Accept { namespace, .. } | Action::SetSyncReplica { namespace, .. } = action {
+            self.sync_replica_states.entry(*namespace).or_default().is_fenced = true;
+        }
+    }
+
+    /// The last check of the shards, if it certainly began after the last change.
+    fn checked_status(&self, namespace: NamespaceId) -> Option<&NamespaceStatus> {
+        self.sync_replica_states.get(&namespace).filter(|state| !state.is_changing && 1 < state.checks)?;
+        self.own_report.statuses.get(&namespace)
+    }
+
+    /// The namespaces whose writes a synchronous replica can be expected to confirm.
     pub(super) fn sync_replicated(&self) -> BTreeSet<NamespaceId> {
-        let known = self.sync_replica_states.iter().filter(|(_, state)| state.is_known());
-        known.map(|(namespace, _)| *namespace).filter(|namespace| self.enforced(*namespace).is_some()).collect()
+        let is_replicated = |id: NamespaceId, governed: &Governed| match self.decisions().has_in_sync_sets() {
+            true => governed.sync_replica.is_some() && !self.is_replica_missing(id, governed),
+            false => self.checked_status(id).is_some_and(|status| status.enforced.replica.is_some()),
+        };
+        self.decisions().namespaces.iter().filter(|(id, it)| is_replicated(**id, it)).map(|(id, _)| *id).collect()
     }
 
-    fn enforced(&self, namespace: NamespaceId) -> Option<&SyncReplica> {
-        self.own_report.statuses.get(&namespace)?.sync_replica.as_ref()
+    fn is_replica_missing(&self, id: NamespaceId, governed: &Governed) -> bool {
+        let replica = governed.sync_replica.as_ref().and_then(|name| self.decisions().cluster(name));
+        let silence = replica.and_then(|peer| self.last_report(peer.id)).map(|(_, ago)| ago);
+        self.own_report.statuses.get(&id).is_some_and(|status| status.is_replica_late)
+            || silence.is_some_and(|ago| governed.policy.fault_timeout() + governed.policy.replica_timeout() < ago)
     }
 
-    /// Reconciles the shards and the quorum with the desired synchronous replica.
+    /// Whether this cluster would wait for the synchronous replica from its first write after a promotion. The
+    /// promotion must be durable, or a restarted member could take itself for a standby, and change what is enforced.
+    pub(super) fn is_ready_to_accept(&self, id: NamespaceId, governed: &Governed) -> bool {
+        let logged = governed.sync_replica.as_ref().filter(|_| governed.ownership == Ownership::Vacant);
+        let is_durable = self.outbox.decided.namespaces.get(&id).is_some_and(|it| it.version == governed.version);
+        logged.is_none() || is_durable && self.checked_status(id).is_some_and(|status| status.enforced.covers(logged))
+    }
+
+    /// Reconciles the shards and the log with the desired synchronous replicas.
     pub(super) fn reconcile_sync_replicas(&mut self) {
         if self.me.versions.is_none() {
             return;
         }
-        let decisions = self.decisions().clone();
-        for (id, governed) in &decisions.namespaces {
-            let is_leased = decisions.is_leased(governed);
-            let is_accepted = governed.ownership == Ownership::Held(self.incarnation) || !is_leased;
-            let is_known = self.sync_replica_states.get(id).is_some_and(SyncReplicaState::is_known);
-            if governed.active_cluster != self.me.name
-                || !is_accepted
-                || !is_known
-                || self.stepped_down.contains_key(id)
-            {
-                continue;
-            }
-            let enforced = self.enforced(*id).cloned();
-            if enforced.as_ref().is_some_and(|sync_replica| sync_replica.is_late)
-                && let Some(state) = self.sync_replica_states.get_mut(id)
-            {
-                state.backoff_until = Some(self.now + SYNC_REPLICA_BACKOFF);
-            }
-            let desired = if is_leased { self.desired_sync_replica(*id, governed, enforced.as_ref()) } else { None };
-            let name = enforced.as_ref().map(|sync_replica| &sync_replica.name);
-            let is_proposed =
-                self.sync_replica_states.get(id).is_some_and(|state| state.proposed_at == Some(governed.revision));
-            match (&governed.sync_replica, &enforced) {
-                // The shards disagree with the quorum, whose record is what callers were guaranteed.
-                (Some(sync_replica), _) if name != Some(sync_replica) => {
-                    self.change_sync_replica(*id, Some(sync_replica.clone()))
-                }
-                (Some(sync_replica), _) if desired.as_ref() != Some(sync_replica) => {
-                    self.propose_sync_replica(*id, governed, None)
-                }
-                (Some(_), _) => {}
-                (None, _) if name != desired.as_ref() && is_proposed => self.propose_sync_replica(*id, governed, None),
-                (None, _) if name != desired.as_ref() => self.change_sync_replica(*id, desired),
-                (None, Some(sync_replica)) if is_complete(sync_replica) && !sync_replica.is_late => {
-                    self.propose_sync_replica(*id, governed, desired);
-                }
-                (None, _) => {}
+        for (id, governed) in &self.decisions().clone().namespaces {
+            match self.next_replica_step(*id, governed) {
+                None => {}
+                Some(Step::Enforce(enforced)) => self.enforce(*id, enforced),
+                Some(Step::Propose(replica)) => self.propose_sync_replica(*id, governed, replica),
             }
         }
     }
 
-    fn change_sync_replica(&mut self, namespace: NamespaceId, sync_replica: Option<ClusterName>) {
-        let state = self.sync_replica_states.entry(namespace).or_default();
-        (state.is_changing, state.checks) = (true, 0);
-        self.outbox.push_now(Output::SetSyncReplica(namespace, sync_replica));
-    }
-
-    /// The desired synchronous replica: the current one while it is healthy and in the policy, otherwise the first
-    /// eligible cluster.
-    fn desired_sync_replica(
-        &self,
-        id: NamespaceId,
-        governed: &Governed,
-        enforced: Option<&SyncReplica>,
-    ) -> Option<ClusterName> {
-        let durability = governed.policy.durability;
-        if durability == Durability::Local {
+    fn next_replica_step(&self, id: NamespaceId, governed: &Governed) -> Option<Step> {
+        let (decisions, status, logged) = (self.decisions(), self.checked_status(id)?, governed.sync_replica.as_ref());
+        let enforce = |replica| Some(Enforced::only(replica)).filter(|it| *it != status.enforced).map(Step::Enforce);
+        if !decisions.is_leased(governed) || self.forced.contains_key(&id) {
+            return enforce(None);
+        }
+        if governed.active_cluster != self.me.name {
+            // A standby prepares for a handover, after which the old side is its replica.
+            let is_demoted = self.records.get(&id).is_some_and(|(active, _)| *active != self.me.name);
+            let replica = Some(&governed.active_cluster).filter(|_| governed.policy.is_synchronous());
+            return enforce(replica).filter(|_| is_demoted && decisions.has_in_sync_sets());
+        }
+        if governed.ownership == Ownership::Vacant && logged.is_some() {
+            return enforce(logged).filter(|_| !status.enforced.covers(logged));
+        }
+        if governed.ownership != Ownership::Held(self.incarnation) || self.stepped_down.contains_key(&id) {
             return None;
         }
+        let desired = self.desired_sync_replica(id, governed, status);
+        let is_complete = status.is_replica_complete || planted(Defect::PartnerIsNamedTooEarly);
+        let replicas = Replicas {
+            logged,
+            // A process of release 0.3 waits for one cluster only, so the old replica must leave first.
+            desired: desired.filter(|_| decisions.has_in_sync_sets() || logged.is_none() || logged == desired),
+            enforced: &status.enforced,
+            is_complete: is_complete && desired.is_some_and(|name| self.may_enter(id, governed, name)),
+            is_fenced: self.sync_replica_states.get(&id).is_some_and(|state| state.is_fenced),
+        };
+        replicas.next_step()
+    }
+
+    pub(super) fn enforce(&mut self, namespace: NamespaceId, enforced: Enforced) {
+        let state = self.sync_replica_states.entry(namespace).or_default();
+        (state.is_changing, state.checks) = (true, 0);
+        self.outbox.push_now(Output::SetSyncReplica(namespace, enforced));
+    }
+
+    /// Whether a cluster is healthy, and has the writes of the clusters that were active before this one.
+    fn may_enter(&self, id: NamespaceId, governed: &Governed, name: &ClusterName) -> bool {
         let evaluator = self.evaluator();
-        let enforced = enforced.filter(|sync_replica| governed.policy.order.contains(&sync_replica.name));
-        let is_healthy =
-            |name: &ClusterName| *name != self.me.name && evaluator.replica_problem(id, governed, name).is_none();
-        let known = enforced
-            .filter(|sync_replica| !sync_replica.is_late && is_healthy(&sync_replica.name))
-            .map(|sync_replica| &sync_replica.name);
-        let near = self.own_report.statuses.get(&id).map(|status| &status.nearly_caught_up);
-        let is_backing_off = self.backoff_until(id).is_some_and(|until| self.now < until);
-        let mut order = governed.policy.order.iter();
-        let next =
-            order.find(|name| !is_backing_off && near.is_some_and(|near| near.contains(name)) && is_healthy(name));
-        match known.or(next) {
-            // Waiting for an unavailable replica is better than waiting for none.
-            None if durability == Durability::RemoteOrWait => {
-                let first = governed.policy.order.iter().find(|name| **name != self.me.name);
-                enforced.map(|sync_replica| &sync_replica.name).or(first).cloned()
-            }
-            found => found.cloned(),
+        let has_earlier_writes =
+            evaluator.status_in(id, name).is_some_and(|it| governed.version <= it.complete_version)
+                || !self.decisions().has_in_sync_sets();
+        *name != self.me.name && has_earlier_writes && evaluator.replica_problem(id, governed, name).is_none()
+    }
+
+    /// The replica that the log should name. The present one stays until a write has waited too long for it, or until it
+    /// cannot take over and another cluster can.
+    fn desired_sync_replica<'a>(
+        &self,
+        id: NamespaceId,
+        governed: &'a Governed,
+        status: &'a NamespaceStatus,
+    ) -> Option<&'a ClusterName> {
+        let (policy, logged) = (&governed.policy, governed.sync_replica.as_ref());
+        if !policy.is_synchronous() || policy.durability == Durability::Remote && status.is_replica_late {
+            return None;
         }
+        let is_eligible = |name: &&ClusterName| policy.order.contains(name) && !status.evacuated.contains(name);
+        if logged.filter(is_eligible).is_some() && !self.is_replica_missing(id, governed) {
+            return logged;
+        }
+        // The cluster that is entering keeps its turn while it confirms writes.
+        let entering = status.enforced.clusters().filter(|name| !status.is_replica_late && policy.order.contains(name));
+        let caught_up = policy.order.iter().filter(|name| status.nearly_caught_up.contains(name));
+        let candidates = entering.chain(caught_up).filter(|it| Some(*it) != logged && self.may_enter(id, governed, it));
+        let candidates = Vec::from_iter(candidates);
+        let must_wait = policy.durability == Durability::RemoteOrWait;
+        let kept = logged.filter(|name| must_wait || policy.order.contains(name));
+        let working = kept.filter(|name| policy.order.contains(name) && !self.is_replica_missing(id, governed));
+        let best = candidates.iter().copied().find(is_eligible).or(working).or(candidates.first().copied()).or(kept);
+        // Under the earlier rules, a namespace takes writes as soon as its shards wait for any cluster.
+        let mut any = status.enforced.clusters().chain(&policy.order).filter(|name| **name != self.me.name);
+        best.or_else(|| any.next().filter(|_| must_wait && !self.decisions().has_in_sync_sets()))
     }
 
     fn propose_sync_replica(&mut self, namespace: NamespaceId, governed: &Governed, sync_replica: Option<ClusterName>) {
-        let (revision, ours) = (governed.revision, sync_replica.clone());
-        let action = Action::SetSyncReplica { namespace, revision, sync_replica: ours };
-        if self.proposals.values().any(|proposal: &Proposal| proposal.command.action == action) {
+        let reason = match (&governed.sync_replica, &sync_replica) {
+            (Some(old), None) => format!("cluster {old} no longer confirms writes"),
+            (old, new) if old == new => String::new(),
+            _ => "it has everything that was acknowledged".to_owned(),
+        };
+        let member = sync_replica.as_ref().and_then(|name| self.decisions().cluster(name)).map(|peer| peer.id);
+        let action = Action::SetSyncReplica { namespace, revision: governed.revision, sync_replica, member };
+        if self.proposals.values().any(|proposal| proposal.command.action == action) {
             return;
         }
-        if sync_replica.is_some()
-            && let Some(state) = self.sync_replica_states.get_mut(&namespace)
-        {
-            state.proposed_at = Some(revision);
-        }
-        let reason = match &sync_replica {
-            Some(_) => "it has everything that was acknowledged".to_owned(),
-            None => {
-                format!("cluster {} no longer confirms writes", governed.sync_replica.as_ref().unwrap_or(&self.me.name))
-            }
-        };
+        self.sync_replica_states.entry(namespace).or_default().is_fenced = false;
         let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
         self.enqueue_proposal(Command { at, requester, reason, ticket, action }, false, false);
     }

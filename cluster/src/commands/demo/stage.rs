@@ -164,17 +164,17 @@ impl Stage {
         for link in &self.links {
             link.is_cut.send_replace(cuts.iter().any(|pair| pair.contains(&link.from) && pair.contains(&link.to)));
         }
-        let warning = if is_exposed { " There was no synchronous replica, so writes may be lost." } else { "" };
+        let warning =
+            if is_exposed { " There was no synchronous replica, so the namespace may have to wait." } else { "" };
         Ok(format!("{}: done.{warning}", if is_undone { switch.on } else { switch.off }))
     }
 
-    /// Waits until the standby is the synchronous replica. After a move or a repair, the quorum has yet to name it.
+    /// Waits until the standby is the synchronous replica. After a repair, it must catch up first.
     async fn until_replicated(&self) {
         loop {
             let state = QuorumServiceClient::new(self.viewpoint()).get_quorum(GetQuorumRequest {}).await;
             let decisions = state.ok().and_then(|state| state.into_inner().decisions).unwrap_or_default();
-            let active = self.workload.tally().active;
-            if decisions.namespaces.iter().any(|it| !it.partner.is_empty() && Some(it.partner.as_str()) != active) {
+            if decisions.namespaces.iter().any(|it| !it.partner.is_empty()) {
                 return;
             }
             sleep(Duration::from_millis(100)).await;
@@ -233,13 +233,13 @@ impl Stage {
             minimum_stay: Some(proto_duration(Duration::from_secs(15))),
             returns: true,
             durability: Durability::Remote.into(),
+            ..Policy::default()
         };
         let request = SetPolicyRequest { namespace: NAMESPACE.into(), policy: Some(policy), ..Default::default() };
         self.retry("set the policy", async || quorum().set_policy(request.clone()).await).await?;
         let is_protected = async || {
             let state = quorum().get_quorum(GetQuorumRequest {}).await?.into_inner();
-            let has_replica = state.decisions.iter().flat_map(|it| &it.namespaces).any(|it| !it.partner.is_empty());
-            (has_replica && state.members.iter().all(|it| it.is_voter))
+            (state.unprotected.is_empty() && state.members.iter().all(|it| it.is_voter))
                 .then_some(())
                 .ok_or_else(|| Status::unavailable("there is none"))
         };

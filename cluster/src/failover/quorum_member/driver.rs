@@ -11,15 +11,15 @@ use std::{
 
 use bytes::Bytes;
 use frontend::Clock;
-use metadata::Namespaces;
+use metadata::Metadata;
 use proto::meridian::{internal::v1::RenewLeaseResponse, quorum::v1 as wire};
 use quorum::{
-    Action, ClusterFault, Confirmation, Identity, LeaseState, Member, MemberId, MonotonicTime, NamespaceStatus, Output,
-    Peer, timing::TICK,
+    Action, ClusterFault, Confirmation, Identity, Kind, LeaseState, Member, MemberId, MonotonicTime, NamespaceStatus,
+    Output, Peer, Rules, Unprotected, timing::TICK,
 };
 use replicator::{
     ids::{NamespaceId, StoreIncarnation},
-    version::{ClusterName, FailoverVersion},
+    version::{ClusterName, FailoverVersion, Feature},
 };
 use store::{Spawner, Store, Unavailable};
 use tokio::{
@@ -72,6 +72,8 @@ pub(crate) struct GroupView {
     /// For each member: its id, whether it is a voter, the time since the last contact, and the fault that it reports.
     pub(crate) members: Vec<(MemberId, bool, Option<Duration>, Option<String>)>,
     pub(crate) findings: Vec<String>,
+    pub(crate) unprotected: Vec<Unprotected>,
+    pub(crate) finalized_rules: Rules,
     /// Members that do not respond to the leader.
     pub(crate) silent: Vec<Peer>,
 }
@@ -86,8 +88,8 @@ pub(crate) struct Parts {
     pub(crate) spawn: Spawner,
     pub(crate) seed: u64,
     pub(crate) transport: Transport,
-    /// The namespace records, in which the synchronous replica is set; `None` for a witness.
-    pub(crate) namespaces: Option<Namespaces>,
+    /// The namespaces and clusters; `None` for a witness.
+    pub(crate) metadata: Option<Metadata>,
     /// Starts a graceful handover of a namespace at the quorum's request.
     pub(crate) hand_over: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
 }
@@ -246,6 +248,7 @@ impl Driver {
                 }
             } else {
                 next = Instant::now() + TICK;
+                self.member.handle_finalized(self.finalized_rules());
                 self.member.handle_time(now, (self.parts.clock)());
             }
             self.process_outputs();
@@ -312,6 +315,14 @@ impl Driver {
                     let logged = std::mem::replace(&mut self.logged, decisions.index);
                     for entry in decisions.journal.iter().filter(|entry| logged < entry.index) {
                         info!(index = entry.index, what = entry.subject, who = entry.requester, why = entry.reason, kind = ?entry.kind, "the quorum has decided");
+                        let (namespace, why) = (&entry.subject, &entry.reason);
+                        match entry.kind {
+                            Kind::SyncReplicaCleared => {
+                                warn!(namespace, why, "the namespace has no synchronous replica")
+                            }
+                            Kind::Blocked(_) => warn!(namespace, why, "the namespace waits for its only current copy"),
+                            _ => {}
+                        }
                     }
                 }
                 Output::ProposalResult(ticket, verdict) => {
@@ -321,7 +332,7 @@ impl Driver {
                     }
                 }
                 Output::SetSyncReplica(namespace, sync_replica) => {
-                    if let Some(namespaces) = self.parts.namespaces.clone() {
+                    if let Some(namespaces) = self.parts.metadata.as_ref().map(|it| it.namespaces().clone()) {
                         let set = follower::set_sync_replica(namespaces, self.handle.clone(), namespace, sync_replica);
                         (self.parts.spawn)(Box::pin(set));
                     }
@@ -333,6 +344,13 @@ impl Driver {
             }
         }
         self.publish_lease_state();
+    }
+
+    /// The newest rules that no rollback can take from this member. A witness has nothing to finalize.
+    fn finalized_rules(&self) -> Rules {
+        let view = self.parts.metadata.as_ref().map(|metadata| metadata.clusters().view());
+        let is_withheld = view.is_some_and(|view| view.federation.topology.withheld().contains(&Feature::InSyncSets));
+        if is_withheld { Rules::default() } else { Rules::IN_SYNC_SETS }
     }
 
     fn publish_lease_state(&mut self) {
@@ -375,6 +393,8 @@ impl Driver {
             lease: member.lease_state().lease.map(|until| until.since(now)).filter(|left| !left.is_zero()),
             members: seen.collect(),
             findings: member.findings().iter().map(|finding| finding.sentence(mode(&finding.namespace))).collect(),
+            unprotected: member.unprotected(),
+            finalized_rules: self.finalized_rules(),
             silent: member.silent().cloned().collect(),
         }
     }

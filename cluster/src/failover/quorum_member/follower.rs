@@ -7,7 +7,7 @@ use std::{
 };
 
 use metadata::Namespaces;
-use quorum::{Governed, LeaseState};
+use quorum::{Enforced, Governed, LeaseState};
 use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, handover::change},
@@ -89,15 +89,11 @@ async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: N
 }
 
 /// Sets or clears a namespace's synchronous replica: the cluster that must have every write before it is acknowledged.
-pub(super) async fn set_sync_replica(
-    namespaces: Namespaces,
-    member: LocalMember,
-    id: NamespaceId,
-    sync_replica: Option<ClusterName>,
-) {
+pub(super) async fn set_sync_replica(namespaces: Namespaces, member: LocalMember, id: NamespaceId, enforced: Enforced) {
     while let Some(namespace) = namespaces.get_by_id(id) {
-        let sync_replica = sync_replica.clone();
-        let decide = move |old: &Namespace, _, _: &_| Ok(change::set_sync_replica(old, sync_replica.as_ref()));
+        let Enforced { replica, next } = enforced.clone();
+        let decide =
+            move |old: &Namespace, _, _: &_| Ok(change::set_sync_replica(old, replica.as_ref(), next.as_ref()));
         match namespaces.change_if(namespace.name.clone(), decide).await {
             Ok(_) => break,
             Err(status) => {

@@ -70,7 +70,9 @@ impl MemberHostService for MemberHost {
     }
 
     async fn get_health(&self, request: Request<GetHealthRequest>) -> Result<Response<GetHealthResponse>, Status> {
-        let namespaces = request.get_ref().namespace_ids.iter().map(|id| NamespaceId::parse(id));
+        let GetHealthRequest { namespace_ids, in_sync_versions } = request.into_inner();
+        let in_sync_at = |id| in_sync_versions.get(id).copied().map(replicator::version::FailoverVersion);
+        let namespaces = namespace_ids.iter().map(|id| NamespaceId::parse(id).map(|parsed| (parsed, in_sync_at(id))));
         let namespaces = namespaces.collect::<Result<Vec<_>, _>>();
         let namespaces =
             namespaces.map_err(|_| Status::invalid_argument("namespace_ids has an entry that is not a UUID"))?;

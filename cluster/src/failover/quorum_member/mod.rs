@@ -32,16 +32,22 @@ use hosts::Host;
 use metadata::Namespaces;
 use proto::meridian::{
     internal::v1::{ProposeRequest, ReportRemovalRequest, member_host_service_client::MemberHostServiceClient},
-    quorum::v1::{GetQuorumRequest, GetQuorumResponse, quorum_service_client::QuorumServiceClient},
+    quorum::v1::{GetQuorumRequest, GetQuorumResponse, Unprotected, quorum_service_client::QuorumServiceClient},
 };
-use quorum::{Action, Command, Denied, LeaseState, Mode, MonotonicTime, Ownership, Policy, command::Failover};
+use quorum::{
+    Action, Command, Denied, Durability, Governed, LeaseState, Mode, MonotonicTime, Ownership, Policy,
+    command::Failover,
+};
 use replicator::{
     ids::NamespaceId,
     namespace::{Federation, Namespace, Refusal, handover::change},
     time::{Timestamp, duration},
     version::{ClusterName, FailoverVersion},
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tonic::Status;
 
 use self::driver::{Event, LocalMember};
@@ -66,6 +72,8 @@ pub(crate) struct QuorumStatus {
     pub(crate) spare: usize,
     /// The time left on this cluster's lease.
     pub(crate) lease: Duration,
+    /// The synchronous namespaces that lack their protection.
+    pub(crate) unprotected: Vec<Unprotected>,
 }
 
 /// A member counts as present if the last contact was within this time.
@@ -98,6 +106,8 @@ const DECISION_DELAY: Duration = Duration::from_millis(250);
 /// A healthy cluster accepts a lease within a tick and a round of consensus.
 const FIRST_LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A healthy standby enters the in-sync set within a few health checks.
+const FIRST_REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a call waits for a host to run the member, or for this host to learn a decision.
 const LOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -245,6 +255,7 @@ impl Quorum {
             version: namespace.failover_version,
             is_forced_takeover: false,
             is_complete: has_stepped_down,
+            is_automatic: false,
         };
         self.propose(requester, reason, Action::Failover(failover), has_stepped_down).await?;
         let decisions = self.lease_state.borrow().decisions.clone();
@@ -331,7 +342,12 @@ impl Quorum {
         let contacts = voters.clone().filter_map(|member| member.heard.as_ref());
         let present = contacts.filter(|ago| duration(Some(ago)) < CONTACT_TIMEOUT).count();
         let spare = present.saturating_sub(voters.count() / 2 + 1);
-        Ok(QuorumStatus { has_leader: !view.leader.is_empty(), spare, lease: duration(view.lease.as_ref()) })
+        Ok(QuorumStatus {
+            has_leader: !view.leader.is_empty(),
+            spare,
+            lease: duration(view.lease.as_ref()),
+            unprotected: view.unprotected,
+        })
     }
 
     /// The decisions and the members, as this cluster's member sees them.
@@ -379,6 +395,47 @@ impl Quorum {
             }
         }
         Ok(())
+    }
+
+    /// Has the log drop a synchronous replica for which a change has waited too long, if the policy allows that.
+    pub(crate) async fn drop_late_replica(&self, namespace: NamespaceId, governed: &Governed, late: &ClusterName) {
+        if governed.policy.durability == Durability::Remote
+            && governed.active_cluster == self.cluster
+            && governed.sync_replica.as_ref() == Some(late)
+        {
+            let action =
+                Action::SetSyncReplica { namespace, revision: governed.revision, sync_replica: None, member: None };
+            // The caller tries again while the replica is there.
+            _ = self
+                .propose(self.cluster.as_str(), &format!("cluster {late} no longer confirms writes"), action, false)
+                .await;
+        }
+    }
+
+    /// Waits briefly until a namespace's policy is in force. Returns what is not, if anything.
+    async fn await_policy(&self, namespace: &Namespace) -> Result<Option<String>, Status> {
+        let has_lease = self.await_first_lease(namespace.id).await;
+        let until = Instant::now() + FIRST_REPLICA_TIMEOUT;
+        while self.controls_failover(namespace.id) {
+            let view = self.describe().await?;
+            if view.members.iter().filter(|member| member.is_voter).count() < 3 {
+                return Ok(Some("automatic failover takes effect once the quorum has three voters".into()));
+            }
+            if !has_lease {
+                return Ok(Some(format!(
+                    "automatic failover takes effect once cluster {} has accepted a lease",
+                    namespace.active
+                )));
+            }
+            match view.unprotected.iter().find(|it| it.namespace == namespace.name) {
+                None => break,
+                Some(it) if until <= Instant::now() => {
+                    return Ok(Some(format!("zero RPO is not in force yet: {}", it.reason)));
+                }
+                Some(_) => sleep(quorum::timing::TICK).await,
+            }
+        }
+        Ok(None)
     }
 
     /// Sets the policy of a namespace.

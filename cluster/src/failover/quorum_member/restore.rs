@@ -68,6 +68,16 @@ impl Restore {
             return Ok(Ruling::Ungoverned);
         }
         if namespace.is_active_in(&self.quorum.cluster) {
+            // The newest member of this name is that of the restored store.
+            let members = lease_state.decisions.members.values().filter(|peer| peer.name == self.quorum.cluster);
+            if members
+                .max_by_key(|peer| peer.joined)
+                .is_some_and(|me| lease_state.decisions.has_lost_writes(governed, me.id))
+            {
+                return Err(
+                    "the backup may lack acknowledged writes, so another cluster must take the namespace over".into()
+                );
+            }
             self.take_new_version(namespace, governed, lease_state.incarnation).await?;
         }
         Ok(Ruling::Decided)
@@ -127,7 +137,7 @@ impl Restore {
             self.metadata.clusters().view().federation.topology.version_after_restore(here, namespace.failover_version);
         let version = version.expect("a cluster knows itself");
         let (id, revision) = (namespace.id, governed.revision);
-        let accept = Action::Accept { namespace: id, revision, by: here.clone(), incarnation, version };
+        let accept = Action::Accept { namespace: id, revision, by: here.clone(), member: None, incarnation, version };
         let accepted = self.quorum.propose(here.as_str(), "it was restored from a backup", accept, false).await;
         accepted.map_err(|status| status.message().to_owned())?;
         while namespace.failover_version < version {

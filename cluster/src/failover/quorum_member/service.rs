@@ -7,7 +7,7 @@ use metadata::Metadata;
 use proto::meridian::quorum::v1::{
     AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
     MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
-    SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellRequest, TellResponse,
+    SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellRequest, TellResponse, Unprotected,
     member_service_client::MemberServiceClient, member_service_server::MemberService,
     quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
 };
@@ -49,7 +49,14 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
         heard: last_contact.map(proto_duration),
         trouble: fault.unwrap_or_default(),
     });
+    let unprotected = group_view.unprotected.into_iter().map(|it| Unprotected {
+        namespace: it.name,
+        reason: it.reason,
+        blocks_writes: it.blocks_writes,
+        force_target: it.force_target.map(|name| name.to_string()).unwrap_or_default(),
+    });
     Ok(GetQuorumResponse {
+        unprotected: unprotected.collect(),
         group: group_view.group,
         members: members.collect(),
         decisions: Some((&*decisions).into()),
@@ -81,6 +88,19 @@ impl Service {
             ))),
             None => Ok(()),
         }
+    }
+
+    /// The error for a new member that has not become a voter. It joins the group with the leader's first packet.
+    async fn explain_learner(&self, learner: &Peer) -> Result<Status, Status> {
+        let leader = self.group_view().await?.leader.ok_or_else(|| Status::unavailable("the quorum has no leader"))?;
+        let is_reached =
+            self.transport.greet(learner.name.as_str(), &learner.address).await.is_ok_and(|it| it.group != 0);
+        let (from, to) = if is_reached { (learner, &leader) } else { (&leader, learner) };
+        Ok(Status::failed_precondition(format!(
+            "{} was added, but cannot vote: check the link from {} to {} at {}, and its TLS settings. It votes as soon as \
+             that works",
+            learner.name, from.name, to.name, to.address
+        )))
     }
 
     fn metadata(&self) -> Result<&Metadata, Status> {
@@ -122,7 +142,12 @@ impl MemberService for Service {
         let group_view = self.group_view().await?;
         let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
         let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
-        Ok(Response::new(GreetResponse { member: Some((&group_view.me).into()), group: group_view.group, membership }))
+        Ok(Response::new(GreetResponse {
+            member: Some((&group_view.me).into()),
+            group: group_view.group,
+            membership,
+            finalized_rules: group_view.finalized_rules.0,
+        }))
     }
 
     async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {
@@ -181,18 +206,28 @@ impl QuorumService for Service {
         if greeting.group != 0 && greeting.group != group_view.group {
             return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
         }
+        if greeting.finalized_rules < self.quorum.decisions().rules.0 {
+            let text = format!("{} cannot follow this quorum: upgrade it, and finalize the upgrade", peer.name);
+            return Err(Status::failed_precondition(text));
+        }
         if group_view.group == 0 {
             self.quorum.local_member()?.call(Event::Bootstrap).await?;
         }
         // The address that the operator gave overrides the one that the member reports.
         let peer = Peer { address, ..peer };
         let encoded = (&peer).into();
-        self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
+        let is_voter =
+            |view: &GroupView| view.members.iter().find(|(id, ..)| *id == peer.id).map(|(_, votes, ..)| *votes);
+        // An earlier attempt may have left it as a learner.
+        if is_voter(&group_view) != Some(false) {
+            self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
+        }
         // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
         let until = Instant::now() + CATCH_UP_TIMEOUT;
-        while Instant::now() < until
-            && !self.group_view().await?.members.iter().any(|(id, votes, ..)| *id == peer.id && *votes)
-        {
+        while is_voter(&self.group_view().await?) != Some(true) {
+            if until <= Instant::now() {
+                return Err(self.explain_learner(&peer).await?);
+            }
             sleep(TICK).await;
         }
         Ok(Response::new(AddMemberResponse { member: Some(encoded) }))
@@ -212,9 +247,10 @@ impl QuorumService for Service {
 
     async fn set_policy(&self, request: Request<SetPolicyRequest>) -> Result<Response<SetPolicyResponse>, Status> {
         let author = Author::of(&request);
-        let SetPolicyRequest { namespace, policy, reason, keep } = request.into_inner();
+        let SetPolicyRequest { namespace, policy, reason, mut keep } = request.into_inner();
         let namespace = self.metadata()?.namespaces().resolve(&namespace)?;
         let policy = policy.ok_or_else(|| Status::invalid_argument("policy is missing"))?;
+        let unset = [("replica_timeout", policy.replica_timeout.is_none()), ("max_lag", policy.max_lag.is_none())];
         let mut policy =
             Policy::try_from(&policy).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
         if !namespace.is_global {
@@ -225,6 +261,8 @@ impl QuorumService for Service {
         if let Some(before) = self.quorum.decisions().namespaces.get(&namespace.id) {
             let order = before.policy.order.iter().filter(|cluster| namespace.is_on(cluster)).cloned().collect();
             let before = Policy { order, ..before.policy.clone() };
+            // A client that does not know an option must not reset it, so only a zero clears a time.
+            keep.extend(unset.into_iter().filter(|(_, is_unset)| *is_unset).map(|(field, _)| field.to_owned()));
             notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
         }
         if policy.order.is_empty() {
@@ -238,9 +276,7 @@ impl QuorumService for Service {
         }
         let encoded = (&policy).into();
         self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
-        if !self.quorum.await_first_lease(namespace.id).await {
-            notice = format!("automatic failover takes effect once cluster {} has accepted a lease", namespace.active);
-        }
+        let notice = self.quorum.await_policy(&namespace).await?.unwrap_or(notice);
         let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
         Ok(Response::new(SetPolicyResponse { policy: Some(encoded), governed, notice }))
     }

@@ -199,7 +199,7 @@ impl Operations {
 
     /// The view of a run on this host.
     pub(super) async fn view(&self, workflow: &WorkflowKey, run: Option<RunId>) -> Result<RunView, Status> {
-        match self.ask(workflow, run, Call::View).await? {
+        match self.ask(workflow, run, Call::UnconfirmedView).await? {
             ShardResponse::View(view) => Ok(*view),
             _ => Err(unexpected_response()),
         }

@@ -10,7 +10,7 @@ use cli::{
 use proto::meridian::{
     doctor::v1::{Finding, Remedy},
     evacuation::v1::MoveState,
-    quorum::v1::{Durability, Governed, MemberStatus, Mode, Policy},
+    quorum::v1::{Governed, MemberStatus, Mode, Policy, Unprotected},
     status::v1::PeerStatus,
 };
 use replicator::{
@@ -208,17 +208,17 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
         );
         findings.push(Finding { command: format!("meridian quorum resume{only}"), ..finding });
     }
-    let alone = names(&|it, policy| policy.durability() != Durability::Unspecified && it.partner.is_empty());
-    if !alone.is_empty() {
-        let text = format!("There is no synchronous replica for {}.", plural(alone.len(), "namespace"));
+    if voters.len() < 3 && !automatic.is_empty() {
+        let text = "Automatic failover takes effect once the quorum has three voters.".into();
         findings.push(status(warning(
             "quorum",
             "",
-            alone,
+            automatic,
             text,
-            "A failover could lose writes until a standby has caught up.",
+            "Check the links of the member that does not vote.",
         )));
     }
+    findings.extend(unprotected(&quorum.unprotected));
     if let [first, more @ ..] = &quorum.findings[..] {
         let more = if more.is_empty() { String::new() } else { format!(" (and {} more)", more.len()) };
         findings.push(status(warning(
@@ -230,6 +230,36 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
         )));
     }
     findings
+}
+
+/// One finding for each reason for which namespaces lack the protection of a synchronous replica.
+fn unprotected(all: &[Unprotected]) -> impl Iterator<Item = Finding> {
+    let mut by_reason = BTreeMap::<_, Vec<String>>::new();
+    for it in all {
+        by_reason.entry((&it.reason, it.blocks_writes, &it.force_target)).or_default().push(it.namespace.clone());
+    }
+    by_reason.into_iter().map(|((reason, blocks_writes, target), names)| {
+        let (count, first) = (plural(names.len(), "namespace"), shell_word(&names[0]));
+        let (command, advice) = match (blocks_writes, target.is_empty()) {
+            (true, false) => (
+                format!("meridian failover {first} --to {} --force", shell_word(target)),
+                "Bring that cluster back with its database, or accept the loss.",
+            ),
+            (true, true) => (
+                format!("meridian policy {first} --durability remote"),
+                "Bring a standby back, or let the active cluster write alone.",
+            ),
+            (false, _) => (
+                "meridian quorum status".to_owned(),
+                "The loss of the active cluster would now stop writes, or lose some.",
+            ),
+        };
+        let finding = match blocks_writes {
+            true => critical("quorum", "", names, format!("Writes fail in {count}: {reason}."), advice),
+            false => warning("quorum", "", names, format!("Zero RPO is not in force for {count}: {reason}."), advice),
+        };
+        Finding { command, ..finding }
+    })
 }
 
 fn quarantine(seen: &Observations) -> Vec<Finding> {

@@ -235,13 +235,18 @@ impl Notifier {
         self.enqueue(message, now).await;
     }
 
-    /// Queues notifications for the failovers that the quorum made or advised. A record shows only the last of several
-    /// quick failovers.
+    /// Queues notifications for failovers, advice and lost protection. A record shows only the last of several quick
+    /// failovers.
     async fn scan_journal(&mut self) {
         let decisions = self.decisions();
         let seen = self.stored.as_ref().map_or(0, |(_, outbox)| outbox.journal_index);
         for entry in decisions.journal.iter().filter(|entry| seen < entry.index) {
             let (name, why, index) = (&entry.subject, &entry.reason, entry.index);
+            // The cluster that was active then reports a lost replica: the source of the next failover, if there was one.
+            let later = decisions.journal.iter().filter(|it| index < it.index && it.subject == *name);
+            let mut active = later
+                .filter_map(|it| if let Kind::FailedOver { from, .. } = &it.kind { Some(from) } else { None })
+                .chain(decisions.namespaces.values().filter(|it| it.name == *name).map(|it| &it.active_cluster));
             let message = match &entry.kind {
                 Kind::FailedOver { from, to, version } if *to == self.parts.cluster => {
                     // The notification is sent once the namespace is known here.
@@ -253,6 +258,23 @@ impl Notifier {
                     event: "should-move",
                     text: format!("Namespace {name} should be moved to {to}, because {why}."),
                     to: Some(to.to_string()),
+                    who: entry.requester.clone(),
+                    why: why.clone(),
+                    ..self.message(entry.at, vec![name.clone()])
+                },
+                Kind::Blocked(to) if *to == self.parts.cluster => Message {
+                    id: format!("blocked-{index}"),
+                    event: "blocked",
+                    text: format!("Namespace {name} takes no writes: {why}."),
+                    to: Some(to.to_string()),
+                    who: entry.requester.clone(),
+                    why: why.clone(),
+                    ..self.message(entry.at, vec![name.clone()])
+                },
+                Kind::SyncReplicaCleared if active.next() == Some(&self.parts.cluster) => Message {
+                    id: format!("unprotected-{index}-{name}"),
+                    event: "unprotected",
+                    text: format!("Namespace {name} has lost its synchronous replica."),
                     who: entry.requester.clone(),
                     why: why.clone(),
                     ..self.message(entry.at, vec![name.clone()])

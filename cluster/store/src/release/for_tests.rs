@@ -23,8 +23,9 @@ pub(super) const NEXT: Release = Release {
     }],
     formats: &[
         Format { number: 1, features: &[], backfills: &[] },
+        Format { number: 2, features: &[Feature::InSyncSets], backfills: &[] },
         Format {
-            number: 2,
+            number: 3,
             features: &[Feature::WorkflowPause],
             backfills: &[Backfill { name: "runs", page: read_runs }],
         },

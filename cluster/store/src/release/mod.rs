@@ -74,7 +74,10 @@ pub struct BackfillPage {
 const THIS: Release = Release {
     version: env!("CARGO_PKG_VERSION"),
     steps: &[],
-    formats: &[Format { number: 1, features: &[], backfills: &[] }],
+    formats: &[
+        Format { number: 1, features: &[], backfills: &[] },
+        Format { number: 2, features: &[Feature::InSyncSets], backfills: &[] },
+    ],
 };
 
 /// The name of the document that holds the last finalized upgrade.
@@ -207,7 +210,7 @@ mod tests {
         };
         assert_eq!([1, 2].map(|format| NEXT.check(&upgrade(format, None))), [Ok(()), Ok(())]);
         let refusal = |format, backfill| THIS.check(&upgrade(format, backfill)).unwrap_err().0;
-        assert!(refusal(2, None).starts_with("the upgrade to release 9.9.9 was finalized"));
+        assert!(refusal(3, None).starts_with("the upgrade to release 9.9.9 was finalized"));
         assert!(refusal(0, None).contains("cannot upgrade from format 0"));
         assert!(refusal(1, Some("unknown")).contains("let its backfills finish"));
     }

@@ -1,68 +1,56 @@
-//! The replies that are held for a synchronous replica, and what each is waiting for.
+//! The outputs that are held for a synchronous replica, and what each is waiting for.
 
 use alloc::{
-    boxed::Box,
     collections::{BTreeMap, BTreeSet, VecDeque},
-    string::String,
     vec::Vec,
 };
+use core::time::Duration;
 
+use super::{
+    dependencies::{Dependency, hands_out_task},
+    unconfirmed::Unconfirmed,
+};
 use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
-    io::{Call, Reply, RequestId},
+    io::{Output, RequestId},
     shard::workflows::Slot,
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 
-/// The replies that are held for synchronous replicas.
+/// The outputs that are held for synchronous replicas.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// The time of the latest input.
     pub(super) now: Timestamp,
-    /// The synchronous replica of each namespace that is active here and has one.
-    pub(super) sync_replicas: BTreeMap<NamespaceId, SyncReplica>,
+    /// The synchronous replicas of each namespace that is active here and has any.
+    pub(super) sync_replicas: BTreeMap<NamespaceId, SyncReplicas>,
+    /// Those of these namespaces for which an acknowledgement is awaited.
+    pub(super) waiting: BTreeMap<NamespaceId, Waiting>,
     /// Namespaces that had a synchronous replica when another cluster took over. That cluster may lack a write that is
     /// acknowledged from here on.
     pub(super) taken_over: BTreeSet<NamespaceId>,
+    /// Failover versions that a peer knows, and this shard does not yet. Nothing is confirmed under a lower one.
+    pub(super) newer_versions: BTreeMap<NamespaceId, FailoverVersion>,
     /// The shard's next task id when each namespace's confirmation status was last polled.
     pub(super) last_poll_watermarks: BTreeMap<NamespaceId, TaskId>,
-    /// Requests whose replies acknowledge a write. A synchronous replica may be assigned while they are in flight.
-    pub(super) tracked_requests: BTreeMap<RequestId, (WorkflowKey, Awaited)>,
-    /// Replies that wait for buffered events to be flushed.
-    pub(super) awaiting_flush: BTreeMap<WorkflowKey, Vec<HeldReply>>,
-    /// Replies that wait until the replica has every task below a watermark. The watermarks never decrease.
-    pub(super) awaiting_ack: BTreeMap<NamespaceId, VecDeque<(TaskId, HeldReply)>>,
+    /// Requests whose replies may have to wait. A synchronous replica may be assigned while they are in flight.
+    pub(super) tracked_requests: BTreeMap<RequestId, (WorkflowKey, Dependency)>,
+    /// Replies that wait until what they acknowledge has a replication task.
+    pub(super) awaiting_flush: BTreeMap<WorkflowKey, Vec<Held>>,
     /// When each held reply times out with a retryable error.
     pub(super) deadlines: BTreeSet<(Timestamp, RequestId)>,
+    /// Outputs whose wait is over.
+    pub(super) released: VecDeque<Output>,
 }
 
 impl Confirmations {
-    /// Records the time of the current input.
-    pub(super) fn set_time(&mut self, now: Timestamp) {
-        self.now = now;
-    }
-
-    /// Tracks a request whose reply acknowledges a write.
-    pub(super) fn track(&mut self, request: RequestId, workflow: &WorkflowKey, call: &Call) {
-        let awaited = match call {
-            Call::Signal(signal) if !signal.request_id.is_empty() => Awaited::Signal(signal.request_id.clone()),
-            Call::SignalWithStart(signal) if !signal.request_id.is_empty() => {
-                Awaited::Signal(signal.request_id.clone())
-            }
-            _ => Awaited::Buffer,
-        };
-        self.tracked_requests.insert(request, (workflow.clone(), awaited));
-    }
-
-    /// Whether any reply is waiting for a replica's acknowledgement, or is about to.
+    /// Whether any output is waiting for a replica's acknowledgement, or would be.
     pub(super) fn is_urgent(&self) -> bool {
-        let mut namespaces = self.tracked_requests.values().map(|(workflow, _)| workflow.namespace);
-        !self.awaiting_ack.is_empty()
-            || !self.sync_replicas.is_empty() && namespaces.any(|namespace| self.sync_replicas.contains_key(&namespace))
+        self.waiting.values().any(|waiting| waiting.writes.has_writes() || !waiting.outputs.is_empty())
     }
 
-    /// Whether replies are waiting until the workflow's event buffer is known to be empty.
+    /// Whether replies are waiting until the workflow's event buffer is known to be replicated.
     pub(super) fn is_awaiting_flush(&self, workflow: &WorkflowKey) -> bool {
         self.awaiting_flush.contains_key(workflow)
     }
@@ -80,69 +68,109 @@ impl Confirmations {
         self.deadlines.first().map(|(due, _)| *due)
     }
 
-    /// Stops tracking a request whose caller has gone.
-    pub(super) fn untrack(&mut self, request: RequestId) {
-        self.tracked_requests.remove(&request);
+    /// The watermark that an output must wait for, if any.
+    pub(super) fn watermark(&self, held: &Held) -> Option<TaskId> {
+        let watermarks = self.waiting.get(&held.workflow.namespace)?.writes.of(&held.workflow.workflow);
+        if held.dependency == Dependency::Events { watermarks.events } else { watermarks.writes }
     }
 
-    /// Removes and returns all held replies of a namespace.
-    pub(super) fn take_namespace(&mut self, namespace: NamespaceId) -> Vec<HeldReply> {
-        let sent = self.awaiting_ack.remove(&namespace).into_iter().flatten().map(|(_, held)| held);
-        let mut taken: Vec<HeldReply> = sent.collect();
-        let buffered: Vec<WorkflowKey> =
-            self.awaiting_flush.keys().filter(|key| key.namespace == namespace).cloned().collect();
-        taken.extend(buffered.iter().filter_map(|key| self.awaiting_flush.remove(key)).flatten());
-        for held in &taken {
-            self.deadlines.remove(&(held.deadline, held.request));
+    /// Treats all that a namespace's shard has written below a watermark as unconfirmed.
+    pub(super) fn assume_unconfirmed(&mut self, namespace: NamespaceId, watermark: TaskId) {
+        self.waiting.entry(namespace).or_default().writes.assume_below(watermark);
+    }
+
+    /// Returns an output that no longer waits.
+    pub(super) fn release(&mut self, held: Held) -> Output {
+        if let Some(deadline) = held.deadline() {
+            self.deadlines.remove(&deadline);
+        }
+        held.output
+    }
+
+    /// Removes and returns the held outputs that match.
+    pub(super) fn take(&mut self, is_taken: impl Fn(&Held) -> bool) -> Vec<Held> {
+        let awaiting_ack = self.waiting.values_mut().flat_map(|waiting| waiting.outputs.values_mut());
+        let lists = awaiting_ack.chain(self.awaiting_flush.values_mut());
+        let taken: Vec<Held> = lists.flat_map(|list| list.extract_if(.., |held| is_taken(held))).collect();
+        self.waiting.values_mut().for_each(|waiting| waiting.outputs.retain(|_, list| !list.is_empty()));
+        self.awaiting_flush.retain(|_, list| !list.is_empty());
+        for deadline in taken.iter().filter_map(Held::deadline) {
+            self.deadlines.remove(&deadline);
         }
         taken
     }
 
-    /// Removes the held replies that have timed out, and returns their requests.
-    pub(super) fn take_expired(&mut self, now: Timestamp) -> Vec<RequestId> {
-        let mut due = Vec::new();
-        while let Some((_, request)) = self.deadlines.first().copied().filter(|(deadline, _)| *deadline <= now) {
-            self.deadlines.pop_first();
-            due.push(request);
+    /// Removes and returns the replies that have timed out.
+    pub(super) fn take_expired(&mut self, now: Timestamp) -> Vec<Held> {
+        if self.next_due().is_none_or(|due| now < due) {
+            return Vec::new();
         }
-        if due.is_empty() {
-            return due;
-        }
-        for queue in self.awaiting_ack.values_mut() {
-            queue.retain(|(_, held)| now < held.deadline);
-        }
-        for held in self.awaiting_flush.values_mut() {
-            held.retain(|held| now < held.deadline);
-        }
-        self.awaiting_ack.retain(|_, queue| !queue.is_empty());
-        self.awaiting_flush.retain(|_, held| !held.is_empty());
-        due
+        self.waiting.values_mut().for_each(|waiting| waiting.overdue = waiting.oldest());
+        self.take(|held| held.deadline().is_some_and(|(deadline, _)| deadline <= now))
     }
 }
 
-/// The cluster that confirms a namespace's writes.
+/// The clusters that confirm a namespace's writes.
 #[derive(Debug)]
-pub(super) struct SyncReplica {
-    pub(super) name: ClusterName,
-    /// The writes that were acknowledged before this replica was assigned: the tasks below this watermark, and the
+pub(super) struct SyncReplicas {
+    /// The replica, then the cluster that is to replace it, if any.
+    pub(super) names: Vec<ClusterName>,
+    /// The writes that were acknowledged before the last of them was assigned: the tasks below this watermark, and the
     /// buffered events of these workflows. `None` until the queues are loaded.
     pub(super) initial_backlog: Option<(TaskId, BTreeSet<WorkflowKey>)>,
 }
 
-#[derive(Debug)]
-pub(super) struct HeldReply {
-    pub(super) request: RequestId,
-    pub(super) workflow: WorkflowKey,
-    pub(super) deadline: Timestamp,
-    pub(super) reply: Box<Reply>,
-    pub(super) awaited: Awaited,
+/// What waits for the acknowledgements of one namespace's replicas.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    pub(super) writes: Unconfirmed,
+    /// By the watermark that they wait for.
+    pub(super) outputs: BTreeMap<TaskId, Vec<Held>>,
+    /// The oldest wait when a reply last timed out. The replica stays late until it confirms that watermark.
+    overdue: Option<(Timestamp, TaskId)>,
 }
 
-/// Which of its workflow's buffered events a reply may acknowledge.
-#[derive(Debug)]
-pub(super) enum Awaited {
-    /// Any of them.
-    Buffer,
-    /// Only the signal with this request id.
-    Signal(String),
+impl Waiting {
+    /// When the oldest wait began, and its watermark.
+    pub(super) fn oldest(&self) -> Option<(Timestamp, TaskId)> {
+        let held = self.outputs.iter().filter_map(|(watermark, list)| Some((list.first()?.since, *watermark)));
+        held.chain(self.overdue).min()
+    }
+
+    /// Removes and returns the outputs that are confirmed.
+    pub(super) fn confirm(&mut self, is_confirmed: impl Fn(TaskId) -> bool) -> Vec<Held> {
+        self.writes.confirm(&is_confirmed);
+        self.overdue.take_if(|(_, watermark)| is_confirmed(*watermark));
+        let mut confirmed = Vec::new();
+        while let Some(first) = self.outputs.first_entry().filter(|first| is_confirmed(*first.key())) {
+            confirmed.extend(first.remove());
+        }
+        confirmed
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.outputs.is_empty()
+    }
 }
+
+/// An output that waits. Calls and requests are bounded by their dispatcher, and replies by their deadlines.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) output: Output,
+    pub(super) workflow: WorkflowKey,
+    pub(super) dependency: Dependency,
+    pub(super) since: Timestamp,
+}
+
+impl Held {
+    /// For a reply: when it times out, and its request.
+    pub(super) fn deadline(&self) -> Option<(Timestamp, RequestId)> {
+        let Output::Reply(request, reply) = &self.output else { return None };
+        Some((self.since + if hands_out_task(reply) { TASK_TIMEOUT } else { REPLY_TIMEOUT }, *request))
+    }
+}
+
+/// How long a reply is held. Callers' deadlines are usually at least as long.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A started task cannot be offered again, so it is held for as long as a poll lasts.
+const TASK_TIMEOUT: Duration = Duration::from_secs(60);

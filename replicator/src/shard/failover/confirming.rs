@@ -1,90 +1,157 @@
-//! Synchronous replication: holds a reply until another cluster has the write that it acknowledges.
+//! Synchronous replication: holds an output until another cluster has the writes that it depends on.
 //!
-//! A namespace may have a *synchronous replica*: a cluster that must have every write before it is acknowledged to a
-//! caller. A reply is then held until the replica has acknowledged everything that was written before it. Of the events
-//! that are buffered behind a started workflow task, only signals are replicated. A reply that may acknowledge another
-//! one also waits until it is flushed.
+//! The outbox holds an output until its write is durable. If the namespace has a *synchronous replica*, whatever would
+//! leave the cluster then waits here: replies, calls to other workflows, Nexus requests, callbacks and archival. Offers
+//! to matching and notifications need not, because they only lead to another request. Writes go on meanwhile.
 
 use alloc::{collections::BTreeSet, format, vec::Vec};
 use core::time::Duration;
 
-use super::confirmations::{Awaited, HeldReply, SyncReplica};
+use proto::meridian::replication::v1::Settled;
+
+use super::{
+    confirmations::{Held, SyncReplicas},
+    dependencies::{Dependency, hands_out_task},
+};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId, WorkflowKey},
-    io::{Failure, Output, RequestId},
+    io::{Failure, Output},
     namespace::Namespace,
     shard::{Shard, status::ConfirmationStatus, workflows::Slot},
+    task::{HistoryTask, ReplicationTask, TaskKind},
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 
 impl Shard {
-    /// Updates the namespace's synchronous replica from its record.
+    /// Updates the namespace's synchronous replicas from its record.
     pub(in crate::shard) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
-        let id = namespace.id;
-        let is_active = namespace.is_active_in(self.topology.current());
+        let (id, is_active) = (namespace.id, namespace.is_active_in(self.topology.current()));
+        let has_new_version = previous.is_none_or(|previous| previous.failover_version < namespace.failover_version);
+        if has_new_version && namespace.sync_replica.is_some() {
+            self.receiver.announce_failover(id);
+        }
+        let confirmations = &mut self.failover.confirmations;
+        confirmations.newer_versions.retain(|of, version| *of != id || namespace.failover_version < *version);
         if is_active {
-            self.failover.confirmations.taken_over.remove(&id);
+            confirmations.taken_over.remove(&id);
         }
-        match namespace.sync_replica.as_ref().filter(|_| is_active) {
-            Some(name)
-                if self.failover.confirmations.sync_replicas.get(&id).is_some_and(|known| known.name == *name) => {}
-            Some(name) => {
-                let replica = SyncReplica { name: name.clone(), initial_backlog: None };
-                self.failover.confirmations.sync_replicas.insert(id, replica);
-            }
-            None if self.failover.confirmations.sync_replicas.remove(&id).is_none() => {}
-            None => {
-                if !is_active {
-                    self.failover.confirmations.taken_over.insert(id);
-                }
-                for held in self.failover.confirmations.take_namespace(id) {
-                    match is_active {
-                        true => self.storage.emit(Output::Reply(held.request, held.reply)),
-                        // The new active cluster may not have the write.
-                        false => self.fail_unconfirmed(held.request, TAKEN_OVER),
-                    }
-                }
-            }
+        let names = namespace.sync_replica.iter().chain(&namespace.next_sync_replica).filter(|_| is_active);
+        let names = Vec::from_iter(names.cloned());
+        match confirmations.sync_replicas.get(&id) {
+            None if names.is_empty() => return,
+            Some(known) if known.names == names && !has_new_version => return,
+            _ => {}
         }
-        // Another cluster may have been active in between. The replica then drops the signals of the earlier version.
-        if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
-            for (_, held) in self.failover.confirmations.awaiting_ack.remove(&id).into_iter().flatten() {
-                self.hold(held);
+        let held = confirmations.take(|held| held.workflow.namespace == id);
+        if names.is_empty() {
+            confirmations.waiting.remove(&id);
+            confirmations.sync_replicas.remove(&id);
+            confirmations.taken_over.extend((!is_active).then_some(id));
+        } else {
+            confirmations.sync_replicas.insert(id, SyncReplicas { names, initial_backlog: None });
+            confirmations.assume_unconfirmed(id, self.storage.next_task_id());
+        }
+        for held in held {
+            match is_active {
+                // Under a new version, the replica may have dropped the buffered events of the earlier one.
+                true => self
+                    .hold(held)
+                    .into_iter()
+                    .for_each(|output| self.failover.confirmations.released.push_back(output)),
+                false => self.abandon(held.output, TAKEN_OVER),
             }
         }
     }
 
-    /// Returns the output, unless it is a reply that must wait for the synchronous replica.
-    pub(in crate::shard) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
-        let Output::Reply(request, reply) = output else { return Some(output) };
-        let Some((workflow, awaited)) = self.failover.confirmations.tracked_requests.remove(&request) else {
-            return Some(Output::Reply(request, reply));
+    /// Handles the failover versions that a peer's acknowledgement names.
+    pub(in crate::shard) fn on_peer_versions(&mut self, versions: &[Settled]) {
+        for Settled { namespace_id, failover_version } in versions {
+            let known = NamespaceId::parse(namespace_id).ok().and_then(|id| self.namespaces.get(&id));
+            if let Some(known) = known.filter(|known| known.failover_version.0 < *failover_version) {
+                let newest = self.failover.confirmations.newer_versions.entry(known.id).or_default();
+                *newest = FailoverVersion(*failover_version).max(*newest);
+            }
+        }
+    }
+
+    /// Records a replication task that has become durable.
+    pub(in crate::shard) fn add_unconfirmed(&mut self, task: &HistoryTask) {
+        let workflow = &task.run.workflow;
+        if !self.failover.confirmations.sync_replicas.contains_key(&workflow.namespace) {
+            return;
+        }
+        let has_events = match &task.kind {
+            TaskKind::Replication(ReplicationTask::History(history)) if history.to.is_none() => {
+                let run = self.workflows.get(workflow).and_then(|slot| slot.runs().find(|it| it.state.run == task.run));
+                let started = run.and_then(|run| run.state.workflow_task.pending.as_ref()?.started.as_ref());
+                started.is_none_or(|started| started.event != history.batch.first)
+            }
+            TaskKind::Replication(
+                ReplicationTask::SyncActivity { to: None, .. } | ReplicationTask::Deletion { to: None, .. },
+            ) => false,
+            // A resync repeats earlier writes.
+            _ => return,
         };
-        let namespace = workflow.namespace;
-        if reply.is_ok() && self.failover.confirmations.taken_over.contains(&namespace) {
-            self.fail_unconfirmed(request, TAKEN_OVER);
+        let waiting = self.failover.confirmations.waiting.entry(workflow.namespace).or_default();
+        waiting.writes.add(&workflow.workflow, task.key.id, has_events);
+    }
+
+    /// Returns the output, unless it must wait for the synchronous replica.
+    pub(in crate::shard) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
+        let confirmations = &mut self.failover.confirmations;
+        let found = match &output {
+            Output::Reply(request, reply) => (confirmations.tracked_requests.remove(request))
+                .and_then(|(workflow, dependency)| Some((workflow, dependency.of_reply(reply)?))),
+            Output::Call(call, _) => Some((call.run.workflow.clone(), Dependency::Writes)),
+            Output::Outbound(request, _) => Some((request.run.workflow.clone(), Dependency::Writes)),
+            Output::Archive(_, run) => Some((run.workflow.clone(), Dependency::Writes)),
+            _ => None,
+        };
+        let Some((workflow, dependency)) = found else { return Some(output) };
+        // A standby answers reads, and archives, from what it has.
+        let is_standby_work = match &output {
+            Output::Reply(_, reply) => !dependency.is_acknowledgement() && !hands_out_task(reply),
+            output => matches!(output, Output::Archive(..)),
+        };
+        if !is_standby_work && confirmations.taken_over.contains(&workflow.namespace) {
+            self.abandon(output, TAKEN_OVER);
             return None;
         }
-        let has_replica = self.failover.confirmations.sync_replicas.contains_key(&namespace);
-        if reply.is_err() || !has_replica || planted(Defect::PartnerIsNotWaitedFor) {
-            return Some(Output::Reply(request, reply));
+        if planted(Defect::PartnerIsNotWaitedFor) {
+            return Some(output);
         }
-        let deadline = self.failover.confirmations.now + CONFIRMATION_TIMEOUT;
-        self.failover.confirmations.deadlines.insert((deadline, request));
-        self.hold(HeldReply { request, workflow, deadline, reply, awaited });
-        self.release_confirmed_replies();
-        None
+        let since = confirmations.now;
+        self.hold(Held { output, workflow, dependency, since })
     }
 
-    fn hold(&mut self, held: HeldReply) {
-        // The write in flight may be flushing the buffer, and may still fail.
-        let is_writing = self.workflows.get(&held.workflow).is_some_and(Slot::is_writing);
-        match is_writing || self.is_unreplicated(&held.workflow, &held.awaited) {
-            true => self.failover.confirmations.awaiting_flush.entry(held.workflow.clone()).or_default().push(held),
-            false => self.hold_for_ack(held),
+    /// Returns the output if it need not wait.
+    fn hold(&mut self, held: Held) -> Option<Output> {
+        if !self.failover.confirmations.sync_replicas.contains_key(&held.workflow.namespace) {
+            return Some(held.output);
         }
+        // The write in flight may be flushing the buffer, and may still fail.
+        let may_flush =
+            held.dependency.is_acknowledgement() && self.workflows.get(&held.workflow).is_some_and(Slot::is_writing);
+        self.hold_unless_confirmed(held, may_flush)
+    }
+
+    fn hold_unless_confirmed(&mut self, held: Held, may_flush: bool) -> Option<Output> {
+        let namespace = held.workflow.namespace;
+        let is_unreplicated = may_flush || self.is_unreplicated(&held.workflow, &held.dependency);
+        let watermark = self.failover.confirmations.watermark(&held).filter(|it| !self.is_confirmed(namespace, *it));
+        let confirmations = &mut self.failover.confirmations;
+        let list = match watermark {
+            _ if is_unreplicated => confirmations.awaiting_flush.entry(held.workflow.clone()).or_default(),
+            Some(watermark) => {
+                confirmations.waiting.entry(namespace).or_default().outputs.entry(watermark).or_default()
+            }
+            None => return Some(confirmations.release(held)),
+        };
+        confirmations.deadlines.extend(held.deadline());
+        list.push(held);
+        None
     }
 
     /// Checks after a write what is left in the workflow's event buffer. The replies that acknowledge none of it start
@@ -95,7 +162,7 @@ impl Shard {
             .and_then(|replica| replica.initial_backlog.as_ref())
             .is_some_and(|(_, unflushed)| unflushed.contains(workflow));
         if is_in_backlog
-            && !self.has_buffered_events(workflow)
+            && !self.is_unreplicated(workflow, &Dependency::Buffer)
             && let Some(replica) = self.failover.confirmations.sync_replicas.get_mut(&workflow.namespace)
             && let Some((watermark, unflushed)) = &mut replica.initial_backlog
         {
@@ -103,9 +170,8 @@ impl Shard {
             *watermark = self.storage.next_task_id();
         }
         for held in self.failover.confirmations.awaiting_flush.remove(workflow).into_iter().flatten() {
-            match self.is_unreplicated(workflow, &held.awaited) {
-                true => self.failover.confirmations.awaiting_flush.entry(workflow.clone()).or_default().push(held),
-                false => self.hold_for_ack(held),
+            if let Some(output) = self.hold_unless_confirmed(held, false) {
+                self.failover.confirmations.released.push_back(output);
             }
         }
     }
@@ -115,59 +181,44 @@ impl Shard {
     pub(in crate::shard) fn recheck_buffer_flushed(&mut self, now: Timestamp, workflow: &WorkflowKey) {
         if self.failover.confirmations.is_awaiting_flush(workflow) {
             self.check_buffer_flushed(workflow);
-            self.release_confirmed_replies();
             self.schedule_send(now);
         }
     }
 
-    fn hold_for_ack(&mut self, held: HeldReply) {
-        let (namespace, watermark) = (held.workflow.namespace, self.storage.next_task_id());
-        self.failover.confirmations.awaiting_ack.entry(namespace).or_default().push_back((watermark, held));
-    }
-
-    /// Whether what a reply acknowledges may be in no replication task yet.
-    fn is_unreplicated(&self, workflow: &WorkflowKey, awaited: &Awaited) -> bool {
-        let slot = self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some());
-        match (slot, self.namespaces.get(&workflow.namespace), awaited) {
-            (Some(slot), Some(namespace), Awaited::Signal(id)) => {
-                slot.runs().any(|run| run.state.has_unreplicated_signal(id, namespace.failover_version))
-            }
-            _ => self.has_buffered_events(workflow),
+    /// Whether what an output depends on may be in no replication task yet.
+    fn is_unreplicated(&self, workflow: &WorkflowKey, dependency: &Dependency) -> bool {
+        let version = self.namespaces.get(&workflow.namespace).map(|it| it.failover_version).unwrap_or_default();
+        let mut runs = self.workflows.get(workflow).into_iter().flat_map(Slot::runs).map(|run| &run.state).peekable();
+        let is_cached = runs.peek().is_some();
+        match dependency {
+            Dependency::Events | Dependency::Writes => false,
+            Dependency::Removal => runs.any(|run| run.local.is_deleted),
+            Dependency::Signal(id) if is_cached => runs.any(|run| run.has_unreplicated_signal(id, version)),
+            Dependency::Buffer if is_cached => runs.any(|run| run.unreplicated_events(version).next().is_some()),
+            _ if !self.queues.knows_started_tasks() => true,
+            _ => self.queues.runs_with_started_task(workflow.namespace).any(|run| run.workflow == *workflow),
         }
     }
 
-    /// Whether a run of the workflow has buffered events.
-    fn has_buffered_events(&self, workflow: &WorkflowKey) -> bool {
-        match self.workflows.get(workflow).filter(|slot| slot.runs().next().is_some()) {
-            Some(slot) => slot.runs().any(|run| !run.state.local.buffered.is_empty()),
-            None if !self.queues.knows_started_tasks() => true,
-            None => self.queues.runs_with_started_task(workflow.namespace).any(|run| run.workflow == *workflow),
-        }
+    /// Whether every synchronous replica has the namespace's tasks below a watermark.
+    fn is_confirmed(&self, namespace: NamespaceId, watermark: TaskId) -> bool {
+        let confirmations = &self.failover.confirmations;
+        let mut names = confirmations.sync_replicas.get(&namespace).into_iter().flat_map(|replicas| &replicas.names);
+        !confirmations.newer_versions.contains_key(&namespace)
+            && names.all(|name| self.has_applied(name, namespace, watermark))
     }
 
-    /// Emits the held replies whose writes the synchronous replica has applied.
-    pub(super) fn release_confirmed_replies(&mut self) {
-        if self.failover.confirmations.awaiting_ack.is_empty() {
-            return;
-        }
-        let mut confirmed = Vec::new();
-        for (namespace, queue) in &self.failover.confirmations.awaiting_ack {
-            let Some(replica) = self.failover.confirmations.sync_replicas.get(namespace) else { continue };
-            let is_confirmed =
-                |(watermark, _): &&(TaskId, HeldReply)| self.has_applied(&replica.name, *namespace, *watermark);
-            let count = queue.iter().take_while(is_confirmed).count();
-            if count > 0 {
-                confirmed.push((*namespace, count));
+    /// Emits the held outputs whose writes the synchronous replicas have applied.
+    pub(super) fn release_confirmed_outputs(&mut self) {
+        let mut all = core::mem::take(&mut self.failover.confirmations.waiting);
+        all.retain(|namespace, waiting| {
+            for held in waiting.confirm(|watermark| self.is_confirmed(*namespace, watermark)) {
+                let output = self.failover.confirmations.release(held);
+                self.failover.confirmations.released.push_back(output);
             }
-        }
-        for (namespace, count) in confirmed {
-            let queue = self.failover.confirmations.awaiting_ack.entry(namespace).or_default();
-            for (_, held) in queue.drain(..count).collect::<Vec<_>>() {
-                self.failover.confirmations.deadlines.remove(&(held.deadline, held.request));
-                self.storage.emit(Output::Reply(held.request, held.reply));
-            }
-        }
-        self.failover.confirmations.awaiting_ack.retain(|_, queue| !queue.is_empty());
+            !waiting.is_empty()
+        });
+        self.failover.confirmations.waiting = all;
     }
 
     /// Returns the namespace's synchronous replication status, or `None` if it is not known yet.
@@ -181,47 +232,49 @@ impl Shard {
         {
             let keys: BTreeSet<_> =
                 self.queues.runs_with_started_task(namespace).map(|run| run.workflow.clone()).collect();
-            let buffered = keys.into_iter().filter(|key| self.has_buffered_events(key)).collect();
+            let buffered = keys.into_iter().filter(|key| self.is_unreplicated(key, &Dependency::Buffer)).collect();
             if let Some(replica) = self.failover.confirmations.sync_replicas.get_mut(&namespace) {
                 replica.initial_backlog = Some((end, buffered));
             }
         }
         let previous_watermark = self.failover.confirmations.last_poll_watermarks.insert(namespace, end);
         let has_applied = |name: &ClusterName, watermark: TaskId| self.has_applied(name, namespace, watermark);
-        let peers = self.namespaces.get(&namespace).into_iter().flat_map(|record| &record.clusters);
-        let caught_up = peers
-            .filter(|name| previous_watermark.is_some_and(|watermark| has_applied(name, watermark)))
-            .cloned()
-            .collect();
-        let replica = self.failover.confirmations.sync_replicas.get(&namespace);
-        let backlog = replica.and_then(|replica| Some((&replica.name, replica.initial_backlog.as_ref()?)));
-        let first = self.failover.confirmations.awaiting_ack.get(&namespace).and_then(|queue| queue.front());
+        let (record, confirmations) = (self.namespaces.get(&namespace), &self.failover.confirmations);
+        let caught_up = (record.into_iter().flat_map(|record| &record.clusters))
+            .filter(|name| previous_watermark.is_some_and(|watermark| has_applied(name, watermark)));
+        let replicas = confirmations.sync_replicas.get(&namespace).filter(|_| !self.failover.is_recovering(namespace));
+        let backlog = replicas.and_then(|replicas| replicas.names.last().zip(replicas.initial_backlog.as_ref()));
+        let oldest = confirmations.waiting.get(&namespace).and_then(|waiting| waiting.oldest());
         Some(ConfirmationStatus {
-            sync_replica: replica.map(|replica| replica.name.clone()),
+            sync_replica: record.and_then(|record| record.sync_replica.clone()),
+            next_sync_replica: record.and_then(|record| record.next_sync_replica.clone()),
             is_in_sync: backlog
                 .is_some_and(|(name, (watermark, unflushed))| unflushed.is_empty() && has_applied(name, *watermark)),
-            oldest_wait: first
-                .map_or(Duration::ZERO, |(_, held)| CONFIRMATION_TIMEOUT.saturating_sub(held.deadline.since(now))),
-            caught_up,
+            oldest_wait: oldest.map_or(Duration::ZERO, |(since, _)| now.since(since)),
+            caught_up: caught_up.cloned().collect(),
         })
     }
 
     /// Fails the replies that were not confirmed in time with a retryable error. A retried request takes effect only
     /// once.
     pub(in crate::shard) fn expire_held_replies(&mut self, now: Timestamp) {
-        for request in self.failover.confirmations.take_expired(now) {
-            self.fail_unconfirmed(request, "the synchronous replica did not confirm it in time");
+        for held in self.failover.confirmations.take_expired(now) {
+            self.abandon(held.output, "the synchronous replica did not confirm it in time");
         }
     }
 
-    fn fail_unconfirmed(&mut self, request: RequestId, reason: &str) {
-        self.storage.fail_request(
-            request,
-            Failure::Unavailable(format!("the write is durable in this cluster, but {reason}; try again")),
-        );
+    /// Gives up on an output. Calls and requests are part of their run's state, so the active cluster sends them.
+    fn abandon(&mut self, output: Output, reason: &str) {
+        match output {
+            Output::Reply(request, _) => self.storage.fail_request(
+                request,
+                Failure::Unavailable(format!("the write is durable in this cluster, but {reason}; try again")),
+            ),
+            Output::Call(call, _) => self.outbound.end_call(&call),
+            Output::Outbound(request, _) => self.outbound.end_request(&request),
+            archival => self.failover.confirmations.released.push_back(archival),
+        }
     }
 }
 
 const TAKEN_OVER: &str = "another cluster has taken over the namespace";
-/// How long a reply is held for a synchronous replica. Callers' deadlines are usually at least as long.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -67,7 +67,11 @@ pub(crate) fn is_allowed_while_paused(work: &Work) -> bool {
         Work::Request(_, request) => {
             matches!(
                 request.call,
-                Call::View | Call::Describe | Call::DescribeActivityExecution | Call::DescribeOperation
+                Call::View
+                    | Call::UnconfirmedView
+                    | Call::Describe
+                    | Call::DescribeActivityExecution
+                    | Call::DescribeOperation
             )
         }
         Work::Task(_) | Work::CallCompleted(..) | Work::DeliveryCompleted(..) | Work::CheckOutbound(_) => false,

@@ -2,13 +2,16 @@
 //!
 //! Each concern has one file for its state and one for the shard's steps that change it: `gates` and `promoting`
 //! (failover), `handovers` and `pausing` (graceful failover), `recoveries` and `recovering` (a restored store),
-//! `sweeps` and `sweeping` (its obsolete runs), `confirmations` and `confirming` (synchronous replication),
+//! `sweeps` and `sweeping` (its obsolete runs), `confirmations` and `confirming` (synchronous replication, with
+//! `dependencies` and `unconfirmed`), `lag` and `survivors` (what the quorum must know of standbys),
 //! `reapplications` and `reapplying` (the inputs of losing branches). `quiescence` tells whether a peer's last writes have arrived.
 
 mod confirmations;
 mod confirming;
+mod dependencies;
 mod gates;
 mod handovers;
+mod lag;
 mod pausing;
 mod promoting;
 mod quiescence;
@@ -16,8 +19,10 @@ mod reapplications;
 mod reapplying;
 mod recoveries;
 mod recovering;
+mod survivors;
 mod sweeping;
 mod sweeps;
+mod unconfirmed;
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
@@ -32,8 +37,8 @@ use self::{
     recoveries::Recoveries,
 };
 use crate::{
-    ids::{ClusterId, NamespaceId, WorkflowKey},
-    io::{Call, RequestId},
+    ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
+    io::{Call, Output, RequestId},
     shard::{work::Work, workflows::Slot},
     time::Timestamp,
 };
@@ -47,8 +52,12 @@ pub(crate) struct Failover {
     handovers: Handovers,
     /// Namespaces that wait because the store was restored from a backup.
     recoveries: Recoveries,
-    /// Replies that are held until another cluster has the writes that they acknowledge.
+    /// Outputs that are held until another cluster has the writes that they depend on.
     confirmations: Confirmations,
+    /// When the shard's task ids were allocated.
+    write_times: lag::WriteTimes,
+    /// How far the writes of third clusters are known to be here.
+    earlier_writes: survivors::EarlierWrites,
     /// How long the reapplication of losing branches' inputs is deferred.
     reapplications: Reapplications,
     /// Namespaces that have just failed over, and whose workflows those of other namespaces may wait for.
@@ -107,17 +116,19 @@ impl Failover {
 
     /// Records the time of the shard's latest input, from which the timeout of a held reply is measured.
     pub(crate) fn set_time(&mut self, now: Timestamp) {
-        self.confirmations.set_time(now);
+        self.confirmations.now = now;
     }
 
     /// Tracks a request whose reply may have to wait for a peer.
     pub(crate) fn track_request(&mut self, request: RequestId, workflow: &WorkflowKey, call: &Call) {
-        self.confirmations.track(request, workflow, call);
+        if let Some(dependency) = dependencies::Dependency::of_call(call) {
+            self.confirmations.tracked_requests.insert(request, (workflow.clone(), dependency));
+        }
     }
 
     /// Stops tracking a request whose caller has gone.
     pub(crate) fn untrack_request(&mut self, request: RequestId) {
-        self.confirmations.untrack(request);
+        self.confirmations.tracked_requests.remove(&request);
     }
 
     /// Whether replies are waiting until the workflow's event buffer is known to be empty.
@@ -135,9 +146,22 @@ impl Failover {
         self.confirmations.pins_workflow(workflow, slot)
     }
 
-    /// Resets the handover watermarks after the shard was lost, because the writes in flight have unknown outcomes.
-    pub(crate) fn reset_watermarks(&mut self) {
+    /// The next output that no longer waits for a synchronous replica.
+    pub(crate) fn poll_released(&mut self) -> Option<Output> {
+        self.confirmations.released.pop_front()
+    }
+
+    /// Handles the loss of the shard. The writes in flight have unknown outcomes, and all calls are begun again.
+    pub(crate) fn on_ownership_lost(&mut self) {
         self.handovers.reset_watermarks();
+        self.confirmations.take(|held| matches!(held.output, Output::Call(..) | Output::Outbound(..)));
+    }
+
+    /// Handles a new range. Which of the earlier owners' writes are confirmed is unknown.
+    pub(crate) fn on_acquired(&mut self, first_task: TaskId) {
+        for namespace in Vec::from_iter(self.confirmations.sync_replicas.keys().copied()) {
+            self.confirmations.assume_unconfirmed(namespace, first_task);
+        }
     }
 
     /// If the namespace is recovering, makes it wait for these clusters as well.
@@ -158,11 +182,13 @@ impl Failover {
     /// Restores the state from the shard record.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
         self.recoveries.restore(record);
+        self.earlier_writes.restore(record);
     }
 
     /// Saves the state to the shard record.
     pub(crate) fn save(&self, record: &mut ShardRecord) {
         self.recoveries.save(record);
+        self.earlier_writes.save(record);
     }
 
     /// Sets the maximum time for which reapplications are deferred.

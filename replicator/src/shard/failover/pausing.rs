@@ -83,7 +83,7 @@ impl Shard {
 
     /// Reports the progress of the handovers.
     pub(in crate::shard) fn check_handovers(&mut self) {
-        self.release_confirmed_replies();
+        self.release_confirmed_outputs();
         if self.failover.handovers.catching_up.is_empty() && self.failover.handovers.paused.is_empty() {
             return;
         }

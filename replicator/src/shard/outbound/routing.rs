@@ -15,6 +15,7 @@ impl Shard {
     /// Handles the outcome of a call to another workflow. `None` means that the outcome is unknown, or that the call
     /// must be retried later.
     pub fn handle_call_outcome(&mut self, now: Timestamp, id: CallId, outcome: Option<CallOutcome>) {
+        self.failover.set_time(now);
         match outcome {
             Some(outcome) => self.park_and_advance(now, id.run.workflow.clone(), Work::CallCompleted(id, outcome)),
             None => self.retry_call(now, id),
@@ -26,6 +27,7 @@ impl Shard {
 
     /// Handles the result of a request to a Nexus handler or callback receiver.
     pub fn handle_delivery(&mut self, now: Timestamp, id: OutboundId, delivery: Delivery) {
+        self.failover.set_time(now);
         if let Some(run) = self.outbound.nexus.on_response(&id) {
             self.park_and_advance(now, run.workflow.clone(), Work::CheckOutbound(run));
         }
@@ -34,6 +36,7 @@ impl Shard {
 
     /// Handles the result of [`crate::io::Output::Archive`]. A failed attempt is retried.
     pub fn handle_archived(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, is_archived: bool) {
+        self.failover.set_time(now);
         if !self.outbound.archiving.end(now, namespace, key, is_archived) {
             return;
         }

@@ -64,6 +64,11 @@ impl AckedWatermarks {
         known.insert(0, Watermark { incarnation, below });
     }
 
+    /// The watermarks of a stream, by the number of the peer's store incarnation.
+    pub(super) fn by_incarnation(&self, key: StreamKey) -> BTreeMap<u64, i64> {
+        self.0.get(&key).into_iter().flatten().map(|known| (known.incarnation.number(), known.below.0)).collect()
+    }
+
     /// Whether any task of a stream was ever acknowledged.
     pub(super) fn contains_stream(&self, key: StreamKey) -> bool {
         self.0.contains_key(&key)

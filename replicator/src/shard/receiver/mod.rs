@@ -86,6 +86,13 @@ impl Receiver {
         &self.resyncs
     }
 
+    /// Makes the next acknowledgement of each stream name the namespace's failover version.
+    pub(crate) fn announce_failover(&mut self, namespace: NamespaceId) {
+        for failed_over in self.targets.values_mut().filter_map(|target| target.failed_over.as_mut()) {
+            failed_over.insert(namespace);
+        }
+    }
+
     /// Requests a resync of a namespace on a stream.
     pub(crate) fn request_resync(&mut self, stream: StreamKey, namespace: NamespaceId) {
         self.resyncs.start(stream, namespace);

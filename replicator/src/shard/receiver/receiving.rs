@@ -8,7 +8,7 @@ use alloc::{
 use core::time::Duration;
 
 use proto::{
-    meridian::replication::v1::{AckExtension, Seeded, Wanted as WantedWire},
+    meridian::replication::v1::{AckExtension, Seeded, Settled, Wanted as WantedWire},
     temporal::server::api::{enums::v1::TaskPriority, replication::v1 as wire},
 };
 
@@ -78,6 +78,7 @@ impl Shard {
         self.note_delay_from_temporal(now, key, &messages);
         if let Some(target) = self.receiver.targets.get_mut(&key).filter(|_| !messages.replication_tasks.is_empty()) {
             let (ours, parse) = (messages.meridian.as_ref(), |life: &[u8]| life.try_into().ok());
+            target.has_named_incarnation = true;
             target.store_incarnation = ours.and_then(|ours| parse(&ours.life)).map(StoreIncarnation::from_bytes);
             target.backup = ours.filter(|_| !planted(Defect::BackupTasksAreNew)).and_then(|ours| {
                 Some((StoreIncarnation::from_bytes(parse(&ours.backup_life)?), TaskId(ours.backup_below_task_id)))
@@ -243,7 +244,7 @@ impl Shard {
                 (target.take_ack(), take_resync_requests(&mut self.receiver.resyncs, &self.failover, target.key));
             let (first_quarantined, quarantined_namespaces) =
                 (self.quarantine.first_task_id(target.key), self.quarantine.namespaces_of(target.key));
-            if let Some(below) = new_watermark
+            if let Some(below) = new_watermark.filter(|_| target.has_named_incarnation)
                 && let Some(store_incarnation) = target.incarnation_of(TaskId(below.0.saturating_sub(1)))
             {
                 self.receiver.acknowledged.advance(target.key, store_incarnation, below);
@@ -253,6 +254,20 @@ impl Shard {
                 || new_watermark.is_some()
                 || !resync_requests.is_empty()
             {
+                let (failed_over, incarnation_watermarks) = match target.failed_over.take() {
+                    Some(ids) => {
+                        (Vec::from_iter(ids.iter().filter_map(|id| self.namespaces.get(id))), Default::default())
+                    }
+                    None => (
+                        self.namespaces.values().filter(|it| it.sync_replica.is_some()).collect(),
+                        self.receiver.acknowledged.by_incarnation(target.key),
+                    ),
+                };
+                // The watermarks are in the record.
+                target.failed_over = self.is_record_loaded.then(Default::default);
+                let failover_versions = failed_over
+                    .iter()
+                    .map(|it| Settled { namespace_id: it.id.to_string(), failover_version: it.failover_version.0 });
                 let state = wire::SyncReplicationState {
                     inclusive_low_watermark: new_watermark.unwrap_or_else(|| target.low_watermark()).0,
                     meridian: Some(AckExtension {
@@ -261,6 +276,8 @@ impl Shard {
                         held_task_id: first_quarantined.0,
                         held_namespace_ids: quarantined_namespaces.iter().map(ToString::to_string).collect(),
                         features: self.topology.announced_features(),
+                        failover_versions: failover_versions.collect(),
+                        incarnation_watermarks,
                     }),
                     ..wire::SyncReplicationState::default()
                 };

@@ -148,7 +148,8 @@ impl Shard {
         }
     }
 
-    fn request_resync_from(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+    /// Requests a resync of a namespace from a cluster.
+    pub(in crate::shard) fn request_resync_from(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         for shard in self.topology.overlapping_shards(self.id, cluster).filter(|_| !self.topology.is_temporal(cluster))
         {
             self.receiver.resyncs.start_for_gap(StreamKey { cluster, shard, role: StreamRole::Target }, id);

@@ -93,6 +93,8 @@ impl Shard {
             }
         }
         if let Some(extension) = extension {
+            self.on_peer_versions(&extension.failover_versions);
+            self.on_used_task_ids(now, &extension.incarnation_watermarks);
             self.on_resync_requested(now, key, extension.wanted);
             self.check_resync_acked(now, key);
         }

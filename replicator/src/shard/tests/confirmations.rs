@@ -40,13 +40,13 @@ fn a_reply_waits_until_the_sync_replica_has_the_write() {
     let mut world = world(false);
     let one = signal(&mut world, "one");
     check(&mut world, one, "waits");
-    assert!(matches!(world.call(A, None, Call::View), Ok(Response::View(_))), "looking waits for nobody");
+    assert!(matches!(world.call(A, None, Call::UnconfirmedView), Ok(Response::View(_))), "a peer waits for nobody");
     world.exchange();
     check(&mut world, one, "taken");
 }
 
 /// A signal that is buffered behind a started workflow task is replicated at once, if its request id can deduplicate it.
-/// Other events are replicated when that task ends.
+/// One without is replicated when that task ends.
 #[test]
 fn a_reply_waits_for_buffered_events() {
     let mut world = world(true);
@@ -104,10 +104,10 @@ fn a_replica_keeps_the_signal_of_a_deposed_cluster_until_its_event_arrives() {
     world.deliver_to(B);
     signal(&mut world, "one");
     world.deliver_to(B);
-    assert_eq!(world.state(B, run).local.peer_signals.len(), 1);
+    assert_eq!(world.state(B, run).local.peer_events.len(), 1);
     world.deliver_namespace(&[A]);
     world.deliver_to(B);
-    assert_eq!(world.state(B, run).local.peer_signals, []);
+    assert_eq!(world.state(B, run).local.peer_events, []);
     world.deliver_all();
     assert_eq!(world.signals(B, run).matches("one").count(), 1);
 }

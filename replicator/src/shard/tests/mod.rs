@@ -16,6 +16,7 @@ mod long_outages;
 mod memory;
 mod nexus;
 mod old_backups;
+mod output_commit;
 mod oversized;
 mod ownership;
 mod pauses;

@@ -94,6 +94,27 @@ fn no_event_reuses_the_id_and_version_of_a_lost_one() {
     assert_eq!(world.story(B, run), "1@1:Started 2@1:TaskScheduled 3@1:!one 4@10001:!two");
 }
 
+#[test]
+fn a_second_restore_of_one_backup_skips_the_task_ids_of_the_first() {
+    let (mut world, run, backup) = with_stale_backup(2, A);
+    let mut skips = std::vec::Vec::new();
+    for signal in ["two", "three"] {
+        world.restore(A, &backup);
+        reconnect(&mut world, A);
+        exchange(&mut world);
+        reconnect(&mut world, A);
+        exchange(&mut world);
+        skips.push(world.clusters[A].shard.storage.range().unwrap().0 / RangeId(0).next(true).0);
+        let newest = (backup.0.clone(), world.namespace.clone());
+        resume_namespace(&mut world, A, &newest);
+        world.signal(A, signal);
+        exchange(&mut world);
+    }
+    assert!(skips[0] < skips[1], "{skips:?}");
+    world.assert_converged();
+    assert!(world.signals(B, run).ends_with("three"));
+}
+
 /// `a` starts before `b` is reachable. It has only the backup, and waits.
 #[test]
 fn a_restored_cluster_rejects_requests_until_it_is_resynced() {

@@ -38,7 +38,7 @@ use crate::{
     time::Timestamp,
     version::{FailoverVersion, Gap, VersionHistoryItem},
     workflow::{
-        conflicts::{buffered_signals, failover},
+        conflicts::{buffered_events, failover},
         external::{
             external_request,
             lost_children::{self, Postponed},
@@ -317,8 +317,8 @@ impl Turn {
             return;
         }
         if mode == Mode::Active && !matches!(work, Work::FlushBuffer(_)) {
-            // Signals that the old active cluster has acknowledged precede whatever is decided here.
-            if buffered_signals::deliver(draft) {
+            // Buffered events that the old active cluster has acknowledged precede whatever is decided here.
+            if buffered_events::deliver(draft) {
                 return self.stop = Some(StopReason::NeedsWrite(work));
             }
             // A schedule that Temporal has run is taken over before anything is decided about it.

@@ -1,6 +1,6 @@
 //! The effects of failovers and of conflicts between clusters on a run.
 
-pub mod buffered_signals;
+pub mod buffered_events;
 pub mod clock;
 pub mod compensations;
 pub mod evictions;

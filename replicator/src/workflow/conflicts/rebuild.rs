@@ -46,6 +46,12 @@ impl Run {
             return Err(format!("the events of the branch are {found} and not {expected}"));
         }
         let shared = found.lowest_common_ancestor(&old.histories.current().versions);
+        // Only signals are valid on another branch.
+        let is_same_branch = *found == old.histories.current().versions;
+        let peer_events = old.local.peer_events.iter().filter(|event| {
+            is_same_branch
+                || event.event_type() == proto::temporal::api::enums::v1::EventType::WorkflowExecutionSignaled
+        });
 
         state.reset_request_id = old.reset_request_id.clone();
         state.chain = old.chain.clone();
@@ -53,7 +59,7 @@ impl Run {
         state.histories.switch(index);
         state.local = Local {
             history_size: events.iter().map(HistoryBatch::size).sum(),
-            peer_signals: old.local.peer_signals.clone(),
+            peer_events: peer_events.cloned().collect(),
             state_transitions: old.local.state_transitions,
             outstanding: old.local.outstanding.clone(),
             record_version: old.local.record_version,

@@ -98,8 +98,8 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
         }
         Call::PollUpdate(poll) => return update::poll(draft, id, request, poll),
         // Wait for the write, so that whoever reads the run's events next finds complete batches.
-        Call::View if is_being_written(draft, request) => return Ok(Handled::AfterWrite),
-        Call::View => return view::handle(draft, request).map(Handled::Replied),
+        Call::View | Call::UnconfirmedView if is_being_written(draft, request) => return Ok(Handled::AfterWrite),
+        Call::View | Call::UnconfirmedView => return view::handle(draft, request).map(Handled::Replied),
         Call::Divergence => return divergence::handle(draft, request).map(Handled::Replied),
         Call::InputOutcomes(inputs) => return divergence::input_outcomes(draft, request, inputs).map(Handled::Replied),
         Call::Describe => {
@@ -212,6 +212,7 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         Call::Query { .. }
         | Call::PollUpdate(_)
         | Call::View
+        | Call::UnconfirmedView
         | Call::Describe
         | Call::DescribeActivityExecution
         | Call::DescribeOperation

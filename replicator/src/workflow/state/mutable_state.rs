@@ -77,8 +77,8 @@ pub struct MutableState {
 pub struct Local {
     /// Events buffered until the started workflow task ends. They have no ids yet.
     pub buffered: Vec<HistoryEvent>,
-    /// Signals that another cluster has buffered, and that no event has brought here yet.
-    pub peer_signals: Vec<HistoryEvent>,
+    /// Events that another cluster has buffered, and whose flush has not arrived here yet.
+    pub peer_events: Vec<HistoryEvent>,
     /// Bytes of history written so far on the current branch.
     pub history_size: i64,
     /// Number of state transitions so far.

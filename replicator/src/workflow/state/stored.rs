@@ -79,7 +79,7 @@ impl MutableState {
             signal_count: self.signals.count,
             histories: Some(self.histories.to_wire()),
             buffered: local.buffered.clone(),
-            peer_signals: local.peer_signals.clone(),
+            peer_signals: local.peer_events.clone(),
             history_size: local.history_size,
             state_transitions: local.state_transitions,
             last_append: local.last_append.0,
@@ -198,7 +198,7 @@ impl MutableState {
                 .ok_or(MalformedRun("version histories"))?,
             local: Local {
                 buffered: record.buffered,
-                peer_signals: record.peer_signals,
+                peer_events: record.peer_signals,
                 history_size: record.history_size,
                 state_transitions: record.state_transitions,
                 outstanding: outstanding_from_wire(record.outstanding.unwrap_or_default()),

@@ -282,7 +282,7 @@ impl TaskGenerator<'_> {
     /// signals that a peer has buffered.
     fn reapplication(&mut self, state: &mut MutableState) {
         let is_pending =
-            state.local.pending_reapplications.has_pending(&state.histories) || !state.local.peer_signals.is_empty();
+            state.local.pending_reapplications.has_pending(&state.histories) || !state.local.peer_events.is_empty();
         let slot = &mut state.local.outstanding.reapply;
         let existing = *slot;
         if is_pending && existing.is_none() {

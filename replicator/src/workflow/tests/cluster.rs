@@ -519,6 +519,7 @@ pub(super) fn namespace() -> Namespace {
     Namespace {
         resumed_in: None,
         sync_replica: None,
+        next_sync_replica: None,
         kept_until: None,
         id: NamespaceId(Entropy::new(1).uuid()),
         name: "shop".to_string(),

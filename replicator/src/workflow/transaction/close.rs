@@ -82,10 +82,12 @@ impl Draft<'_> {
         self.check_phases();
         let has_sync_replica = self.namespace.sync_replica.is_some();
         let buffers = has_sync_replica && order.iter().any(|run| !self.runs[run].state.local.buffered.is_empty());
-        let sends_signals = buffers && self.require_feature(Feature::BufferedSignals).is_ok();
+        let sends_buffer = [Feature::InSyncSets, Feature::BufferedSignals]
+            .into_iter()
+            .find(|feature| buffers && self.require_feature(*feature).is_ok());
         for id in &order {
             let run = self.runs.get_mut(id).expect("a key of the map");
-            run.changes.sends_signals = sends_signals;
+            run.changes.sends_buffer = sends_buffer;
             let replicates = !run.changes.passive && self.namespace.has_members_other_than(self.topology.current());
             let before = (!run.changes.passive).then(|| HistoryStats::stored(run));
             closed.write_run(run, self.now, self.task_ids, self.backlogs, replicates.then_some(&piggybacked));
@@ -123,7 +125,7 @@ impl Draft<'_> {
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
-        self.drop_obsolete_peer_signals(id);
+        self.drop_obsolete_peer_events(id);
         let mut transition = self.transition(id).expect("a key of the map");
         if !transition.run.changes.passive {
             transition.flush_buffered();
@@ -262,8 +264,8 @@ impl ClosedDraft {
         state.local.digest = state.digest();
         if let Some(piggybacked) = piggybacked {
             self.replicate(state, &changes, ids, now, piggybacked);
-            if changes.sends_signals {
-                self.replicate_signals(state, ids, now);
+            if let Some(feature) = changes.sends_buffer {
+                self.replicate_buffer(state, ids, now, feature);
             }
             let close_task = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
             state.local.close_replication_task_id =
@@ -293,8 +295,8 @@ impl ClosedDraft {
     }
 
     /// Add a replication task for the signals that were buffered since the last one.
-    fn replicate_signals(&mut self, state: &mut MutableState, ids: &mut TaskIds, now: Timestamp) {
-        if let Some(task) = state.replicate_new_signals(now, ids.peek()) {
+    fn replicate_buffer(&mut self, state: &mut MutableState, ids: &mut TaskIds, now: Timestamp, feature: Feature) {
+        if let Some(task) = state.replicate_new_events(now, ids.peek(), feature) {
             let (key, kind) = (TaskKey { fire_time: Timestamp::ZERO, id: ids.next() }, TaskKind::Replication(task));
             self.tasks.push(HistoryTask { key, run: state.run.clone(), version: state.last_write_version(), kind });
         }

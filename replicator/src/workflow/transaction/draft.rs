@@ -203,8 +203,8 @@ pub struct Changes {
     pub resent_activities: BTreeSet<EventId>,
     /// Whether a callback was delivered or abandoned, which must be replicated.
     pub callback_finished: bool,
-    /// Whether buffered signals are replicated with this write.
-    pub sends_signals: bool,
+    /// If buffered events are replicated: the newest feature for that which every peer supports.
+    pub sends_buffer: Option<Feature>,
     /// A run that this one started in the same transaction.
     pub new_run: Option<RunId>,
     /// The base run, if a reset created this run in this draft.

@@ -19,7 +19,7 @@ impl Run {
     pub fn estimated_size(&self) -> usize {
         let state = &self.state;
         let items: usize = state.collections().map(AnyItemCollection::estimated_size).sum();
-        let buffered = (state.local.buffered.len() + state.local.peer_signals.len())
+        let buffered = (state.local.buffered.len() + state.local.peer_events.len())
             * (size_of::<HistoryEvent>() + PAYLOAD_OVERHEAD);
         let buffered = buffered + size_of_val(state.local.abandoned_activities.as_slice());
         let callers = self.callers().count() * WAITING_CALLER_SIZE;

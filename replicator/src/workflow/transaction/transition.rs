@@ -90,23 +90,60 @@ impl Transition<'_> {
             self.buffer_event(time, attributes, meta);
             return;
         }
-        if let Some(scheduled) = event::closes_activity(&attributes) {
+        self.link_to_start(&mut attributes);
+        self.run.changes.needs_workflow_task |= triggers_workflow_task(&attributes);
+        self.record_event(time, attributes, meta);
+    }
+
+    /// Record an event that another cluster had buffered, unless the run cannot take it.
+    pub(in crate::workflow) fn record_if_valid(
+        &mut self,
+        time: Option<Timestamp>,
+        mut attributes: Attributes,
+        meta: EventMeta,
+    ) {
+        let is_repeated = match &attributes {
+            Attributes::WorkflowExecutionCancelRequestedEventAttributes(_) => self.cancel_requested(),
+            other => event::delivered_update_id(other).is_some_and(|id| self.run.state.has_update(id)),
+        };
+        if is_repeated
+            || self.is_buffering()
+            || event::event_type(&attributes).is_none()
+            || !event::is_bufferable(&attributes)
+        {
+            return;
+        }
+        self.link_to_start(&mut attributes);
+        let (id, time) = (self.run.state.next_event_id(), time.unwrap_or(self.now));
+        let at = EventContext { event: id, batch: id, time, version: self.version };
+        if self
+            .run
+            .state
+            .clone()
+            .apply(&new_event(at, self.task_ids.peek(), attributes.clone(), meta.clone()), id)
+            .is_ok()
+        {
+            self.record_or_buffer_event(time, attributes, meta);
+        }
+    }
+
+    /// Fill in the started event id of an event that closes an activity or a child.
+    fn link_to_start(&self, attributes: &mut Attributes) {
+        if let Some(scheduled) = event::closes_activity(attributes) {
             let last = self.run.changes.events.last();
             let start =
                 last.filter(|last| last.attributes.as_ref().and_then(event::starts_activity) == Some(scheduled));
             if let Some(start) = start {
-                event::set_activity_started(&mut attributes, event::id(start));
+                event::set_activity_started(attributes, event::id(start));
             }
         }
         // The child's started event may have arrived together with its close.
-        if let Some((initiated, ExternalEvent::ChildClosed)) = event::external_event(&attributes)
+        if let Some((initiated, ExternalEvent::ChildClosed)) = event::external_event(attributes)
             && let Some((started, _)) =
                 self.run.state.pending_externals.child(initiated).and_then(|child| child.started)
         {
-            event::set_child_started(&mut attributes, started);
+            event::set_child_started(attributes, started);
         }
-        self.run.changes.needs_workflow_task |= triggers_workflow_task(&attributes);
-        self.record_event(time, attributes, meta);
     }
 
     /// Buffer an event caused by a command until all commands of the workflow task completion have been processed.

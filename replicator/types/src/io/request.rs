@@ -204,6 +204,8 @@ pub enum Call {
     },
     /// Get the state of the run that is needed to read its history.
     View,
+    /// The same for peers and operators, without waiting for the synchronous replica, which may be the caller.
+    UnconfirmedView,
     /// Describe the run.
     Describe,
     /// Get the run's losing branches, and whether the run itself lost.

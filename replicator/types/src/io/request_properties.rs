@@ -54,6 +54,7 @@ impl Request {
             Call::Delete
             | Call::ResetSticky
             | Call::View
+            | Call::UnconfirmedView
             | Call::Describe
             | Call::DescribeActivityExecution
             | Call::DescribeOperation
@@ -82,6 +83,7 @@ impl Call {
                 | Self::ExternalRequest(_)
                 | Self::Query { .. }
                 | Self::View
+                | Self::UnconfirmedView
                 | Self::Describe
                 | Self::DescribeActivityExecution
                 | Self::DescribeOperation
@@ -137,6 +139,7 @@ impl Call {
             | Self::Reset(_)
             | Self::Query { .. }
             | Self::View
+            | Self::UnconfirmedView
             | Self::Describe
             | Self::Divergence
             | Self::InputOutcomes(_) => false,

@@ -217,6 +217,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
         sync_replica: None,
+        next_sync_replica: None,
         kept_until: None,
     })
 }

@@ -56,6 +56,8 @@ pub struct Namespace {
     /// The synchronous replica: the cluster that must have every write before it is acknowledged to the caller. Local
     /// to the cluster, and only used where the namespace is active.
     pub sync_replica: Option<ClusterName>,
+    /// The cluster that is to replace the synchronous replica, and must have every write too. Not replicated.
+    pub next_sync_replica: Option<ClusterName>,
     /// The record of a removed namespace is kept at least until this time. Local to the cluster.
     pub kept_until: Option<Timestamp>,
 }
@@ -138,6 +140,7 @@ impl Namespace {
             failover_history: Vec::new(),
             resumed_in: None,
             sync_replica: None,
+            next_sync_replica: None,
             kept_until: None,
         }
     }

@@ -42,6 +42,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
             .resumed_in
             .map(|store_incarnation| store_incarnation.as_bytes().to_vec().into())
             .unwrap_or_default(),
+        next_sync_replica: namespace.next_sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
         partner: namespace.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
         kept_until: namespace.kept_until.map(Into::into),
         replication_state: namespace.replication_state.to_wire(),
@@ -98,6 +99,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         failover_version: FailoverVersion(row.failover_version),
         failover_history: parse_failover_history(&row.failover_history),
         resumed_in: row.resumed_in.as_ref().try_into().ok().map(StoreIncarnation::from_bytes),
+        next_sync_replica: (!row.next_sync_replica.is_empty()).then(|| ClusterName::from(row.next_sync_replica)),
         sync_replica: (!row.partner.is_empty()).then(|| ClusterName::from(row.partner)),
         kept_until: row.kept_until.as_ref().map(Timestamp::from),
     })

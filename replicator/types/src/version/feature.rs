@@ -40,11 +40,13 @@ pub enum Feature {
     Resharding = 13,
     /// Replication of signals that are buffered behind a workflow task.
     BufferedSignals = 14,
+    /// In-sync sets in the quorum's log, and replication of all buffered events.
+    InSyncSets = 15,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -59,6 +61,7 @@ impl Feature {
         Self::ChainConflicts,
         Self::Resharding,
         Self::BufferedSignals,
+        Self::InSyncSets,
     ];
 
     /// The features of Temporal, which announces none.
@@ -103,6 +106,7 @@ impl fmt::Display for Feature {
             Self::ChainConflicts => "conflict resolution across runs",
             Self::Resharding => "changes of a peer's shard count",
             Self::BufferedSignals => "replication of buffered signals",
+            Self::InSyncSets => "in-sync sets",
         })
     }
 }

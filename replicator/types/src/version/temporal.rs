@@ -32,7 +32,8 @@ impl TemporalServer {
             Feature::StandaloneActivities
             | Feature::ChainConflicts
             | Feature::Resharding
-            | Feature::BufferedSignals => false,
+            | Feature::BufferedSignals
+            | Feature::InSyncSets => false,
         }
     }
 

@@ -10,7 +10,11 @@ use crate::notation::{fields, reflect, show};
 pub(crate) fn frame(frame: &Frame, detail: Detail) -> String {
     match frame {
         Frame::Ack(ack) => {
-            let more = ack.meridian.as_ref().map(|more| fields(&reflect(more), &|name| name != "features"));
+            let more = ack.meridian.as_ref().map(|more| {
+                fields(&reflect(more), &|name| {
+                    !["features", "incarnation_watermarks", "failover_versions"].contains(&name)
+                })
+            });
             words(["acknowledges".into(), more.unwrap_or_default()])
         }
         Frame::Tasks(messages) => {

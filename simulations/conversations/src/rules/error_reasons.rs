@@ -53,7 +53,7 @@ fn check(exchange: &Exchange<'_>, before: &MutableState) -> Verdict {
             before.signals.requests.get(&it.request_id).is_some() || has_inherited_signal(before, &it.request_id)
         }
         Call::RequestCancel(_) => before.execution.cancel_requested.is_some(),
-        Call::View | Call::Describe => true,
+        Call::View | Call::UnconfirmedView | Call::Describe => true,
         Call::CompleteWorkflowTask(claim, completion) => {
             let task = before.workflow_task.pending.as_ref().filter(|_| is_pending_task(before, claim));
             let is_evicted = exchange.after.is_some_and(|after| has_evicted_worker(before, after));

@@ -8,7 +8,7 @@ use replicator::{
     io::{Call, HandoverProgress, Output, Report},
     namespace::Namespace,
     version::ClusterName,
-    workflow::{MutableState, conflicts::buffered_signals::request_id},
+    workflow::{MutableState, conflicts::buffered_events::request_id},
 };
 use simulations::{
     checkers::verdict::{Verdict, require},
@@ -149,7 +149,7 @@ fn has_signal(context: Context<'_>, other: &ClusterName, run: &MutableState, id:
     let theirs = number(other.as_str()).and_then(|other| context.testbed.clusters.get(other)?.state(&run.run));
     theirs.is_some_and(|theirs| {
         theirs.histories.containing(run.histories.current().versions.last()).is_some()
-            && (theirs.has_signal_request(id) || theirs.local.peer_signals.iter().any(|it| request_id(it) == Some(id)))
+            && (theirs.has_signal_request(id) || theirs.local.peer_events.iter().any(|it| request_id(it) == Some(id)))
     })
 }
 

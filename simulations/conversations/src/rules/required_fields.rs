@@ -93,8 +93,8 @@ fn check_except(message: &DynamicMessage, except: &[&str]) -> Verdict {
         same("whether a link names the first event", reference.event_id == 1, is_start)?;
     }
     message.fields().try_for_each(|(field, value)| {
-        // A buffered event has no id yet.
-        let except = if field.name() == "meridian_signals" { &["event_id"] } else { except };
+        // A buffered event has no id yet, so a buffered close cannot name its start.
+        let except = if field.name() == "meridian_signals" { &["event_id", "started_event_id"] } else { except };
         let values = value.as_list().unwrap_or(std::slice::from_ref(value));
         values.iter().filter_map(Value::as_message).try_for_each(|inner| check_except(inner, except))
     })

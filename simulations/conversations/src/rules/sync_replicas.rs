@@ -65,15 +65,21 @@ impl SyncReplicas {
         last_poll: Option<Timestamp>,
     ) -> Verdict {
         let (to, now) = (sync_replica(context, namespace), context.testbed.now);
-        same("its synchronous replica", status.sync_replica.as_ref(), to)?;
+        same(
+            "its synchronous replica",
+            status.sync_replica.as_ref(),
+            context.here().records.get(&namespace).and_then(|it| it.sync_replica.as_ref()),
+        )?;
         // For a run that is not in memory, a shard knows only that its workflow task is started.
         let is_buffering = context.here().states().any(super::has_started_task);
         if !context.past.intercepted(&["writes", "workflows"]) && !is_buffering {
             let waiting = context.past.pending.values().filter(|it| it.at == context.at);
             let (long_polls, others): (Vec<_>, Vec<_>) = waiting.partition(|it| it.request.call.may_wait());
             let longest = others.iter().map(|it| now.since(it.time)).max().unwrap_or(Duration::ZERO);
+            // A reply times out after five seconds. Its wait still counts until the replica has the write.
+            let is_overdue = longest.max(Duration::from_secs(5)) <= status.oldest_wait;
             require(
-                !long_polls.is_empty() || to.is_none() || status.oldest_wait == longest,
+                !long_polls.is_empty() || to.is_none() || status.oldest_wait == longest || is_overdue,
                 "it reports how long responses have waited",
             )?;
         }
@@ -107,7 +113,7 @@ fn has_signal(context: Context<'_>, to: &ClusterName, (workflow, request): &(Wor
     let has = |context: Context<'_>| {
         let runs = context.here().states().filter(|run| run.run.workflow == *workflow);
         let mut events = runs.flat_map(|run| {
-            context.events(run, EventId::FIRST).chain(&run.local.buffered).chain(&run.local.peer_signals)
+            context.events(run, EventId::FIRST).chain(&run.local.buffered).chain(&run.local.peer_events)
         });
         events.any(|event| {
             matches!(&event.attributes, Some(E::WorkflowExecutionSignaledEventAttributes(it)) if it.request_id == *request)

@@ -16,6 +16,7 @@ use simulations::checkers::verdict::{Verdict, require};
 use super::{
     ClusterEvent, Context, Disturbance, Rule,
     past::{PendingRequest, target_run},
+    prompt_replication::is_caught_up,
     task_of, update_of,
 };
 
@@ -123,17 +124,22 @@ impl WaitingCallers {
         if context.past.had(&[Disturbance::ChannelFault]) && waited < Duration::from_secs(6) {
             return Ok(());
         }
-        // A response waits up to five seconds for a synchronous replica to confirm it.
-        if record.is_some_and(|record| record.sync_replica.is_some()) {
+        // A response waits up to five seconds for a synchronous replica to confirm it, and a started task a minute.
+        if let Some(replica) = record.and_then(|record| record.sync_replica.as_ref()) {
             let is_refused = matches!(call, Call::Signal(_)) && pending.before.is_none() && pending.commits == 0;
             let is_read_only = matches!(call, Call::View | Call::Describe);
             let is_held = record.is_some_and(|record| record.replication_state.pause().is_some());
+            let has_everything = is_caught_up(context, 100)
+                && record.is_some_and(|record| record.is_on(replica))
+                && simulations::trace::number(replica.as_str())
+                    .is_some_and(|to| context.testbed.are_linked(context.at, to));
             require(
-                !is_refused && !is_read_only || is_held,
-                "only a call that wrote waits for the synchronous replica",
+                !is_refused && !is_read_only || is_held || !has_everything,
+                "a call that wrote nothing waits only while the synchronous replica may lack a write",
             )?;
+            let is_poll = matches!(call, Call::StartWorkflowTask { .. } | Call::StartActivity { .. });
             return require(
-                waited < Duration::from_secs(9) || call.may_wait(),
+                waited < Duration::from_secs(if is_poll { 64 } else { 9 }) || call.may_wait(),
                 "a caller is notified when the synchronous replica does not respond",
             );
         }

@@ -115,9 +115,11 @@ impl Actors {
             ("decided", &[to, under]) => {
                 Ok(handover::quorum_failover(old, &to.into(), version(under)?, now, federation))
             }
-            ("pair", sync_replica) => {
-                Ok(handover::set_sync_replica(old, sync_replica.first().map(|name| ClusterName::from(*name)).as_ref()))
-            }
+            ("pair", sync_replica) => Ok(handover::set_sync_replica(
+                old,
+                sync_replica.first().map(|name| ClusterName::from(*name)).as_ref(),
+                None,
+            )),
             _ => bail!("unknown namespace step {verb}, or wrong arguments"),
         };
         let kind = request.as_ref().map_or(RequestKind::Other(verb, rest), RequestKind::Update);

@@ -169,7 +169,7 @@ impl Testbed {
     fn read(&mut self, at: usize, id: LoadId, load: Load, fault: Option<&str>) {
         let loaded = match (load, fault) {
             (Load::PeerHistory { from, run, after, before }, None) if self.are_linked(at, number_of(from)) => {
-                let request = Request { workflow: run.workflow, run: Some(run.run), call: Call::View };
+                let request = Request { workflow: run.workflow, run: Some(run.run), call: Call::UnconfirmedView };
                 return self.send_request(number_of(from), request, Caller::Peer(at, id, [after, before]));
             }
             (load, None) => self.clusters[at].store.read(SHARD, &load, PAGE_SIZE),

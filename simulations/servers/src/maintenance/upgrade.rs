@@ -86,8 +86,9 @@ const NEXT: Release = Release {
     steps: &[],
     formats: &[
         Format { number: 1, features: &[], backfills: &[] },
+        Format { number: 2, features: &[Feature::InSyncSets], backfills: &[] },
         Format {
-            number: 2,
+            number: 3,
             features: &[Feature::WorkflowPause],
             backfills: &[Backfill { name: "pages", page: read_page }],
         },

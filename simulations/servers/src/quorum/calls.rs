@@ -95,7 +95,8 @@ impl Calls {
         with_timeout(self.quorum(0).remove_member(RemoveMemberRequest { name: NAMES[member].into() })).await.map(drop)
     }
 
-    pub(super) async fn set_policy(&self, plan: &Plan, minimum_stay: Duration) -> CallResult {
+    /// Returns the notice that says what is not in force yet, if anything.
+    pub(super) async fn set_policy(&self, plan: &Plan, minimum_stay: Duration) -> CallResult<String> {
         let policy = Policy {
             mode: Mode::Automatic.into(),
             order: NAMES[..plan.ordered].iter().map(ToString::to_string).collect(),
@@ -103,9 +104,10 @@ impl Calls {
             minimum_stay: Some(proto_duration(minimum_stay)),
             returns: false,
             durability: plan.durability.into(),
+            ..Policy::default()
         };
         let request = SetPolicyRequest { namespace: NAMESPACE.into(), policy: Some(policy), ..Default::default() };
-        with_timeout(self.quorum(0).set_policy(request)).await.map(drop)
+        with_timeout(self.quorum(0).set_policy(request)).await.map(|response| response.notice)
     }
 
     /// The first cluster's view of the quorum, if every member is a voter and no restored one awaits readmission.

@@ -3,19 +3,23 @@
 //! Members crash, stall and are partitioned, and so do single processes of a multi-host cluster. An operator restores clusters from backups of any age, removes and adds
 //! members, and fails the namespace over. The operator never pauses automation or bypasses the quorum.
 
+mod auditor;
 mod calls;
 mod plan;
 mod writers;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use config::{Config, Redirection};
 use futures_util::future::{join, join_all};
-use proto::meridian::quorum::v1::Kind;
+use proto::meridian::quorum::v1::{Durability, GetQuorumResponse, Kind};
 use simulations::random::{Random, Range};
 use tokio::time::{Instant, sleep};
 
@@ -43,6 +47,7 @@ pub(crate) struct World {
     backups: Mutex<BTreeMap<usize, Tables>>,
     calls: Calls,
     writers: Writers,
+    has_forced: AtomicBool,
     background: Background,
 }
 
@@ -66,7 +71,17 @@ impl World {
         let channel =
             |at: usize| network.channel(Site::Callers(at), &configuration::address(NAMES[at]), background.clone());
         let calls = Calls((0..plan.clusters).map(channel).collect());
-        Self { plan, ledger, network, machines, backups: Mutex::default(), calls, writers, background }
+        Self {
+            plan,
+            ledger,
+            network,
+            machines,
+            backups: Mutex::default(),
+            calls,
+            writers,
+            has_forced: false.into(),
+            background,
+        }
     }
 
     /// Runs the world until it ends or violates an invariant.
@@ -88,6 +103,7 @@ impl World {
         self.begin_writing();
         let faults = join_all(self.plan.faults.iter().map(|(at, fault, time)| self.inject(*at, *fault, *time)));
         join(faults, self.operate()).await;
+        self.survive_outages().await;
 
         self.ledger.note("all faults are repaired".into());
         self.machines.values().for_each(|(_, disk)| {
@@ -122,7 +138,12 @@ impl World {
         }
         retry(STEP_TIMEOUT, async || calls.healthy_quorum().await).await?;
         self.reached(Stage::Founded);
-        retry(STEP_TIMEOUT, async || calls.set_policy(plan, MINIMUM_STAY).await).await?;
+        // Outages must be tolerated from the moment that the policy is said to be in force.
+        let set_policy = async || match calls.set_policy(plan, MINIMUM_STAY).await? {
+            notice if notice.is_empty() || plan.outages.is_empty() => Ok(()),
+            notice => Err(notice),
+        };
+        retry(STEP_TIMEOUT, set_policy).await?;
         self.reached(Stage::Governed);
         Ok(())
     }
@@ -138,13 +159,54 @@ impl World {
         self.backups.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster, tables);
     }
 
+    /// Checks that writes are served again within a bound after each outage.
+    async fn survive_outages(&self) {
+        let count = self.plan.outages.len() as u32;
+        let outages = (0..).zip(&self.plan.outages).map(async |(turn, faults)| {
+            sleep(turn * OUTAGE).await;
+            let served = async {
+                sleep(RECOVERY_BOUND).await;
+                let before = self.writers.acknowledged();
+                sleep(OUTAGE - RECOVERY_BOUND).await;
+                self.ledger.count("audit: outage checked");
+                if self.writers.acknowledged() == before {
+                    let text = format!("no write is acknowledged {RECOVERY_BOUND:?} after {faults:?}");
+                    self.ledger.report_violation("a majority with a cluster that is in sync serves writes", text);
+                }
+            };
+            join(served, join_all(faults.iter().map(|it| self.inject(Duration::ZERO, *it, (count - turn) * OUTAGE))))
+                .await;
+        });
+        join_all(outages).await;
+    }
+
+    async fn force(&self, to: usize) -> CallResult {
+        self.writers.auditor.waive();
+        self.has_forced.store(true, Ordering::Relaxed);
+        self.calls.force(to).await
+    }
+
+    /// If a restore has erased the only current copy, does what the quorum advises.
+    async fn accept_loss(&self, quorum: &GetQuorumResponse) -> CallResult {
+        let has_restored = self.plan.steps.iter().any(|(_, step)| matches!(step, Step::Restore(..)));
+        let is_erased = quorum.decisions.iter().flat_map(|it| &it.namespaces).any(|it| it.in_sync.is_empty());
+        let advised = NAMES.iter().position(|name| quorum.unprotected.iter().any(|it| it.force_target == *name));
+        let Some(to) = advised.filter(|_| has_restored && is_erased) else { return Ok(()) };
+        self.ledger.count("operator: accepted a loss");
+        self.force(to).await
+    }
+
     fn begin_writing(&self) {
+        if self.plan.durability == Durability::Unspecified {
+            self.writers.auditor.waive();
+        }
         // Connections are spread over a cluster's hosts.
         let clusters =
             (0..self.plan.clusters).flat_map(|cluster| std::iter::repeat_n(cluster, self.plan.hosts[cluster]));
         for (writer, cluster) in clusters.enumerate() {
             let address = configuration::address(NAMES[cluster]);
             let channel = self.network.channel(Site::Callers(cluster), &address, self.background.clone());
+            self.background.spawn(self.writers.auditor.clone().poll(channel.clone()));
             let (writers, background) = (self.writers.clone(), self.background.clone());
             let mut random = Random::of(self.plan.seed, "writer", writer as u64);
             self.background.spawn(async move {
@@ -184,7 +246,7 @@ impl World {
                     ("operator: leader removed", self.calls.remove(member).await)
                 }
                 Step::Toggle(member) => ("operator: member removed", self.calls.remove(member).await),
-                Step::FailOver(to, true) => ("operator: forced", self.calls.force(to).await),
+                Step::FailOver(to, true) => ("operator: forced", self.force(to).await),
                 Step::FailOver(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
             };
             self.ledger.count(if result.is_ok() { what } else { "operator: refused" });
@@ -251,7 +313,7 @@ impl World {
     /// Checks that the quorum is healthy and can decide, the clusters agree with it, and the active one accepts a
     /// write.
     async fn check_quiescent(&self) -> CallResult {
-        self.calls.healthy_quorum().await?;
+        self.accept_loss(&self.calls.healthy_quorum().await?).await?;
         self.calls.set_policy(&self.plan, 2 * MINIMUM_STAY).await?;
         let decisions = self.calls.healthy_quorum().await?.decisions.unwrap_or_default();
         let governed = decisions.namespaces.first().ok_or("the quorum has no namespace")?;
@@ -272,7 +334,7 @@ impl World {
                 let text = format!("it failed over to {}: {}", failover.to, failover.why);
                 self.ledger.report_violation("the loss of one process moves no namespace", text);
             }
-            if failover.who != "the quorum" && !self.plan.has_failovers() {
+            if failover.who != "the quorum" && !self.plan.has_failovers() && !self.has_forced.load(Ordering::Relaxed) {
                 let text = format!("{} failed it over to {}: {}", failover.who, failover.to, failover.why);
                 self.ledger.report_violation("only the quorum and operators fail a namespace over", text);
             }
@@ -300,6 +362,9 @@ async fn retry<T>(within: Duration, attempt: impl AsyncFn() -> CallResult<T>) ->
     }
 }
 
+/// Writes must be served from this time after an outage began: it takes a takeover, a resync and a new replica.
+const RECOVERY_BOUND: Duration = Duration::from_secs(17);
+const OUTAGE: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const BETWEEN_WRITES: Range = Range::millis(50, 450);
 const MINIMUM_STAY: Duration = Duration::from_secs(10);

@@ -35,6 +35,9 @@ pub(super) struct Plan {
     pub(super) faults: Vec<(Duration, Fault, Duration)>,
     /// Whether the faults are only losses of single processes, which must not move the namespace.
     pub(super) must_stay: bool,
+    /// Faults that the deployment must tolerate. The first strikes the moment that the operator is done. Each other one
+    /// follows when writes must be served again, and none is repaired before that.
+    pub(super) outages: Vec<Vec<Fault>>,
 }
 
 /// The stages of the operator's setup.
@@ -101,6 +104,7 @@ impl Plan {
             clusters,
             hosts: [1; CLUSTERS],
             must_stay: false,
+            outages: Vec::new(),
             members: members.to_vec(),
             founder: random.index(clusters),
             ordered,
@@ -119,7 +123,36 @@ impl Plan {
             faults: (0..random.below(4)).map(|_| fault(&mut random, members)).collect(),
         };
         let mut random = Random::of(seed, "hosts of a quorum", 0);
-        if random.chance(600_000) { plan.with_hosts(&mut random) } else { plan }
+        let mut plan = if random.chance(600_000) { plan.with_hosts(&mut random) } else { plan };
+        let mut random = Random::of(seed, "outages of a quorum", 0);
+        if random.chance(500_000) {
+            plan.durability = *random.pick(&[Durability::Remote, Durability::RemoteOrWait]);
+        }
+        if random.chance(300_000) { plan.with_outages(&mut random) } else { plan }
+    }
+
+    /// Replaces the faults by outages that leave a majority, and a cluster that is in sync.
+    fn with_outages(mut self, random: &mut Random) -> Self {
+        (self.disk_profile.refused, self.disk_profile.unknown_outcome, self.must_stay) = (0, 0, false);
+        (self.faults, self.steps) = Default::default();
+        if self.durability == Durability::RemoteOrWait || random.chance(250_000) {
+            (self.clusters, self.ordered, self.members) = (CLUSTERS, CLUSTERS, (0..NAMES.len()).collect());
+        }
+        let active = random.index(2);
+        self.steps.extend((active != 0).then_some((Duration::ZERO, Step::FailOver(active, false))));
+        let others = Vec::from_iter(self.members.iter().copied().filter(|member| *member != active));
+        let (other, loss) = (*random.pick(&others), *random.pick(&[Fault::Crash, Fault::Isolate]));
+        self.outages = match random.below(6) {
+            // `c` misses the last writes of one cluster, and must have them when it takes over from the next.
+            0..=2 if self.members.len() == NAMES.len() && self.durability == Durability::Remote => {
+                vec![vec![Fault::Cut(active, 2)], vec![loss(active)], vec![loss(1 - active)]]
+            }
+            0 => vec![vec![Fault::Cut(active, other), Fault::Cut(other, active)]],
+            1 => vec![vec![*random.pick(&[Fault::Cut(active, other), Fault::Cut(other, active)])]],
+            2 => vec![vec![loss(other)]],
+            _ => vec![vec![loss(active)]],
+        };
+        self
     }
 
     /// Gives the clusters several processes, and adds faults of those.

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join;
 use proto::temporal::api::{
     common::v1::WorkflowType,
     workflowservice::v1::{StartWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient},
@@ -16,19 +17,21 @@ use simulations::program::queue;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use super::plan::NAMES;
+use super::{auditor::Auditor, plan::NAMES};
 use crate::{client::NAMESPACE, ledger::Ledger, store::Tables};
 
 /// The writing clients. Clones share state.
 #[derive(Clone)]
 pub(super) struct Writers {
     ledger: Ledger,
+    pub(super) auditor: Auditor,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
 struct State {
     started: u64,
+    acknowledged: u64,
     /// The failover version under which each workflow was first written anywhere.
     versions: BTreeMap<String, FailoverVersion>,
     /// The highest version that was acknowledged, and by which cluster.
@@ -37,7 +40,7 @@ struct State {
 
 impl Writers {
     pub(super) fn new(ledger: &Ledger) -> Self {
-        Self { ledger: ledger.clone(), state: Arc::default() }
+        Self { ledger: ledger.clone(), auditor: Auditor::new(ledger), state: Arc::default() }
     }
 
     /// Records a transaction that has become durable in some cluster.
@@ -65,16 +68,31 @@ impl Writers {
             request_id: id.clone(),
             ..Default::default()
         };
-        let Ok(Ok(_)) =
-            timeout(WRITE_TIMEOUT, WorkflowServiceClient::new(channel).start_workflow_execution(request)).await
-        else {
-            return false;
+        let start = async {
+            let mut client = WorkflowServiceClient::new(channel.clone());
+            let is_acknowledged =
+                matches!(timeout(WRITE_TIMEOUT, client.start_workflow_execution(request)).await, Ok(Ok(_)));
+            if is_acknowledged {
+                self.check_version(cluster, &id, before);
+                self.auditor.acknowledged(cluster, channel.clone(), &id).await;
+            }
+            is_acknowledged
         };
+        join(start, self.auditor.read(cluster, channel.clone(), &id)).await.0
+    }
+
+    /// The number of acknowledged starts.
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.lock().acknowledged
+    }
+
+    fn check_version(&self, cluster: usize, id: &str, before: Option<(FailoverVersion, usize)>) {
         self.ledger.count("client: start acknowledged");
         let (name, mut state) = (NAMES[cluster], self.lock());
-        let Some(version) = state.versions.get(&id).copied() else {
+        state.acknowledged += 1;
+        let Some(version) = state.versions.get(id).copied() else {
             self.ledger.report_violation("what is acknowledged is durable", format!("{name} has not written {id}"));
-            return true;
+            return;
         };
         if let Some((newest, other)) = before.filter(|(newest, _)| version < *newest) {
             let text =
@@ -88,7 +106,6 @@ impl Writers {
             self.ledger.note(format!("{name} acknowledges writes under version {version}"));
             state.newest = Some((version, cluster));
         }
-        true
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -143,7 +143,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             let is_duplicate = before.updates.get(id).is_some_and(|update| is_same_call || update.is_completed());
             require(!is_taken || !is_duplicate, "a duplicate of a known update gets its result")
         }
-        (Call::View, Ok(Response::View(view))) => {
+        (Call::View | Call::UnconfirmedView, Ok(Response::View(view))) => {
             let close = after.execution.close();
             same(
                 "its end",

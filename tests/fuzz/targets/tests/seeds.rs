@@ -336,6 +336,8 @@ fn resync(seeds: &mut Seeds) {
     let page = StreamExtension { seeded: vec![resynced(false), resynced(true)], ..StreamExtension::default() };
     let ack = |wanted, done_tasks| {
         let meridian = Some(AckExtension {
+            failover_versions: Vec::new(),
+            incarnation_watermarks: Default::default(),
             wanted,
             done_tasks,
             held_task_id: 0,

@@ -104,12 +104,15 @@ pub fn quorum_failover(
     Some(Change { namespace, publish })
 }
 
-/// Sets or clears the synchronous replica, which must have every write before it is acknowledged to the caller. Returns
-/// `None` if nothing changes.
+/// Sets or clears the synchronous replica and the cluster that is to replace it. Returns `None` if nothing changes.
 #[must_use]
-pub fn set_sync_replica(old: &Namespace, sync_replica: Option<&ClusterName>) -> Option<Change> {
-    let namespace = Namespace { sync_replica: sync_replica.cloned(), ..old.clone() };
-    (old.sync_replica.as_ref() != sync_replica).then_some(Change { namespace, publish: None })
+pub fn set_sync_replica(
+    old: &Namespace,
+    sync_replica: Option<&ClusterName>,
+    next: Option<&ClusterName>,
+) -> Option<Change> {
+    let namespace = Namespace { sync_replica: sync_replica.cloned(), next_sync_replica: next.cloned(), ..old.clone() };
+    (namespace != *old).then_some(Change { namespace, publish: None })
 }
 
 /// Checks that this cluster can hand a namespace over to `to`.

@@ -1,0 +1,254 @@
+//! An exhaustive check of the in-sync set for three clusters, over [`Decisions::apply`] and [`Replicas::next_step`].
+//!
+//! The model assumes what leases and Raft guarantee: one cluster serves at a time, and there is one log. Everything else
+//! happens in any order: the active cluster wants any replica, its proposals commit late or never, the leader proposes any
+//! takeover, and two stores are restored.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+use proto::meridian::quorum::v1 as wire;
+use replicator_types::{
+    ids::{ClusterId, NamespaceId},
+    time::Timestamp,
+    version::{ClusterName, FailoverVersion},
+};
+use stateright::{Checker as _, Model, Property};
+
+use crate::{
+    Action, Command, Decisions, Durability, Enforced, Governed, MemberId, Mode, Ownership, Peer, Policy, Rules,
+    command::Failover,
+    decisions::Versions,
+    in_sync::{Replicas, Step},
+};
+
+const NO_LOSS: &str = "the cluster that serves has every acknowledged write";
+
+#[test]
+fn no_automatic_failover_loses_an_acknowledged_write() {
+    let checked = Protocol::AsBuilt.checker().spawn_bfs().join();
+    checked.assert_properties();
+    assert_eq!(checked.unique_state_count(), 13_008);
+}
+
+#[test]
+fn each_rule_is_needed() {
+    for protocol in [Protocol::EntersLogFirst, Protocol::LeavesShardsFirst, Protocol::Unfenced, Protocol::ServesAtOnce]
+    {
+        assert!(protocol.checker().spawn_bfs().join().discovery(NO_LOSS).is_some(), "{protocol:?}");
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Protocol {
+    AsBuilt,
+    /// The log names a replica before the shards wait for it.
+    EntersLogFirst,
+    /// The shards stop waiting before the log has dropped the replica.
+    LeavesShardsFirst,
+    /// The shards stop waiting for a replica whose proposal may still commit.
+    Unfenced,
+    /// After a handover, the new side serves before its shards wait for the old one.
+    ServesAtOnce,
+}
+
+/// Clusters are numbered from 0.
+#[derive(Clone, Debug, Hash, PartialEq)]
+struct State {
+    /// Encoded, and without what only grows: indexes, versions and the journal.
+    decisions: Vec<u8>,
+    /// The member of each cluster's present store.
+    members: [u64; 3],
+    /// Whether each store has every acknowledged write.
+    has_all: [bool; 3],
+    /// The cluster that has accepted the namespace.
+    serving: Option<usize>,
+    /// What the shards of the active cluster wait for.
+    enforced: Vec<usize>,
+    /// The replicas, with their members, that were proposed at the present revision.
+    proposed: BTreeSet<Option<(usize, u64)>>,
+    is_fenced: bool,
+    was_taken_over: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Event {
+    Write,
+    CatchUp(usize),
+    /// The active cluster takes a step towards this replica.
+    Reconcile(Option<usize>),
+    Commit(Option<(usize, u64)>),
+    /// The promoted cluster accepts, while its shards wait for this cluster.
+    Accept(Option<usize>),
+    HandOver(usize),
+    TakeOver(usize),
+    Restore(usize),
+    /// Another host takes over the active cluster's member.
+    Restart,
+}
+
+impl Model for Protocol {
+    type State = State;
+    type Action = Event;
+
+    fn init_states(&self) -> Vec<State> {
+        let (decisions, serving, enforced, proposed, is_fenced, was_taken_over) = Default::default();
+        let (members, has_all) = ([1, 2, 3], [true, false, false]);
+        let mut state = State { decisions, members, has_all, serving, enforced, proposed, is_fenced, was_taken_over };
+        (0..3).for_each(|cluster| state.join(cluster).unwrap());
+        state.apply(Action::Upgrade(Rules::IN_SYNC_SETS)).unwrap();
+        let order = (0..3).map(name).collect();
+        let policy = Policy { mode: Mode::Automatic, order, durability: Durability::Remote, ..Policy::default() };
+        let (active_cluster, name) = (name(0), "shop".into());
+        state.apply(Action::SetPolicy { namespace: id(), name, policy, active_cluster, version: VERSION }).unwrap();
+        Vec::from_iter(self.next_state(&state, Event::Accept(None)))
+    }
+
+    fn actions(&self, state: &State, events: &mut Vec<Event>) {
+        events.extend([Event::Write, Event::Restart, Event::Reconcile(None), Event::Accept(None)]);
+        events.extend(state.proposed.iter().copied().map(Event::Commit));
+        events.extend((0..3).map(Event::Restore));
+        let active = number(&state.governed().active_cluster);
+        for other in (0..3).filter(|cluster| *cluster != active) {
+            events.extend([Event::CatchUp, Event::HandOver, Event::TakeOver].map(|event| event(other)));
+            events.extend([Event::Reconcile, Event::Accept].map(|event| event(Some(other))));
+        }
+    }
+
+    fn next_state(&self, before: &State, event: Event) -> Option<State> {
+        let (mut state, governed, namespace, revision) = (before.clone(), before.governed(), id(), REVISION);
+        let active = number(&governed.active_cluster);
+        match event {
+            Event::Write => {
+                let writer = state.serving?;
+                (0..3).for_each(|it| state.has_all[it] &= it == writer || before.enforced.contains(&it));
+            }
+            Event::CatchUp(cluster) => state.has_all[cluster] |= state.has_all[state.serving?],
+            Event::Reconcile(desired) => match self.step(before, &governed, desired)? {
+                Step::Enforce(enforced) => state.enforced = enforced.clusters().map(number).collect(),
+                Step::Propose(replica) => {
+                    state.proposed.insert(replica.as_ref().map(number).map(|it| (it, before.members[it])));
+                    state.is_fenced = false;
+                }
+            },
+            Event::Commit(replica) => {
+                let (sync_replica, member) = replica.map(|(cluster, id)| (name(cluster), MemberId(id))).unzip();
+                state.apply(Action::SetSyncReplica { namespace, revision, sync_replica, member })?;
+                state.is_fenced = true;
+            }
+            Event::Accept(enforced) => {
+                let is_ready = Enforced::only(enforced.map(name).as_ref()).covers(governed.sync_replica.as_ref());
+                (state.serving.is_none() && (is_ready || *self == Self::ServesAtOnce)).then_some(())?;
+                let (by, member) = (name(active), Some(MemberId(state.members[active])));
+                state.apply(Action::Accept { namespace, revision, by, member, incarnation: 1, version: VERSION })?;
+                (state.serving, state.enforced, state.is_fenced) = (Some(active), Vec::from_iter(enforced), true);
+            }
+            Event::HandOver(to) => {
+                state.has_all[to] |= state.has_all[state.serving?];
+                state.fail_over(&governed, to, false)?;
+            }
+            Event::TakeOver(to) => state.fail_over(&governed, to, true)?,
+            Event::Restore(cluster) => {
+                (state.members.iter().map(|id| id / 10).sum::<u64>() < 2).then_some(())?;
+                (state.members[cluster], state.has_all[cluster]) = (before.members[cluster] + 10, false);
+                state.serving.take_if(|serving| *serving == cluster);
+                state.join(cluster)?;
+                state.apply(Action::Leave(MemberId(before.members[cluster])))?;
+            }
+            Event::Restart => state.is_fenced = false,
+        }
+        Some(state)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(NO_LOSS, |_, state: &State| state.serving.is_none_or(|cluster| state.has_all[cluster])),
+            Property::sometimes("a cluster serves after a takeover", |_, it: &State| {
+                it.was_taken_over && it.serving.is_some()
+            }),
+        ]
+    }
+}
+
+impl Protocol {
+    fn step(self, state: &State, governed: &Governed, desired: Option<usize>) -> Option<Step> {
+        state.serving?;
+        let mut clusters = state.enforced.iter().copied().map(name);
+        let (enforced, wanted) = (Enforced { replica: clusters.next(), next: clusters.next() }, desired.map(name));
+        let replicas = Replicas {
+            logged: governed.sync_replica.as_ref(),
+            desired: wanted.as_ref(),
+            enforced: &enforced,
+            is_complete: state.enforced.last().is_some_and(|cluster| state.has_all[*cluster]),
+            is_fenced: state.is_fenced || self == Self::Unfenced,
+        };
+        match (self, desired) {
+            (Self::EntersLogFirst, Some(new)) if replicas.logged != replicas.desired => {
+                state.has_all[new].then_some(Step::Propose(wanted))
+            }
+            (Self::LeavesShardsFirst, None) if replicas.logged.is_some() && enforced.replica.is_some() => {
+                Some(Step::Enforce(Enforced::default()))
+            }
+            _ => replicas.next_step(),
+        }
+    }
+}
+
+impl State {
+    fn decisions(&self) -> Decisions {
+        Decisions::try_from(&wire::Decisions::decode(&*self.decisions).unwrap()).unwrap()
+    }
+
+    fn governed(&self) -> Governed {
+        self.decisions().namespaces.remove(&id()).unwrap()
+    }
+
+    /// Returns `None` if the state machine refuses the entry.
+    fn apply(&mut self, action: Action) -> Option<()> {
+        let (mut decisions, (requester, reason)) = (self.decisions(), Default::default());
+        decisions.apply(REVISION + 1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).ok()?;
+        (decisions.journal, decisions.last_takeover) = Default::default();
+        for governed in decisions.namespaces.values_mut() {
+            self.proposed.retain(|_| governed.revision == REVISION);
+            (governed.revision, governed.version, governed.unprotected_since) = (REVISION, VERSION, None);
+        }
+        self.decisions = wire::Decisions::from(&decisions).encode_to_vec();
+        Some(())
+    }
+
+    fn join(&mut self, cluster: usize) -> Option<()> {
+        let versions = Some(Versions { initial: ClusterId(cluster as i32 + 1), increment: 10 });
+        let (id, name) = (MemberId(self.members[cluster]), name(cluster));
+        self.apply(Action::Join(Peer { id, name, address: String::new(), versions, joined: 0 }))
+    }
+
+    fn fail_over(&mut self, governed: &Governed, to: usize, is_automatic: bool) -> Option<()> {
+        (self.serving, self.enforced, self.was_taken_over) = (None, Vec::new(), is_automatic);
+        self.apply(Action::Failover(Failover {
+            namespace: id(),
+            revision: REVISION,
+            from: governed.active_cluster.clone(),
+            to: name(to),
+            version: VERSION,
+            is_forced_takeover: is_automatic && governed.ownership != Ownership::Vacant,
+            is_complete: !is_automatic,
+            is_automatic,
+        }))
+    }
+}
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+const REVISION: u64 = 1;
+const VERSION: FailoverVersion = FailoverVersion(1);
+
+fn id() -> NamespaceId {
+    NamespaceId::from_bytes([1; 16])
+}
+
+fn name(cluster: usize) -> ClusterName {
+    NAMES[cluster].into()
+}
+
+fn number(name: &ClusterName) -> usize {
+    NAMES.iter().position(|known| *known == name.as_str()).unwrap()
+}

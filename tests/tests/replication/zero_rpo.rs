@@ -1,0 +1,152 @@
+//! What a synchronous namespace does when its replica or its active cluster goes silent.
+
+use serde_json::{Value, json};
+use tests::{
+    cli,
+    pages::{self, Metrics},
+    quorum::Quorum,
+    raw::{Client, Refusal},
+    request,
+    server::Server,
+    wait,
+};
+use tonic::Code;
+
+/// A quorum whose namespace is protected.
+fn protected(name: &str, durability: &str) -> Quorum {
+    let quorum = Quorum::start(name);
+    let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--detection=fast", "--durability", durability]).ok();
+    until_protected(&quorum);
+    quorum
+}
+
+fn until_protected(quorum: &Quorum) {
+    wait::until_eq(&json!([]), || quorum.at_a(&["quorum", "status", "-o", "json"]).json()["findings"].clone());
+}
+
+async fn call(server: &Server, rpc: &str, fields: Value) -> Result<Value, Refusal> {
+    let client = Client::connect(server.address(0)).await.expect("connect");
+    client.call(rpc, request::merged(fields, json!({"namespace": "shop"}))).await
+}
+
+/// Calls until the call succeeds, as an SDK does.
+async fn retried(server: &Server, rpc: &str, fields: Value) -> Value {
+    wait::until_async(rpc, async || call(server, rpc, fields.clone()).await).await
+}
+
+async fn start(server: &Server, id: &str) {
+    let fields = json!({"requestId": id, "workflowTaskTimeout": "120s"});
+    retried(server, "StartWorkflowExecution", request::merged(request::start(id, id), fields)).await;
+}
+
+fn execution(id: &str) -> Value {
+    json!({"execution": {"workflowId": id}})
+}
+
+fn until_printed(text: &str, command: impl Fn() -> cli::Outcome) -> cli::Outcome {
+    wait::until(text, || match command() {
+        printed if printed.out.contains(text) => Ok(printed),
+        printed => Err(printed),
+    })
+}
+
+#[tokio::test]
+async fn the_only_current_copy_is_waited_for_until_an_operator_accepts_the_loss() {
+    let mut quorum = protected("rpo-only-copy", "remote");
+    quorum.b.kill();
+    start(&quorum.a, "alone").await;
+    quorum.a.until_logged("the namespace has no synchronous replica");
+    quorum.a.kill();
+    quorum.b.restart();
+    until_printed("waits for its only current copy", || quorum.at_b(&["quorum", "journal"]));
+    let status = until_printed("A forced failover to b loses", || quorum.at_b(&["status", "--exit-code"]));
+    assert_eq!(status.code, Some(4));
+    let blocked = || Metrics::read(&pages::metrics(quorum.b.address(0))).sum("quorum_blocked_namespaces", &[]);
+    wait::until_eq(&1.0, blocked);
+    quorum.until_active("a");
+
+    let _ = quorum.at_b(&["failover", "shop", "--to", "b", "--force", "--yes"]).ok();
+    start(&quorum.b, "forced").await;
+    assert!(quorum.at_b(&["quorum", "journal"]).ok().contains("acknowledged writes may be lost"));
+}
+
+#[tokio::test]
+async fn the_old_side_of_a_handover_takes_over_with_the_first_write() {
+    let quorum = protected("rpo-handover", "remote-or-wait");
+    let _ = quorum.at_a(&["failover", "shop", "--to", "b"]).ok();
+    let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
+    assert_eq!(journal["deeds"].as_array().and_then(|all| all.last()).expect("an entry")["deed"], "moved");
+    start(&quorum.b, "first").await;
+    quorum.b.process().signal("-STOP");
+    wait::until_eq(&json!("a"), || quorum.at_a(&["policy", "-o", "json"]).json()["policies"][0]["active"].clone());
+    retried(&quorum.a, "DescribeWorkflowExecution", execution("first")).await;
+}
+
+#[tokio::test]
+async fn with_a_frozen_replica_nothing_is_revealed_and_the_operator_has_ways_out() {
+    let quorum = protected("rpo-frozen", "remote-or-wait");
+    let ways: [[&[&str]; 2]; 2] = [
+        [&["quorum", "pause"], &["quorum", "resume"]],
+        [&["policy", "shop", "--durability=remote"], &["policy", "shop", "--durability=remote-or-wait"]],
+    ];
+    for (id, [way_out, way_back]) in ["one", "two"].into_iter().zip(ways) {
+        quorum.b.process().signal("-STOP");
+        let limit = json!({"taskQueue": id, "taskQueueType": 2, "updateQueueRateLimit": {"rateLimit": {"requestsPerSecond": 5}}});
+        let replies = tokio::join!(
+            call(&quorum.a, "StartWorkflowExecution", request::start(id, id)),
+            call(&quorum.a, "UpdateTaskQueueConfig", limit),
+            call(&quorum.a, "UpdateNamespace", json!({"updateInfo": {"description": id}})),
+        );
+        assert_eq!(
+            <[_; 3]>::from(replies).map(|it| it.err().map(|refusal| refusal.code)),
+            [Some(Code::Unavailable); 3]
+        );
+        assert!(call(&quorum.a, "DescribeWorkflowExecution", execution(id)).await.is_err());
+        call(&quorum.a, "DescribeNamespace", json!({})).await.expect("it never waits");
+        until_printed("the synchronous replica b does not respond", || quorum.at_a(&["status"]));
+
+        let _ = quorum.at_a(way_out).ok();
+        start(&quorum.a, &format!("after-{id}")).await;
+        quorum.b.process().signal("-CONT");
+        let _ = quorum.at_a(way_back).ok();
+        until_protected(&quorum);
+    }
+}
+
+#[tokio::test]
+async fn what_is_answered_during_a_workflow_task_survives_its_cluster() {
+    let mut quorum = protected("rpo-buffered", "remote-or-wait");
+    let (a, poll) = (&quorum.a, json!({"taskQueue": {"name": "w"}, "identity": "worker"}));
+    start(a, "w").await;
+    let task = retried(a, "PollWorkflowTaskQueue", poll.clone()).await;
+    let commands = [request::command::activity("pack", "w", json!({"startToCloseTimeout": "120s"}))];
+    let completion = json!({"taskToken": task["taskToken"], "commands": commands, "forceCreateNewWorkflowTask": true});
+    retried(a, "RespondWorkflowTaskCompleted", completion).await;
+    retried(a, "PollWorkflowTaskQueue", poll.clone()).await;
+    let activity = retried(a, "PollActivityTaskQueue", poll).await;
+    retried(a, "RespondActivityTaskCompleted", json!({"taskToken": activity["taskToken"]})).await;
+    retried(a, "RequestCancelWorkflowExecution", json!({"workflowExecution": {"workflowId": "w"}})).await;
+    let described = retried(a, "DescribeWorkflowExecution", execution("w")).await;
+    assert_eq!(described["pendingWorkflowTask"]["state"], "PENDING_WORKFLOW_TASK_STATE_STARTED");
+
+    quorum.a.kill();
+    quorum.until_active("b");
+    let history = retried(&quorum.b, "GetWorkflowExecutionHistory", execution("w")).await.to_string();
+    for event in ["EVENT_TYPE_ACTIVITY_TASK_COMPLETED", "EVENT_TYPE_WORKFLOW_EXECUTION_CANCEL_REQUESTED"] {
+        assert_eq!(history.matches(event).count(), 1, "{history}");
+    }
+}
+
+#[tokio::test]
+async fn a_maximum_lag_refuses_one_promotion_and_allows_another() {
+    let mut quorum = protected("rpo-max-lag", "remote");
+    // The bound includes a lease of three seconds.
+    let _ = quorum.at_a(&["policy", "shop", "--durability=local", "--max-lag=1s"]).ok();
+    until_printed("local, max lag 1s", || quorum.at_b(&["policy"]));
+    quorum.a.kill();
+    until_printed("the policy's maximum is 1 s", || quorum.at_b(&["quorum", "status"]));
+    quorum.until_active("a");
+    let _ = quorum.at_b(&["policy", "shop", "--max-lag=5m"]).ok();
+    quorum.until_active("b");
+    start(&quorum.b, "promoted").await;
+}
