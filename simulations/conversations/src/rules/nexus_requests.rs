@@ -26,7 +26,7 @@ use simulations::checkers::{
     verdict::{Verdict, require, same},
 };
 
-use super::{ClusterEvent, Context, Disturbance, Rule, fields::Fields};
+use super::{ClusterEvent, Context, Disturbance, Rule, fields::Fields, prompt_replication::is_caught_up};
 
 #[derive(Default)]
 pub(super) struct NexusRequests {
@@ -151,11 +151,16 @@ fn check_sent(context: Context<'_>, run: &MutableState) -> Verdict {
     let (here, now) = (context.here(), context.testbed.now);
     let description =
         LazyCell::new(|| here.records.get(&run.run.workflow.namespace).map(|record| describe(run, record, now)));
+    // A request must not leave before the synchronous replica has confirmed its run.
+    let awaits_replica = || {
+        here.records.get(&run.run.workflow.namespace).is_some_and(|it| it.sync_replica.is_some())
+            && !is_caught_up(context, 100)
+    };
     for (purpose, attempts) in pending_requests(run) {
         let is_due = attempts.next.is_none_or(|next| Timestamp::from(next) <= now);
         let is_in_flight = here.outbound.keys().any(|id| (&id.run, id.purpose) == (&run.run, purpose));
         require(
-            is_in_flight || !is_due || GUARANTEED_CONCURRENCY <= here.outbound.len(),
+            is_in_flight || !is_due || awaits_replica() || GUARANTEED_CONCURRENCY <= here.outbound.len(),
             "a request that is due is in flight",
         )?;
         description.iter().try_for_each(|description| check_described(description, now, purpose, &attempts))?;
