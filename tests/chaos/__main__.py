@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import os
 import shutil
 import sys
 import tempfile
@@ -49,4 +50,7 @@ def main() -> int:
     return 0
 
 
-sys.exit(main())
+code = main()
+sys.stdout.flush()
+# The SDK's native threads can call into an interpreter that is finalizing, which crashes it.
+os._exit(code)

@@ -1,6 +1,7 @@
 """Runs a workflow in the SDK's test environment, with the program that is named as its dev server."""
 
 import asyncio
+import os
 import sys
 
 from temporalio import workflow
@@ -28,8 +29,10 @@ async def main(program: str) -> None:
             Greet.run, "Meridian", id="w", task_queue="q", search_attributes=attributes
         )
         counted = await client.count_workflows("Tier = 'gold'")
-        print(f"{result}; {counted.count} in {client.namespace}")
+        print(f"{result}; {counted.count} in {client.namespace}", flush=True)
 
 
 if __name__ == "__main__":
     asyncio.run(main(sys.argv[1]))
+    # The SDK's native threads can call into an interpreter that is finalizing, which crashes it.
+    os._exit(0)

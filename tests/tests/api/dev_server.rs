@@ -13,7 +13,7 @@ fn the_python_sdks_test_environment_runs_a_workflow() {
         .output()
         .expect("run Python");
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && out.contains("Hello, Meridian; 1 in shop"), "{out}{err}");
+    assert!(output.status.success() && out.contains("Hello, Meridian; 1 in shop"), "{}: {out}{err}", output.status);
 }
 
 #[test]
