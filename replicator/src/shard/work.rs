@@ -9,6 +9,7 @@ use crate::{
     io::{Call, CallId, CallOutcome, Delivery, OutboundId, Request, RequestId, StreamKey},
     stream::{Incoming, incoming::IncomingKind},
     task::{HistoryTask, TaskKey},
+    workflow::activities::activity_attempt::UndeliveredStart,
 };
 
 /// One item of work for a workflow.
@@ -30,6 +31,8 @@ pub(super) enum Work {
     CheckOutbound(RunKey),
     /// Take a turn to find out whether the workflow has buffered events, because replies are waiting on that.
     CheckBuffer,
+    /// Take back the start of an activity of the current run, because the synchronous replica has not confirmed it.
+    RevertStart(UndeliveredStart),
     /// Send the whole run to a peer shard as part of a resync.
     Resync(RunKey, StreamKey),
 }
@@ -81,7 +84,7 @@ impl Work {
                 };
                 [inbound.incoming.run.run].into_iter().chain(next).chain(base).collect()
             }
-            Self::CheckBuffer => Vec::new(),
+            Self::CheckBuffer | Self::RevertStart(_) => Vec::new(),
             Self::CallCompleted(id, _) => [id.run.run].into(),
             Self::DeliveryCompleted(id, _) => [id.run.run].into(),
             Self::FlushBuffer(run) | Self::CheckOutbound(run) | Self::Resync(run, _) => [run.run].into(),

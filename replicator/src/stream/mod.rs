@@ -11,6 +11,7 @@ pub mod lanes;
 pub mod outgoing;
 pub mod queue;
 pub mod receive;
+pub mod relay;
 pub mod resync;
 pub mod source;
 pub mod survivor;

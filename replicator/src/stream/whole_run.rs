@@ -61,12 +61,7 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunT
                 history.branch == current.branch && state.execution.close().is_some() && draft.current.is_none();
         }
     }
-    for scheduled in attempted {
-        let Some(attempt) = sync_activity::message(state, scheduled) else { continue };
-        let attributes = attempt.encode_to_vec().into();
-        let task = ReplicationTask::SyncActivity { written: draft.now, scheduled, attributes, to: Some(to) };
-        tasks.push((task, Vec::new()));
-    }
+    tasks.extend(attempted.into_iter().filter_map(|scheduled| attempt_task(state, scheduled, draft.now, to)));
     tasks.extend(state.callback_sync_task(draft.now, Some(to)).map(|task| (task, Vec::new())));
     let signals = state.buffer_resync_task(draft.now, to);
     let signals = signals.filter(|_| draft.peer_features.supports(to, Feature::BufferedSignals));
@@ -76,6 +71,17 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunT
 
 /// A replication task that has no id yet, and its events.
 type UnnumberedTask = (ReplicationTask, Vec<bytes::Bytes>);
+
+/// The task that sends the present attempt of an activity, unless it has closed.
+pub(super) fn attempt_task(
+    state: &MutableState,
+    scheduled: EventId,
+    now: Timestamp,
+    to: ClusterId,
+) -> Option<UnnumberedTask> {
+    let attributes = sync_activity::message(state, scheduled)?.encode_to_vec().into();
+    Some((ReplicationTask::SyncActivity { written: now, scheduled, attributes, to: Some(to) }, Vec::new()))
+}
 
 /// Assign task ids, turning the tasks into rows of the replication queue.
 pub(super) fn assign_ids(state: &MutableState, tasks: Vec<UnnumberedTask>, ids: &mut TaskIds) -> Vec<BacklogTask> {

@@ -232,6 +232,22 @@ defects! {
     VoteIsForgotten,
     /// A cluster gets a lease although it has not learned that a namespace was taken over from it.
     StaleMemberIsBelieved,
+    /// The quorum promotes a cluster that has left the in-sync set.
+    DroppedReplicaIsPromoted,
+    /// Results, histories and tasks do not wait for the synchronous replica.
+    ReadsAreNotConfirmed,
+    /// Callbacks do not wait for the synchronous replica.
+    CallbacksAreNotConfirmed,
+    /// Changes of task queue settings and deployments do not wait for the synchronous replica.
+    SettingsAreNotConfirmed,
+    /// A cluster enters the in-sync set without the writes of a lost third cluster.
+    ReplicaLacksEarlierWrites,
+    /// Two restores of one backup have the same identity and task ids, and nothing detects that.
+    RestoreRepeatsIdentity,
+    /// A store that has gone back in time stays in the in-sync set.
+    RollbackIsIgnored,
+    /// Packets of the quorum are not relayed around a broken link.
+    PacketsAreNotRelayed,
 }
 
 /// Whether a defect is planted.

@@ -12,10 +12,11 @@ use super::{
 };
 use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
-    io::{Output, RequestId},
+    io::{Output, RequestId, Response, StartedActivity},
     shard::workflows::Slot,
-    time::Timestamp,
+    time::{Timestamp, duration},
     version::{ClusterName, FailoverVersion},
+    workflow::activities::activity_attempt::UndeliveredStart,
 };
 
 /// The outputs that are held for synchronous replicas.
@@ -100,6 +101,17 @@ impl Confirmations {
         taken
     }
 
+    /// The start that a reply which has timed out would have delivered, unless a retry of its request may still do that.
+    pub(super) fn undelivered_start(&self, expired: &Held) -> Option<UndeliveredStart> {
+        let task = expired.limited_activity()?;
+        let waiting = self.waiting.get(&expired.workflow.namespace).into_iter().flat_map(|it| it.outputs.values());
+        let held = waiting.flatten().map(|held| (&held.workflow, &held.dependency));
+        let mut pending =
+            self.tracked_requests.values().map(|(workflow, dependency)| (workflow, dependency)).chain(held);
+        let is_retried = pending.any(|other| other == (&expired.workflow, &expired.dependency));
+        (!is_retried).then_some(UndeliveredStart { scheduled: task.scheduled, time: task.poll.started_time?.into() })
+    }
+
     /// Removes and returns the replies that have timed out.
     pub(super) fn take_expired(&mut self, now: Timestamp) -> Vec<Held> {
         if self.next_due().is_none_or(|due| now < due) {
@@ -166,11 +178,32 @@ impl Held {
     /// For a reply: when it times out, and its request.
     pub(super) fn deadline(&self) -> Option<(Timestamp, RequestId)> {
         let Output::Reply(request, reply) = &self.output else { return None };
-        Some((self.since + if hands_out_task(reply) { TASK_TIMEOUT } else { REPLY_TIMEOUT }, *request))
+        let timeout = match self.limited_activity() {
+            // The attempt's timeouts are running, and its worker needs most of them.
+            Some(StartedActivity { poll, .. }) => {
+                let timeouts = [poll.start_to_close_timeout, poll.heartbeat_timeout].map(|it| duration(it.as_ref()));
+                let shortest = timeouts.into_iter().filter(|it| !it.is_zero()).min().unwrap_or(Duration::MAX);
+                (shortest / 4).clamp(MIN_ACTIVITY_TIMEOUT, REPLY_TIMEOUT)
+            }
+            None if hands_out_task(reply) => TASK_TIMEOUT,
+            None => REPLY_TIMEOUT,
+        };
+        Some((self.since + timeout, *request))
+    }
+
+    /// The activity that a reply hands out, if its attempts are limited.
+    fn limited_activity(&self) -> Option<&StartedActivity> {
+        let (Output::Reply(_, reply), Dependency::ActivityStart(_)) = (&self.output, &self.dependency) else {
+            return None;
+        };
+        if let Ok(Response::ActivityTask(task)) = &**reply { Some(task) } else { None }
     }
 }
 
 /// How long a reply is held. Callers' deadlines are usually at least as long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// A started task cannot be offered again, so it is held for as long as a poll lasts.
+/// Longer than any round trip, or an activity with a short timeout would never be handed out.
+const MIN_ACTIVITY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Any other started task is not offered again before it times out, so it is held for as long as a poll lasts.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);

@@ -18,7 +18,7 @@ use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
     io::{Failure, Output},
     namespace::Namespace,
-    shard::{Shard, status::ConfirmationStatus, workflows::Slot},
+    shard::{Shard, status::ConfirmationStatus, work::Work, workflows::Slot},
     task::{HistoryTask, ReplicationTask, TaskKind},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
@@ -79,19 +79,17 @@ impl Shard {
     /// Records a replication task that has become durable.
     pub(in crate::shard) fn add_unconfirmed(&mut self, task: &HistoryTask) {
         let workflow = &task.run.workflow;
-        if !self.failover.confirmations.sync_replicas.contains_key(&workflow.namespace) {
+        let Some(replicas) = self.failover.confirmations.sync_replicas.get(&workflow.namespace) else { return };
+        if !replicas.names.iter().any(|name| self.topology.id_of(name).is_none_or(|replica| task.is_for(replica))) {
             return;
         }
         let has_events = match &task.kind {
-            TaskKind::Replication(ReplicationTask::History(history)) if history.to.is_none() => {
+            TaskKind::Replication(ReplicationTask::History(history)) => {
                 let run = self.workflows.get(workflow).and_then(|slot| slot.runs().find(|it| it.state.run == task.run));
                 let started = run.and_then(|run| run.state.workflow_task.pending.as_ref()?.started.as_ref());
                 started.is_none_or(|started| started.event != history.batch.first)
             }
-            TaskKind::Replication(
-                ReplicationTask::SyncActivity { to: None, .. } | ReplicationTask::Deletion { to: None, .. },
-            ) => false,
-            // A resync repeats earlier writes.
+            TaskKind::Replication(_) => false,
             _ => return,
         };
         let waiting = self.failover.confirmations.waiting.entry(workflow.namespace).or_default();
@@ -119,7 +117,11 @@ impl Shard {
             self.abandon(output, TAKEN_OVER);
             return None;
         }
-        if planted(Defect::PartnerIsNotWaitedFor) {
+        let is_read = matches!(output, Output::Reply(..)) && !dependency.is_acknowledgement();
+        if planted(Defect::PartnerIsNotWaitedFor)
+            || planted(Defect::ReadsAreNotConfirmed) && is_read
+            || planted(Defect::CallbacksAreNotConfirmed) && matches!(output, Output::Outbound(..))
+        {
             return Some(output);
         }
         let since = confirmations.now;
@@ -131,9 +133,9 @@ impl Shard {
         if !self.failover.confirmations.sync_replicas.contains_key(&held.workflow.namespace) {
             return Some(held.output);
         }
-        // The write in flight may be flushing the buffer, and may still fail.
-        let may_flush =
-            held.dependency.is_acknowledgement() && self.workflows.get(&held.workflow).is_some_and(Slot::is_writing);
+        // The write in flight may be flushing the buffer or removing the run, and may still fail.
+        let may_flush = (held.dependency.is_acknowledgement() || held.dependency == Dependency::Absence)
+            && self.workflows.get(&held.workflow).is_some_and(Slot::is_writing);
         self.hold_unless_confirmed(held, may_flush)
     }
 
@@ -191,8 +193,8 @@ impl Shard {
         let mut runs = self.workflows.get(workflow).into_iter().flat_map(Slot::runs).map(|run| &run.state).peekable();
         let is_cached = runs.peek().is_some();
         match dependency {
-            Dependency::Events | Dependency::Writes => false,
-            Dependency::Removal => runs.any(|run| run.local.is_deleted),
+            Dependency::Events | Dependency::Writes | Dependency::ActivityStart(_) => false,
+            Dependency::Removal | Dependency::Absence => runs.any(|run| run.local.is_deleted),
             Dependency::Signal(id) if is_cached => runs.any(|run| run.has_unreplicated_signal(id, version)),
             Dependency::Buffer if is_cached => runs.any(|run| run.unreplicated_events(version).next().is_some()),
             _ if !self.queues.knows_started_tasks() => true,
@@ -256,9 +258,12 @@ impl Shard {
     }
 
     /// Fails the replies that were not confirmed in time with a retryable error. A retried request takes effect only
-    /// once.
+    /// once. An activity that no worker has received is offered again, as the same attempt.
     pub(in crate::shard) fn expire_held_replies(&mut self, now: Timestamp) {
         for held in self.failover.confirmations.take_expired(now) {
+            if let Some(start) = self.failover.confirmations.undelivered_start(&held) {
+                self.park_and_advance(now, held.workflow.clone(), Work::RevertStart(start));
+            }
             self.abandon(held.output, "the synchronous replica did not confirm it in time");
         }
     }

@@ -4,7 +4,10 @@
 
 use alloc::string::String;
 
-use crate::io::{Call, Failure, Reply, Response};
+use crate::{
+    ids::EventId,
+    io::{Call, Failure, Reply, Response},
+};
 
 /// What an output depends on.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -20,6 +23,10 @@ pub(super) enum Dependency {
     Signal(String),
     /// Those writes, and the removal that follows a deletion.
     Removal,
+    /// The same, for a reply that only says that a run is not there.
+    Absence,
+    /// Those writes, among them the start of the activity with this scheduled event.
+    ActivityStart(EventId),
 }
 
 impl Dependency {
@@ -30,6 +37,7 @@ impl Dependency {
             Call::UnconfirmedView | Call::Divergence | Call::InputOutcomes(_) | Call::ResetSticky => return None,
             Call::Signal(signal) if !signal.request_id.is_empty() => Self::Signal(signal.request_id.clone()),
             Call::SignalWithStart(signal) if !signal.request_id.is_empty() => Self::Signal(signal.request_id.clone()),
+            Call::StartActivity { scheduled, .. } => Self::ActivityStart(*scheduled),
             Call::Delete => Self::Removal,
             Call::ExternalRequest(_) => Self::Buffer,
             call if call.acknowledges_write() => Self::Buffer,
@@ -42,6 +50,7 @@ impl Dependency {
         match reply {
             // These say nothing about the workflow.
             Err(Failure::Unavailable(_) | Failure::NotActive { .. } | Failure::ShardMoved) => None,
+            Err(Failure::NotFound(_)) => Some(Self::Absence),
             Err(_) => Some(Self::Writes),
             // SDKs cancel an activity whose heartbeat hangs.
             Ok(Response::Heartbeat { cancel_requested: false, is_paused: false, is_reset: false }) => None,
@@ -58,7 +67,7 @@ impl Dependency {
 
     /// Whether the output tells its receiver that a write has succeeded.
     pub(super) fn is_acknowledgement(&self) -> bool {
-        !matches!(self, Self::Events | Self::Writes)
+        !matches!(self, Self::Events | Self::Writes | Self::Absence | Self::ActivityStart(_))
     }
 }
 

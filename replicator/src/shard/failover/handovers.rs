@@ -74,6 +74,10 @@ pub(crate) fn is_allowed_while_paused(work: &Work) -> bool {
                     | Call::DescribeOperation
             )
         }
-        Work::Task(_) | Work::CallCompleted(..) | Work::DeliveryCompleted(..) | Work::CheckOutbound(_) => false,
+        Work::Task(_)
+        | Work::CallCompleted(..)
+        | Work::DeliveryCompleted(..)
+        | Work::CheckOutbound(_)
+        | Work::RevertStart(_) => false,
     }
 }

@@ -3,6 +3,8 @@
 //! Only its writer replicates a write. If `a` is lost, `b` and `c` may each have writes of `a` that the other lacks. A
 //! cluster has all writes of `a` once `a` has announced that it has quiesced. Without that announcement, it requests a
 //! resync from the clusters that are left.
+//!
+//! When `a` returns, it may reach only the active cluster with its last writes. That cluster therefore relays them.
 
 use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
 use core::time::Duration;
@@ -10,6 +12,7 @@ use core::time::Duration;
 use proto::meridian::persistence::v1::ShardRecord;
 
 use crate::{
+    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId},
     namespace::Namespace,
     shard::{Shard, timers::Timer},
@@ -50,7 +53,7 @@ impl Shard {
     ) -> Option<FailoverVersion> {
         let namespace = self.namespaces.get(&id).filter(|_| self.is_ready() && self.is_synced(id))?;
         let (version, complete) = (namespace.failover_version, self.failover.earlier_writes.complete.get(&id).copied());
-        if namespace.clusters.len() < 3 {
+        if namespace.clusters.len() < 3 || namespace.is_removed() || planted(Defect::ReplicaLacksEarlierWrites) {
             self.failover.earlier_writes.complete.remove(&id);
             return Some(version);
         }
@@ -71,6 +74,13 @@ impl Shard {
         self.failover.earlier_writes.complete.insert(id, version);
         self.timers.set(Timer::Record, now);
         self.is_synced(id).then_some(version)
+    }
+
+    /// Whether this cluster passes its peers' writes of a namespace on to the other peers.
+    pub(in crate::shard) fn is_relaying(&self, id: NamespaceId) -> bool {
+        self.failover.earlier_writes.complete.contains_key(&id)
+            && self.is_active(id)
+            && !self.failover.is_recovering(id)
     }
 
     /// Whether a cluster owns a version between `since` and the present one.

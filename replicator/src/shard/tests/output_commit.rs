@@ -1,10 +1,10 @@
 //! With a synchronous replica, nothing leaves the cluster before the replica has what it depends on.
 
-use std::{format, vec, vec::Vec};
+use std::{collections::VecDeque, format, vec, vec::Vec};
 
 use proto::temporal::api::{command::v1::command::Attributes, common::v1::RetryPolicy};
 
-use super::world::{A, B, World, activity, signal_call, workflow};
+use super::world::{A, B, C, World, activity, signal_call, workflow};
 use crate::io::{ActivityClaim, Call, Failure, Reply, Request, RequestId, Response};
 
 /// Both clusters have a run with a scheduled activity. `b` is the synchronous replica of `a`.
@@ -141,4 +141,80 @@ fn a_replica_stays_late_after_the_caller_has_given_up() {
     world.set_link(true);
     world.exchange();
     assert_eq!(waited(&mut world), 0);
+}
+
+#[test]
+fn waiting_for_the_replica_uses_up_no_attempt() {
+    let mut world = world(1);
+    world.set_link(false);
+    let start = start_activity(&world);
+    let request = send(&mut world, start.clone());
+    (0..5).for_each(|_| world.tick(1_000));
+    assert!(matches!(world.reply(A, request), Some(Err(Failure::Unavailable(_)))));
+    world.tick(3_600_000);
+    world.set_link(true);
+    world.exchange();
+    world.assert_converged();
+    assert!(matches!(confirmed(&mut world, [start]), [Ok(Response::ActivityTask(task))] if task.poll.attempt == 1));
+}
+
+#[test]
+fn a_start_stands_while_a_retry_of_its_request_may_deliver_it() {
+    let mut world = world(1);
+    world.set_link(false);
+    let start = start_activity(&world);
+    let first = send(&mut world, start.clone());
+    world.tick(900);
+    let retry = send(&mut world, start);
+    while world.reply(A, first).is_none() {
+        world.tick(100);
+    }
+    world.set_link(true);
+    world.exchange();
+    assert!(matches!(world.reply(A, retry), Some(Ok(Response::ActivityTask(_)))));
+    assert_eq!(world.try_start_activity(A), None, "its only attempt is running");
+}
+
+#[test]
+fn a_run_is_not_found_only_once_the_replica_has_removed_it() {
+    let mut world = world(0);
+    let run = world.current(A).unwrap().run.run;
+    send(&mut world, Call::Delete);
+    let read = send(&mut world, Call::Describe);
+    let reply = loop {
+        match world.reply(A, read) {
+            Some(reply) => break reply,
+            None => world.tick(1),
+        }
+        world.deliver_frame();
+    };
+    assert!(matches!(reply, Err(Failure::NotFound(_))) && !world.has(B, run), "{reply:?}");
+}
+
+#[test]
+fn a_late_write_of_a_third_cluster_is_shown_only_once_the_replica_has_it() {
+    let mut world = World::new(3);
+    world.enable_streaming();
+    world.failover(C, &[A, B, C]);
+    world.exchange();
+    world.failover(A, &[A, B]);
+    world.tick(300);
+    world.set_sync_replica(Some(B));
+    let (id, version) = (world.namespace.id, world.namespace.failover_version);
+    assert_eq!(world.clusters[A].shard.poll_earlier_writes(world.now, id, Some(version)), Some(version));
+    let deliver = |world: &mut World, link: (usize, usize)| {
+        world.tick(50);
+        let (taken, others): (_, VecDeque<_>) = world.frames.drain(..).partition(|it| (it.0, it.1) == link);
+        world.frames = taken;
+        (0..world.frames.len()).for_each(|_| assert!(world.deliver_frame()));
+        others.into_iter().rev().for_each(|frame| world.frames.push_front(frame));
+    };
+
+    let run = world.start(C, 0);
+    deliver(&mut world, (C, A));
+    let read = send(&mut world, Call::Describe);
+    assert!(world.has(A, run) && world.reply(A, read).is_none());
+    deliver(&mut world, (A, B));
+    deliver(&mut world, (B, A));
+    assert!(world.has(B, run) && world.reply(A, read).is_some_and(|reply| reply.is_ok()));
 }

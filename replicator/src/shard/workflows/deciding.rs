@@ -31,13 +31,14 @@ use crate::{
         Incoming,
         incoming::IncomingKind,
         receive::{self, BranchSwitch, ReceiveOutcome},
-        survivor,
+        relay, survivor,
         whole_run::{self, WholeRunTasks},
     },
     task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
     version::{FailoverVersion, Gap, VersionHistoryItem},
     workflow::{
+        activities::activity_attempt::UndeliveredStart,
         conflicts::{buffered_events, failover},
         external::{
             external_request,
@@ -157,13 +158,15 @@ pub(super) struct Turn {
     may_wait_for_writer: bool,
     /// Whether one waits for it; `None` if none was decided.
     pub(super) awaits_writer: Option<bool>,
+    /// Whether peers' writes are passed on to the other peers.
+    is_relaying: bool,
     /// Why the turn stopped early, if it did.
     pub(super) stop: Option<StopReason>,
 }
 
 impl Turn {
-    pub(super) fn new(may_wait_for_writer: bool) -> Self {
-        Self { may_wait_for_writer, ..Self::default() }
+    pub(super) fn new(may_wait_for_writer: bool, is_relaying: bool) -> Self {
+        Self { may_wait_for_writer, is_relaying, ..Self::default() }
     }
 
     /// Decides parked work in order, until an item needs a read or a write first.
@@ -372,6 +375,7 @@ impl Turn {
                 self.completed_deliveries.push(id.clone());
                 self.work_to_retry.push(Work::DeliveryCompleted(id, delivery));
             }
+            Work::RevertStart(start) => self.revert_start(draft, start),
             // Outbound requests are checked after every turn.
             Work::CheckOutbound(_) | Work::CheckBuffer => {}
             Work::Resync(run, to) if placement::is_close_lost(draft, run.run) => {
@@ -383,6 +387,15 @@ impl Turn {
                 placement::terminate_own_zombie(draft, run.run);
                 self.resync_run(draft, run, to, mode);
             }
+        }
+    }
+
+    /// Is not repeated if the write fails: a retry of the worker's request may have received the task by then.
+    fn revert_start(&mut self, draft: &mut Draft<'_>, start: UndeliveredStart) {
+        self.mode = Mode::Active;
+        let run = draft.current.filter(|run| draft.require_active_for(*run).is_ok());
+        if let Some(mut transition) = run.and_then(|run| draft.transition(run)) {
+            transition.revert_start(start);
         }
     }
 
@@ -549,6 +562,8 @@ impl Turn {
                     self.deletions.push(Deletion { run, completed_task: None, removal, reason });
                 } else if let Some(run) = receive::find_stale_copy(draft, &inbound.incoming) {
                     self.delete_stale_copy(run);
+                } else if self.is_relaying {
+                    self.resync_tasks.extend(relay::tasks(draft, &inbound.incoming, from));
                 }
                 self.finish_incoming(inbound);
             }

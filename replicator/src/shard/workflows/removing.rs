@@ -145,6 +145,7 @@ impl Shard {
         let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
         let was_open = footprint.as_ref().is_some_and(RunFootprint::is_open);
         let is_from_peer = footprint.as_ref().is_some_and(RunFootprint::is_closed_by_peer);
+        let is_relayed = footprint.is_some() && !removal.is_expired && self.is_relaying(run.workflow.namespace);
         let has_expired_remotely = footprint.as_ref().is_some_and(RunFootprint::has_expired_remotely);
         let awaits = footprint
             .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
@@ -182,7 +183,7 @@ impl Shard {
             // A peer that sent a stale copy here may have sent it to every cluster.
             RemovalReason::Deleted | RemovalReason::StaleCopy if has_peers => [None].into(),
             // Other clusters may have received the run from this one. A resync may have sent an open copy to any of them.
-            RemovalReason::Peer(from) if removal.is_expired && was_open => {
+            RemovalReason::Peer(from) if removal.is_expired && was_open || is_relayed => {
                 namespace.peers(&self.topology).filter(|to| *to != from).map(Some).collect()
             }
             RemovalReason::Peer(from) if removal.is_expired => {

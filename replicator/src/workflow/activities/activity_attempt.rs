@@ -33,7 +33,32 @@ impl Activity {
     }
 }
 
+/// The start of an attempt whose task no worker has received.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct UndeliveredStart {
+    /// The activity's scheduled event.
+    pub(crate) scheduled: EventId,
+    /// When the attempt started.
+    pub(crate) time: Timestamp,
+}
+
 impl Transition<'_> {
+    /// Take a start back, so that the same attempt waits for a worker again. After a request to cancel the activity, the
+    /// attempt is left to time out.
+    pub(crate) fn revert_start(&mut self, UndeliveredStart { scheduled, time }: UndeliveredStart) {
+        let start =
+            self.activity(scheduled).filter(|it| it.cancel_requested.is_none()).and_then(|it| it.started.as_ref());
+        if start.is_some_and(|it| (it.time, it.version) == (time, self.version))
+            && self.run.state.execution.is_running()
+        {
+            self.touch_activity(scheduled, |activity| {
+                activity.started = None;
+                // Peers would otherwise take the started attempt for the newer state.
+                activity.control.changes = activity.control.changes.saturating_add(1);
+            });
+        }
+    }
+
     /// Record that a worker started the current attempt.
     pub(in crate::workflow) fn start_attempt(&mut self, scheduled: EventId, request_id: &str, identity: &str) {
         let (now, version) = (self.now, self.version);

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use proto::temporal::api::history::v1::history_event::Attributes as E;
 use replicator::{
     ids::{EventId, NamespaceId, WorkflowKey},
-    io::{Call, Output},
+    io::{Call, Failure, Output},
     shard::ConfirmationStatus,
     time::Timestamp,
     version::ClusterName,
@@ -24,6 +24,8 @@ pub(super) struct SyncReplicas {
     acknowledged: BTreeSet<(WorkflowKey, String)>,
     /// When a shard's confirmation status was last polled.
     last_poll: Option<(usize, Timestamp)>,
+    /// When the requests were made that a replica has not confirmed in time.
+    timed_out: BTreeSet<Timestamp>,
 }
 
 impl Rule for SyncReplicas {
@@ -41,6 +43,11 @@ impl Rule for SyncReplicas {
                     sync_replica(context, request.workflow.namespace).is_none_or(|to| has_signal(context, to, &signal));
                 self.acknowledged.insert(signal);
                 require(has, "the synchronous replica has a signal before it is acknowledged")
+            }
+            ClusterEvent::Emitted(Output::Reply(id, reply)) => {
+                let is_late = matches!(&**reply, Err(Failure::Unavailable(text)) if text.contains("did not confirm"));
+                self.timed_out.extend(context.past.pending.get(id).filter(|_| is_late).map(|pending| pending.time));
+                Ok(())
             }
             ClusterEvent::ConfirmationReported(namespace, status) => {
                 let last_poll =
@@ -76,8 +83,8 @@ impl SyncReplicas {
             let waiting = context.past.pending.values().filter(|it| it.at == context.at);
             let (long_polls, others): (Vec<_>, Vec<_>) = waiting.partition(|it| it.request.call.may_wait());
             let longest = others.iter().map(|it| now.since(it.time)).max().unwrap_or(Duration::ZERO);
-            // A reply times out after five seconds. Its wait still counts until the replica has the write.
-            let is_overdue = longest.max(Duration::from_secs(5)) <= status.oldest_wait;
+            // The wait of a reply that has timed out still counts until the replica has the write.
+            let is_overdue = longest <= status.oldest_wait && self.timed_out.contains(&(now - status.oldest_wait));
             require(
                 !long_polls.is_empty() || to.is_none() || status.oldest_wait == longest || is_overdue,
                 "it reports how long responses have waited",
