@@ -33,6 +33,11 @@ pub trait Namespaces: Send + Sync + 'static {
     /// Changes the routing record of a namespace.
     fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()>;
 
+    /// Waits until the synchronous replica, if there is one, has the namespace's present settings and routing record.
+    fn confirm(&self, _id: NamespaceId) -> NamespaceFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// `RegisterNamespace`.
     fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse>;
 
@@ -103,8 +108,12 @@ impl Namespaces for Registry {
     fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()> {
         Box::pin(async move {
             self.routings.change(id, decide).await?;
-            self.calls.confirm(id).await
+            self.confirm(id).await
         })
+    }
+
+    fn confirm(&self, id: NamespaceId) -> NamespaceFuture<'_, ()> {
+        self.calls.confirm(id).boxed()
     }
 
     fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse> {

@@ -215,6 +215,10 @@ impl Frontend {
                 self.check_active_cluster(namespace)?;
             }
             let response = self.handle(caller, Some(namespace)).await;
+            if expects_latest && namespace.sync_replica.is_some() {
+                // After a failover during the call, the shard has answered as a standby, which waits for no replica.
+                self.check_active_cluster(namespace)?;
+            }
             return response
                 .map_err(|error| if expects_latest { self.recheck_not_found(namespace, error) } else { error });
         }
@@ -278,7 +282,7 @@ impl Frontend {
             | HostRouting::NexusTask(_)
             | HostRouting::Workers => Service::Matching,
             HostRouting::Any | HostRouting::Shard => {
-                return handlers::run(handler_of(caller.rpc), self, caller, namespace).await;
+                return self.run_confirmed(caller, namespace).await;
             }
         };
         let metrics =
@@ -286,13 +290,27 @@ impl Frontend {
         let response = async {
             let limit = if service == Service::Matching { Setting::MatchingRps } else { Setting::HistoryRps };
             self.rates.take_service(&self.limits, limit, self.now())?;
-            handlers::run(handler_of(caller.rpc), self, caller, namespace).await
+            self.run_confirmed(caller, namespace).await
         };
         let outcome = response.await.map_err(Status::from);
         // A poll that is redirected to another host did not fail.
         let failed = outcome.as_ref().err().filter(|status| poll_redirect_target(status).is_none());
         metrics.end(failed.map_or(Code::Ok, Status::code));
         Ok(outcome?)
+    }
+
+    /// Runs the handler. Shards hold their own replies for a synchronous replica. Any other response or refusal may reveal
+    /// the namespace's settings, and waits here.
+    async fn run_confirmed(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
+        let outcome = handlers::run(handler_of(caller.rpc), self, caller, namespace).await;
+        if let Some(namespace) = namespace.filter(|it| it.sync_replica.is_some())
+            && namespace.is_active_in(&self.cluster_info.cluster)
+            && reveals_settings(caller.rpc)
+            && !matches!(&outcome, Err(Error::Status(status)) if status.code() == Code::Unavailable)
+        {
+            self.namespaces.confirm(namespace.id).await?;
+        }
+        outcome
     }
 
     /// Serves or rejects a call that another host of the cluster has checked and forwarded.
@@ -339,11 +357,20 @@ fn call_class(caller: &Caller) -> CallClass {
         return CallClass::Operator;
     }
     let prefix = caller.rpc.name.strip_suffix("WorkflowExecutions");
-    match prefix.is_some_and(|verb| ["List", "Count", "Scan"].iter().any(|known| verb.starts_with(known))) {
+    match prefix.is_some_and(|verb| LISTING_VERBS.iter().any(|known| verb.starts_with(known))) {
         true => CallClass::Visibility,
         false => CallClass::Other,
     }
 }
+
+/// Whether a method is answered from the namespace's settings. Lists and counts are eventually consistent.
+fn reveals_settings(rpc: &Rpc) -> bool {
+    rpc.cluster_routing == ClusterRouting::Active
+        && matches!(rpc.host_routing, HostRouting::Any | HostRouting::Queue(_))
+        && !LISTING_VERBS.iter().any(|verb| rpc.name.starts_with(verb))
+}
+
+const LISTING_VERBS: [&str; 3] = ["List", "Count", "Scan"];
 
 /// Checks that the namespace's state allows the method.
 fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {

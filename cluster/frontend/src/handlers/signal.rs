@@ -26,10 +26,14 @@ use crate::{
 pub(crate) async fn signal(
     frontend: &Frontend,
     call: Call<'_>,
-    request: SignalWorkflowExecutionRequest,
+    mut request: SignalWorkflowExecutionRequest,
 ) -> Result<SignalWorkflowExecutionResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.workflow_execution.as_ref())?;
     validation::signal(&request, call.sizes)?;
+    if request.request_id.is_empty() && call.namespace.sync_replica.is_some() {
+        // A buffered signal is replicated at once only if its copy can be deduplicated.
+        request.request_id = frontend.fresh_id();
+    }
     let (workflow_id, request_id) = (workflow.workflow.to_string(), request.request_id.clone());
     match frontend.call_shard(workflow, run, io::Call::Signal(Box::new(request))).await? {
         Response::Signaled { run } => Ok(SignalWorkflowExecutionResponse {
