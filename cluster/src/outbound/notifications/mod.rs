@@ -247,38 +247,33 @@ impl Notifier {
             let mut active = later
                 .filter_map(|it| if let Kind::FailedOver { from, .. } = &it.kind { Some(from) } else { None })
                 .chain(decisions.namespaces.values().filter(|it| it.name == *name).map(|it| &it.active_cluster));
+            let about_entry = |id, event, text, to: Option<&ClusterName>| Message {
+                id,
+                event,
+                text,
+                to: to.map(ToString::to_string),
+                who: entry.requester.clone(),
+                why: why.clone(),
+                ..self.message(entry.at, vec![name.clone()])
+            };
             let message = match &entry.kind {
                 Kind::FailedOver { from, to, version } if *to == self.parts.cluster => {
                     // The notification is sent once the namespace is known here.
                     let Some(namespace) = self.known.values().find(|known| known.name == *name) else { continue };
                     self.failover_message(namespace, Some(from), *version, entry.at, Some(entry))
                 }
-                Kind::Advised(to) if *to == self.parts.cluster => Message {
-                    id: format!("advised-{index}"),
-                    event: "should-move",
-                    text: format!("Namespace {name} should be moved to {to}, because {why}."),
-                    to: Some(to.to_string()),
-                    who: entry.requester.clone(),
-                    why: why.clone(),
-                    ..self.message(entry.at, vec![name.clone()])
-                },
-                Kind::Blocked(to) if *to == self.parts.cluster => Message {
-                    id: format!("blocked-{index}"),
-                    event: "blocked",
-                    text: format!("Namespace {name} takes no writes: {why}."),
-                    to: Some(to.to_string()),
-                    who: entry.requester.clone(),
-                    why: why.clone(),
-                    ..self.message(entry.at, vec![name.clone()])
-                },
-                Kind::SyncReplicaCleared if active.next() == Some(&self.parts.cluster) => Message {
-                    id: format!("unprotected-{index}-{name}"),
-                    event: "unprotected",
-                    text: format!("Namespace {name} has lost its synchronous replica."),
-                    who: entry.requester.clone(),
-                    why: why.clone(),
-                    ..self.message(entry.at, vec![name.clone()])
-                },
+                Kind::Advised(to) if *to == self.parts.cluster => {
+                    let text = format!("Namespace {name} should be moved to {to}, because {why}.");
+                    about_entry(format!("advised-{index}"), "should-move", text, Some(to))
+                }
+                Kind::Blocked(to) if *to == self.parts.cluster => {
+                    let text = format!("Namespace {name} takes no writes: {why}.");
+                    about_entry(format!("blocked-{index}"), "blocked", text, Some(to))
+                }
+                Kind::SyncReplicaCleared if active.next() == Some(&self.parts.cluster) => {
+                    let text = format!("Namespace {name} has lost its synchronous replica.");
+                    about_entry(format!("unprotected-{index}-{name}"), "unprotected", text, None)
+                }
                 _ => continue,
             };
             self.enqueue(message, entry.at).await;
