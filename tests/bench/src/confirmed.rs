@@ -42,6 +42,8 @@ struct RoundTripResult {
     remote: Speed,
     /// The throughput of `remote` as a share of that of `local`.
     throughput_share: f64,
+    /// By how many round trips `remote` prolongs the median workflow. Shorter ones count as 10 ms.
+    round_trips: f64,
 }
 
 #[derive(Debug, Serialize)]
@@ -55,8 +57,7 @@ impl Figures {
     /// Check that synchronous replication adds only a bounded number of round trips to a workflow.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         for result in &self.ways {
-            #[allow(clippy::cast_precision_loss, reason = "a short time")]
-            let waits = (result.remote.p50_ms - result.local.p50_ms) / result.round_trip_ms.max(10) as f64;
+            let waits = result.round_trips;
             ensure!(waits < 20.0, "a workflow waits for {waits:.0} round trips of {} ms", result.round_trip_ms);
         }
         Ok(())
@@ -93,7 +94,8 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         }
         let [local, remote]: [Speed; 2] = speeds.try_into().expect("two of them");
         let throughput_share = remote.workflows_per_second / local.workflows_per_second;
-        ways.push(RoundTripResult { round_trip_ms, local, remote, throughput_share });
+        let round_trips = (remote.p50_ms - local.p50_ms) / milliseconds(Duration::from_millis(round_trip_ms.max(10)));
+        ways.push(RoundTripResult { round_trip_ms, local, remote, throughput_share, round_trips });
     }
     Ok(Figures { ways })
 }
