@@ -26,7 +26,11 @@ pub use system::dial::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STR
 use system::wall_clock;
 use tracing::{Instrument, Span};
 
-pub use crate::failover::quorum_member::MonotonicClock;
+pub use crate::{
+    failover::quorum_member::MonotonicClock,
+    network::web::{HttpClient, HttpError},
+};
+use crate::{network::web, storage::promotion};
 
 /// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -36,6 +40,9 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Spawns a background task.
 pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
+
+/// Ends the process without a shutdown, and starts it again.
+pub type Restart = Arc<dyn Fn() + Send + Sync>;
 
 /// The dependencies that are injected when a cluster starts.
 #[derive(Clone)]
@@ -70,6 +77,10 @@ pub struct Ports {
     pub api_keys: ApiKeys,
     /// The socket for gossip with the other processes of the cluster; `None` if there are none.
     pub gossip: Option<Arc<dyn Socket>>,
+    /// Sends the requests of runs to Nexus handlers and callback receivers.
+    pub http: Arc<dyn HttpClient>,
+    /// Restarts the process.
+    pub restart: Restart,
     /// The release that the process runs.
     pub release: &'static Release,
 }
@@ -94,6 +105,8 @@ impl Ports {
             access_control: AccessControl::default(),
             api_keys: ApiKeys::default(),
             gossip: None,
+            http: Arc::new(web::Client::default()),
+            restart: Arc::new(|| promotion::restart(None)),
             release: Release::current(),
         }
     }

@@ -149,9 +149,10 @@ impl Services {
 
         let quorum = quorum_member::Service {
             quorum: engine.quorum.clone(),
-            transport: engine.transport.clone(),
+            transport: base.transport.clone(),
             metadata: Some(metadata.clone()),
             hosts: hosts.clone(),
+            rollbacks: base.rollbacks.clone(),
             is_internal: false,
         };
         (ports.spawn)(Box::pin(quorum.clone().readmit_restored_members()));
@@ -270,7 +271,7 @@ impl Recovery {
             hosts: base.hosts.clone(),
             frontend: frontend.clone(),
             quorum: engine.quorum.clone(),
-            transport: engine.transport.clone(),
+            transport: base.transport.clone(),
             evacuations: documents.evacuations.clone(),
             drills: drills.clone(),
             settings: doctor::static_settings(config),

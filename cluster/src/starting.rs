@@ -39,6 +39,8 @@ use crate::{
         log::FailoverRecorder,
         pause_reaper::{self, Drivers},
         quorum_member::{self, Author, ClusterParts, Quorum, Transport},
+        rollback::RollbackDetector,
+        settings,
     },
     multi_host::{self as inside, Claims, DemandAnnouncer, Follower, Offers, joining},
     network::access_control,
@@ -150,6 +152,9 @@ pub(crate) struct Base {
     pub(crate) upgrades: Upgrades,
     pub(crate) documents: Documents,
     pub(crate) failover_log: FailoverRecorder,
+    pub(crate) rollbacks: RollbackDetector,
+    /// To the other members of the quorum.
+    pub(crate) transport: Transport,
 }
 
 impl Base {
@@ -176,6 +181,11 @@ impl Base {
         let throttle = Throttle::new(ports.limits.clone());
         let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone(), throttle });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
+        let sign = sign(&config.cluster.name, ports.access_control.cluster_tokens.clone());
+        let transport = Transport::new(ports.connect.clone(), sign.clone(), ports.spawn.clone());
+        let (peers, seed) = (config.cluster.peers.clone(), entropy.next_u64());
+        let rollbacks = RollbackDetector::start(store.clone(), cluster_id, peers, transport.clone(), ports, seed);
+        let rollbacks = rollbacks.await.map_err(StartError::Unavailable)?;
         let membership = joining::join(config, ports, &store, cluster_id).await?;
         let upgrade = match upgrades::register(&*store, ports.release, &membership).await {
             Ok(upgrade) => upgrade,
@@ -192,7 +202,7 @@ impl Base {
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
             dial: ports.connect.clone(),
-            sign: sign(&config.cluster.name, ports.access_control.cluster_tokens.clone()),
+            sign,
             api_key: Arc::new(move |address| api_keys.header_value(address)),
             seed: entropy.next_u64(),
             notify_hosts: hosts.clone().map(|hosts| inside::change_notifier(hosts, ports.spawn.clone())),
@@ -209,6 +219,8 @@ impl Base {
         let documents = Documents::open(&parts).await.map_err(StartError::Unavailable)?;
         let failover_log = FailoverRecorder::new(documents.failovers.clone(), metadata.clone(), ports.now.clone());
         Ok(Self {
+            rollbacks,
+            transport: transport.with_clusters(metadata.clusters().clone()),
             store,
             visibility,
             archiving,
@@ -231,7 +243,6 @@ pub(crate) struct Engine {
     pub(crate) running: RunningHandovers,
     /// Decides the active cluster of the namespaces that it governs.
     pub(crate) quorum: Quorum,
-    pub(crate) transport: Transport,
     /// Performs the handovers that the quorum requests.
     pub(crate) handover_service: Arc<OnceLock<Failovers>>,
     /// Deletes the remaining runs of removed namespaces.
@@ -273,11 +284,14 @@ impl Engine {
             None => Arc::new(Sink(matching.clone())),
         };
         let dispatcher = Arc::new(NexusDispatcher::new(metadata.clone(), base.metrics.clone(), config, ports));
+        let is_cassandra = matches!(config.persistence.location, config::Location::Cassandra(_));
         let history = History::new(
             config.persistence.num_history_shards,
             history::Ports {
                 store: base.store.clone(),
-                lists_runs_by_shard: matches!(config.persistence.location, config::Location::Cassandra(_)),
+                lists_runs_by_shard: is_cassandra,
+                // Its snapshots are not of one point in time, so a checkpoint does not vouch for the last writes.
+                checkpoints: (!is_cassandra).then(|| Arc::new(base.rollbacks.clone()) as _),
                 clock: ports.now.clone(),
                 spawn: ports.spawn.clone(),
                 seed: entropy.next_u64(),
@@ -310,7 +324,7 @@ impl Engine {
             queues.route(namespace, routing);
             shards.on_routings_changed();
         }));
-        let (ways, handover_service) = (transport(base, config, ports), Arc::new(OnceLock::<Failovers>::new()));
+        let handover_service = Arc::new(OnceLock::<Failovers>::new());
         let member_parts = quorum_member::Parts {
             store: base.store.clone(),
             me: member(config, entropy.next_u64()),
@@ -318,7 +332,8 @@ impl Engine {
             monotonic: ports.monotonic.clone(),
             spawn: ports.spawn.clone(),
             seed: entropy.next_u64(),
-            transport: ways.clone(),
+            transport: base.transport.clone(),
+            rollbacks: base.rollbacks.clone(),
             metadata: Some(metadata.clone()),
             hand_over: {
                 let (handover_service, spawn) = (handover_service.clone(), ports.spawn.clone());
@@ -339,12 +354,11 @@ impl Engine {
         let shards =
             crate::multi_host::AllShards { local: history.clone(), hosts: hosts.clone(), spawn: ports.spawn.clone() };
         Ok(Self {
-            confirm_settings: crate::failover::settings::hook(metadata.clone(), shards, quorum.clone()),
+            confirm_settings: settings::hook(metadata.clone(), shards, quorum.clone(), base.rollbacks.clone()),
             history,
             matching,
             running,
             quorum,
-            transport: ways,
             handover_service,
             removals: Removals::default(),
             dispatcher,
@@ -367,7 +381,10 @@ impl Engine {
     /// Acquires the shards: all of them, or this host's share.
     async fn begin(&self, base: &Base, ports: &Ports) {
         let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), base.metadata.clone());
-        metadata.set_arbiter(quorum_member::arbiter(self.quorum.clone(), self.transport.clone(), metadata.clone()));
+        metadata.set_arbiter(quorum_member::arbiter(self.quorum.clone(), base.transport.clone(), metadata.clone()));
+        let (name, quorum) = (metadata.clusters().own().name.to_string(), self.quorum.clone());
+        base.archiving.iter().for_each(|archiving| archiving.set_quorum(quorum.clone()));
+        (ports.spawn)(Box::pin(base.rollbacks.clone().run(name, quorum, Some(metadata.clone()), base.hosts.clone())));
         match self.multi_host.clone() {
             None => {
                 metadata.start();
@@ -467,11 +484,6 @@ fn member(config: &Config, id: u64) -> quorum::Peer {
         versions: Some(Versions { initial, increment: cluster.failover_version_increment }),
         joined: 0,
     }
-}
-
-fn transport(base: &Base, config: &Config, ports: &Ports) -> Transport {
-    let sign = sign(&config.cluster.name, ports.access_control.cluster_tokens.clone());
-    Transport::new(Some(base.metadata.clusters().clone()), ports.connect.clone(), sign, ports.spawn.clone())
 }
 
 /// Returns the callback that has the quorum fail over the namespaces that it governs.

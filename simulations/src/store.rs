@@ -20,8 +20,8 @@ use crate::program;
 /// A cluster's durable state.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
-    /// How often the store was restored from a backup.
-    restored: u8,
+    /// `None` if the store was never restored from a backup.
+    incarnation: Option<StoreIncarnation>,
     shards: BTreeMap<ShardId, ShardRow>,
     current: BTreeMap<WorkflowKey, RunId>,
     runs: BTreeMap<RunKey, Row>,
@@ -69,13 +69,14 @@ impl Store {
     /// The store incarnation.
     #[must_use]
     pub fn store_incarnation(&self) -> StoreIncarnation {
-        StoreIncarnation::from_number(i64::from(self.restored) + 1)
+        self.incarnation.unwrap_or(StoreIncarnation::FIRST)
     }
 
     /// A copy of this backup, with the store incarnation after that of `before`.
     #[must_use]
     pub fn restored(&self, before: &Self) -> Self {
-        Self { restored: before.restored + 1, ..self.clone() }
+        let next = StoreIncarnation::from_number(before.store_incarnation().sequence() + 1);
+        Self { incarnation: Some(next), ..self.clone() }
     }
 
     /// The range id and the record of every shard that was ever acquired.
@@ -83,9 +84,9 @@ impl Store {
         self.shards.iter().map(|(shard, row)| (*shard, (RangeId(row.range), row.record.clone())))
     }
 
-    /// Makes this store continue the incarnation of the one that it is a copy of.
-    pub fn set_store_incarnation(&mut self, number: u8) {
-        self.restored = number - 1;
+    /// Replaces the store incarnation.
+    pub fn set_store_incarnation(&mut self, incarnation: StoreIncarnation) {
+        self.incarnation = Some(incarnation);
     }
 
     /// The range id under which a shard may be written, if it was ever acquired.

@@ -396,7 +396,11 @@ pub(crate) static OTHERS: [Service; 21] = {
         Service { name: "meridian.errand.v1.ErrandService", rows: &[local("Deliver", Cluster, ADMIN).and_peers()] },
         Service {
             name: "meridian.quorum.v1.MemberService",
-            rows: &[local("Greet", Cluster, ADMIN).and_members(), local("Tell", Cluster, ADMIN).and_members()],
+            rows: &[
+                local("Greet", Cluster, ADMIN).and_members(),
+                local("Tell", Cluster, ADMIN).and_members(),
+                local("TellCheckpoint", Cluster, ADMIN).and_members(),
+            ],
         },
         Service {
             name: "meridian.quorum.v1.QuorumService",

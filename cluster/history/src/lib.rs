@@ -32,5 +32,7 @@ pub use endpoint::{Endpoint, ForTemporal};
 pub use history::History;
 pub use memory::Memory;
 pub use page::Events;
-pub use ports::{AcquireReason, Archiver, ByteCounter, Claim, OutboundSender, Ports, RemoteCall, TaskSink};
+pub use ports::{
+    AcquireReason, Archiver, ByteCounter, Checkpoints, Claim, OutboundSender, Ports, RemoteCall, TaskSink,
+};
 pub use watches::{Ended, RunWatch};

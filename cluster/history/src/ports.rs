@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use metadata::{Metadata, clusters::View};
+use proto::meridian::replication::v1::Checkpoint;
 use replicator::{
     ids::{EventId, NamespaceId, RunKey, ShardId},
     io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request, StoredBacklog},
@@ -61,6 +62,15 @@ pub trait OutboundSender: Send + Sync {
     fn send(self: Arc<Self>, from: NamespaceId, request: Box<Outbound>) -> BoxFuture<'static, Delivery>;
 }
 
+/// The checkpoints by which peers detect that a store has gone back in time.
+pub trait Checkpoints: Send + Sync {
+    /// Takes a checkpoint that covers every write that is durable now. `None`: frames need none, or the store is failing.
+    fn take(&self) -> BoxFuture<'_, Option<Checkpoint>>;
+
+    /// Remembers a checkpoint of a peer.
+    fn observe(&self, checkpoint: Checkpoint);
+}
+
 /// Everything that the shards need from the process.
 #[derive(Clone)]
 pub struct Ports {
@@ -99,6 +109,8 @@ pub struct Ports {
     pub outbound_sender: Option<Arc<dyn OutboundSender>>,
     /// `None`: this cluster has no archives, and no run waits for archival.
     pub archiver: Option<Archiver>,
+    /// `None`: frames carry no checkpoints.
+    pub checkpoints: Option<Arc<dyn Checkpoints>>,
     /// Returns the current worker deployments.
     pub routings: Arc<dyn Fn() -> Arc<Routings> + Send + Sync>,
     /// Asks whether a shard may be acquired. `None`: there are no other hosts, so shards are acquired immediately.

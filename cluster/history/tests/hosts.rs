@@ -241,6 +241,7 @@ impl World {
             remote_call: None,
             outbound_sender: None,
             archiver: None,
+            checkpoints: None,
             routings: Arc::new(Arc::default),
             claim,
         };

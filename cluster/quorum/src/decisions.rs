@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use replicator_types::{
+    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId},
     time::Timestamp,
     version::{ClusterName, FailoverVersion, failover::next_version},
@@ -153,6 +154,12 @@ impl Decisions {
         namespace.policy.mode == Mode::Automatic && !namespace.is_paused && !self.is_paused
     }
 
+    /// A namespace, if its outputs wait for its in-sync set.
+    #[must_use]
+    pub fn synchronous(&self, namespace: NamespaceId) -> Option<&Governed> {
+        self.namespaces.get(&namespace).filter(|it| it.policy.is_synchronous() && self.is_leased(it))
+    }
+
     /// Whether in-sync sets are in force.
     #[must_use]
     pub fn has_in_sync_sets(&self) -> bool {
@@ -169,7 +176,9 @@ impl Decisions {
     #[must_use]
     pub fn may_promote(&self, namespace: &Governed, cluster: &ClusterName) -> bool {
         if self.has_in_sync_sets() {
-            return !namespace.policy.is_lossless() || self.is_in_sync(namespace, cluster);
+            return !namespace.policy.is_lossless()
+                || self.is_in_sync(namespace, cluster)
+                || planted(Defect::DroppedReplicaIsPromoted);
         }
         match &namespace.sync_replica {
             Some(sync_replica) => sync_replica == cluster,

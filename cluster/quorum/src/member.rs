@@ -108,6 +108,8 @@ pub struct Member {
     me: Peer,
     store_incarnation: u64,
     is_restored: bool,
+    /// See [`Self::has_lost_entries`].
+    has_lost_entries: bool,
     group: u64,
     /// The process incarnation.
     process: u64,
@@ -202,6 +204,7 @@ impl Member {
             me,
             store_incarnation,
             is_restored,
+            has_lost_entries: false,
             group,
             process,
             delegations: is_multi_host.then(|| Delegations::new(settled_index, alone_at + LEASE)),
@@ -248,6 +251,13 @@ impl Member {
     #[must_use]
     pub fn group(&self) -> u64 {
         self.group
+    }
+
+    /// Whether the leader has had an acknowledgement of entries that this member lacks. Its store has gone back in time,
+    /// so it may have forgotten a vote too, and must stop.
+    #[must_use]
+    pub fn has_lost_entries(&self) -> bool {
+        self.has_lost_entries
     }
 
     /// Members without a recent report. The driver should check who is at their addresses, which may be a member whose
@@ -593,6 +603,11 @@ impl Member {
     /// message.
     fn may_step(&mut self, message: &raft::eraftpb::Message) -> bool {
         let last = self.node.store().last();
+        // A heartbeat commits only what its receiver has acknowledged. `raft` would panic.
+        if message.get_msg_type() == raft::eraftpb::MessageType::MsgHeartbeat && last < message.commit {
+            self.has_lost_entries = true;
+            return false;
+        }
         let mut takeovers: Vec<(ClusterName, u64)> = Vec::new();
         let mut has_voters = false;
         for entry in message.get_entries() {

@@ -8,12 +8,14 @@ pub(crate) mod pause_reaper;
 pub(crate) mod quorum_member;
 pub(crate) mod readiness;
 pub(crate) mod settings;
+pub(crate) mod standby_archival;
 pub mod witness;
 
 mod from_temporal;
 mod outage;
 mod plan;
 mod requirements;
+pub(crate) mod rollback;
 mod routing;
 mod wire;
 

@@ -98,12 +98,17 @@ impl Inspector<'_> {
     /// Whether a cluster says that it has a namespace's settings, deployments, task queue settings and rules, as they
     /// were when it was asked or are now.
     pub(crate) async fn has_settings(self, id: NamespaceId, cluster: &ClusterName) -> bool {
-        let digests = |it: NamespaceMetadata| [it.settings, it.worker_deployments, it.task_queues, it.workflow_rules];
-        let ours = || self.metadata.namespaces().get_by_id(id).map(|it| digests(self.local_metadata(&it)));
+        let ours = || self.metadata.namespaces().get_by_id(id).map(|it| self.settings(&it));
         let (before, Some(namespace)) = (ours(), self.metadata.namespaces().get_by_id(id)) else { return false };
         // Release 0.2 does not report them.
-        let theirs = self.query(&namespace, cluster).await.map(|readiness| readiness.metadata.map(digests));
+        let theirs =
+            self.query(&namespace, cluster).await.map(|readiness| readiness.metadata.as_ref().map(settings_digests));
         theirs.is_ok_and(|theirs| [None, before, ours()].contains(&theirs))
+    }
+
+    /// What this cluster has of them.
+    pub(super) fn settings(self, namespace: &Namespace) -> SettingsDigests {
+        settings_digests(&self.local_metadata(namespace))
     }
 
     /// The readiness of this cluster.
@@ -186,6 +191,13 @@ impl Inspector<'_> {
             ..Readiness::default()
         })
     }
+}
+
+/// The digests of a namespace's settings, deployments, task queue settings and rules.
+pub(super) type SettingsDigests = [u64; 4];
+
+fn settings_digests(of: &NamespaceMetadata) -> SettingsDigests {
+    [of.settings, of.worker_deployments, of.task_queues, of.workflow_rules]
 }
 
 /// Whether workers of the namespace handle the requests to an endpoint.

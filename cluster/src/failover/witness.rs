@@ -24,7 +24,10 @@ use tracing::{Instrument, info, info_span};
 
 use crate::{
     dev::Overrides,
-    failover::quorum_member::{self, Parts, Service, Transport},
+    failover::{
+        quorum_member::{self, Parts, Service, Transport},
+        rollback::RollbackDetector,
+    },
     network::{
         access_control::secrets,
         security::{self, Security},
@@ -96,9 +99,12 @@ pub async fn start_on(
 ) -> Result<Routes, Unavailable> {
     let mut entropy = Entropy::new(ports.seed);
     let id = MemberId(entropy.next_u64() | 1);
-    let transport =
-        Transport::new(None, ports.connect.clone(), starting::sign(name, tokens.clone()), ports.spawn.clone());
+    let transport = Transport::new(ports.connect.clone(), starting::sign(name, tokens.clone()), ports.spawn.clone());
+    let store_id = store.begin_incarnation(entropy.uuid()).await?.id;
+    let rollbacks =
+        RollbackDetector::start(store.clone(), store_id, [], transport.clone(), ports, entropy.next_u64()).await?;
     let parts = Parts {
+        rollbacks: rollbacks.clone(),
         store,
         me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
         clock: ports.now.clone(),
@@ -114,8 +120,10 @@ pub async fn start_on(
         transport,
         metadata: None,
         hosts: None,
+        rollbacks: rollbacks.clone(),
         is_internal: false,
     };
+    (ports.spawn)(Box::pin(rollbacks.run(name.to_owned(), service.quorum.clone(), None, None)));
     (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
     let (health, health_service) = tonic_health::server::health_reporter();
     health.set_service_status("", ServingStatus::Serving).await;

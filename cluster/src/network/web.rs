@@ -105,11 +105,37 @@ pub(crate) async fn resolve(uri: &Uri) -> Result<Vec<SocketAddr>, String> {
     lookup_host((host, port)).await.map(Iterator::collect).map_err(|error| error.to_string())
 }
 
+/// Makes HTTP requests. A simulator has its own.
+#[tonic::async_trait]
+pub trait HttpClient: Send + Sync {
+    /// Sends a request to one of the addresses, and reads a body of at most `limit` bytes.
+    async fn send(
+        &self,
+        request: Request<Bytes>,
+        to: &[SocketAddr],
+        limit: usize,
+    ) -> Result<Response<Bytes>, HttpError>;
+}
+
+#[tonic::async_trait]
+impl HttpClient for Client {
+    async fn send(
+        &self,
+        request: Request<Bytes>,
+        to: &[SocketAddr],
+        limit: usize,
+    ) -> Result<Response<Bytes>, HttpError> {
+        self.exchange(request, to, limit).await
+    }
+}
+
 /// Why there is no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HttpError {
+pub enum HttpError {
+    /// The body exceeds this limit.
     #[error("answers with more than {0} bytes")]
     TooLarge(usize),
+    /// Any other cause.
     #[error("{0}")]
     Other(String),
 }

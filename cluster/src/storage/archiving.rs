@@ -1,6 +1,6 @@
 //! Connects shards and namespaces to the archives, and counts archival outcomes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use archive::Archives;
 use config::Config;
@@ -17,6 +17,7 @@ use tls::LogLimiter;
 use tokio::sync::oneshot;
 
 use crate::{
+    failover::{quorum_member::Quorum, standby_archival},
     observability::metrics::{self, Metrics},
     ports::Ports,
 };
@@ -24,7 +25,10 @@ use crate::{
 /// The archives of a cluster that has archival configured.
 pub(crate) struct Archiving {
     pub(crate) archives: Arc<Archives>,
+    store: Arc<dyn Store>,
     metadata: Metadata,
+    /// Set before the shards start.
+    quorum: OnceLock<Quorum>,
     ports: Ports,
     log_limiter: LogLimiter,
     attempts: IntCounterVec,
@@ -44,7 +48,9 @@ impl Archiving {
         let registry = metrics.registry();
         Some(Arc::new(Self {
             archives: Arc::new(Archives::new(config.archival.clone(), store.clone())),
+            store: store.clone(),
             metadata: metadata.clone(),
+            quorum: OnceLock::new(),
             ports: ports.clone(),
             log_limiter: LogLimiter::default(),
             attempts: metrics::counter(
@@ -63,6 +69,10 @@ impl Archiving {
         }))
     }
 
+    pub(crate) fn set_quorum(&self, quorum: Quorum) {
+        self.quorum.get_or_init(|| quorum);
+    }
+
     /// Each run is archived in its own task, so that no shard waits while JSON is written.
     pub(crate) fn archiver(self: Arc<Self>) -> Archiver {
         Arc::new(move |shard, run| {
@@ -78,7 +88,22 @@ impl Archiving {
             return true;
         }
         let is_standby = !namespace.is_active_in(&self.metadata.clusters().own().name);
-        let result = self.archives.archive(&namespace, shard, run, is_standby).await;
+        let result = async {
+            if let Some(quorum) = self.quorum.get() {
+                let clusters = self.metadata.clusters().view();
+                standby_archival::confirm(
+                    &quorum.decisions(),
+                    &clusters,
+                    &*self.store,
+                    &namespace,
+                    (shard, run),
+                    (self.ports.now)(),
+                )
+                .await?;
+            }
+            self.archives.archive(&namespace, shard, run, is_standby).await
+        };
+        let result = result.await;
         let outcome = result.as_ref().map_or("failed", |is_new| if *is_new { "written" } else { "found" });
         self.attempts.with_label_values(&[namespace.name.as_str(), outcome]).inc();
         if let Err(cause) = &result

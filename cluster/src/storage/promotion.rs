@@ -39,14 +39,17 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
     let watch = async move {
         replaced.cancelled().await;
         error!("the database has a new primary, which may lack the last commits; restarting");
-        let cause = restart(
-            Command::new(binary_path()).args(env::args_os().skip(1)).env(variable, store_incarnation.to_string()),
-        );
-        error!(%cause, "cannot restart the process; exiting");
-        std::process::exit(1);
+        restart(Some((variable, store_incarnation.to_string())));
     };
     spawn(Box::pin(watch.instrument(Span::current())));
     Ok(store)
+}
+
+/// Replaces the process with a new one, which may get one more environment variable.
+pub(crate) fn restart(variable: Option<(String, String)>) {
+    let cause = exec(Command::new(binary_path()).args(env::args_os().skip(1)).envs(variable));
+    error!(%cause, "cannot restart the process; exiting");
+    std::process::exit(1);
 }
 
 /// The path of this binary, even if a package upgrade has replaced the file.
@@ -56,12 +59,12 @@ fn binary_path() -> PathBuf {
 
 /// Returns only if it fails.
 #[cfg(unix)]
-fn restart(command: &mut Command) -> std::io::Error {
+fn exec(command: &mut Command) -> std::io::Error {
     std::os::unix::process::CommandExt::exec(command)
 }
 
 #[cfg(not(unix))]
-fn restart(_: &mut Command) -> std::io::Error {
+fn exec(_: &mut Command) -> std::io::Error {
     std::io::ErrorKind::Unsupported.into()
 }
 

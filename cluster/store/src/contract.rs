@@ -198,6 +198,10 @@ pub trait Store: Send + Sync + 'static {
     /// The store incarnation, which changes when the store is restored from a backup.
     fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>>;
 
+    /// Record a new store incarnation, after the store was found to have gone back in time. The caller must reopen the
+    /// store.
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>>;
+
     /// Count a process start and return the cluster's identity: the id assigned at its first start, and the number of
     /// starts including this one. Called once per start.
     fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>>;

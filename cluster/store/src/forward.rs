@@ -31,6 +31,7 @@ macro_rules! forward {
             put_member(member: $crate::MemberRecord) -> ();
             remove_members(ids: Vec<uuid::Uuid>) -> ();
             store_incarnation() -> $crate::types::ids::StoreIncarnation;
+            set_store_incarnation(next: $crate::types::ids::StoreIncarnation) -> ();
             begin_incarnation(fresh: uuid::Uuid) -> $crate::Identity;
         );
     };

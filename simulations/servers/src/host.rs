@@ -17,7 +17,7 @@ use std::{
 use cluster::{
     Cluster, Ports,
     failover::witness,
-    ports::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES},
+    ports::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, Restart, STREAM_WINDOW_BYTES},
 };
 use config::Config;
 use futures_util::FutureExt;
@@ -38,6 +38,7 @@ use tokio::{
 use tonic::service::Routes;
 
 use crate::{
+    callbacks::Callbacks,
     datagrams::Datagrams,
     ledger::Ledger,
     network::{Network, Site},
@@ -83,7 +84,7 @@ impl Background {
     }
 
     /// Aborts all tasks.
-    fn kill(&self) {
+    pub(crate) fn kill(&self) {
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.iter().for_each(AbortHandle::abort);
     }
@@ -118,6 +119,9 @@ pub(crate) struct Host {
     /// The running process, if any.
     process: Mutex<Option<Process>>,
     starts: AtomicU64,
+    /// Notified by a process that asks to be restarted.
+    restart: Arc<Notify>,
+    callbacks: Callbacks,
 }
 
 /// A process.
@@ -201,12 +205,27 @@ impl Host {
             seed,
             process: Mutex::default(),
             starts: AtomicU64::new(0),
+            restart: Arc::default(),
+            callbacks: Callbacks::new(|_| {}),
         }
     }
 
     /// The same machine with a witness on it.
     pub(crate) fn into_witness(self) -> Self {
         Self { is_witness: true, ..self }
+    }
+
+    /// The same machine, whose callbacks reach this receiver.
+    pub(crate) fn with_callbacks(self, callbacks: Callbacks) -> Self {
+        Self { callbacks, ..self }
+    }
+
+    /// Waits until a process asks to be restarted, and restarts it.
+    pub(crate) async fn serve_restart(&self) {
+        self.restart.notified().await;
+        self.ledger.note(format!("{} restarts itself", self.name));
+        self.crash();
+        self.start();
     }
 
     pub(crate) fn clock(&self) -> &Clock {
@@ -303,7 +322,8 @@ impl Host {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
         let (config, release) = self.installed().clone();
         let (storage, clock, ledger) = (self.storage.clone(), self.clock.clone(), self.ledger.clone());
-        let is_witness = self.is_witness;
+        let (is_witness, callbacks, requested) = (self.is_witness, self.callbacks.clone(), self.restart.clone());
+        let restart: Restart = Arc::new(move || requested.notify_one());
         async move {
             let (cluster, address) = (&config.cluster, config.cluster.rpc_address.clone());
             let sockets = loop {
@@ -311,6 +331,8 @@ impl Host {
                 let ports = Ports {
                     host: name.clone(),
                     release,
+                    http: Arc::new(callbacks.clone()),
+                    restart: restart.clone(),
                     gossip: gossip.map(|address| -> Arc<dyn Socket> {
                         Arc::new(Datagrams::open(&network, site, address, &process.background))
                     }),
@@ -374,7 +396,9 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         connect,
         limits: Arc::new(|_, _| None),
         run_limits: Default::default(),
-        allowed: Arc::new(Arc::default),
+        allowed: Arc::new(Callbacks::allowed),
+        http: Arc::new(Callbacks::new(|_| {})),
+        restart: Arc::new(|| {}),
         settings: Arc::new(Default::default),
         certificates: Arc::new(Default::default),
         host: "simulated".to_owned(),

@@ -15,6 +15,7 @@ pub mod store;
 pub mod network;
 mod wire;
 
+mod callbacks;
 mod configuration;
 mod datagrams;
 mod host;

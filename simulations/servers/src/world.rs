@@ -9,6 +9,7 @@ use std::{
 };
 
 use config::Config;
+use futures_util::future::select_all;
 use replicator::ids::NamespaceId;
 use simulations::random::Random;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -64,6 +65,9 @@ impl World {
         tokio::select! {
             biased;
             () = ledger.until_violation() => {}
+            _ = select_all(self.hosts.iter().flatten().map(|host| Box::pin(host.serve_restart()))) => {
+                ledger.report_violation("only a store that went back in time is recovered", "a process restarts itself");
+            }
             () = self.simulate() => {}
         }
     }

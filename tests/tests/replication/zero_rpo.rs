@@ -1,20 +1,27 @@
 //! What a synchronous namespace does when its replica or its active cluster goes silent.
 
+use std::{fs, sync::mpsc, time::Duration};
+
 use serde_json::{Value, json};
 use tests::{
-    cli,
+    cli, hook,
     pages::{self, Metrics},
+    pair::{self, Keep},
+    provision,
     quorum::Quorum,
     raw::{Client, Refusal},
     request,
     server::Server,
-    wait,
+    stores, wait,
 };
 use tonic::Code;
 
 /// A quorum whose namespace is protected.
 fn protected(name: &str, durability: &str) -> Quorum {
-    let quorum = Quorum::start(name);
+    protect(Quorum::start(name), durability)
+}
+
+fn protect(quorum: Quorum, durability: &str) -> Quorum {
     let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--detection=fast", "--durability", durability]).ok();
     until_protected(&quorum);
     quorum
@@ -52,12 +59,26 @@ fn until_printed(text: &str, command: impl Fn() -> cli::Outcome) -> cli::Outcome
 
 #[tokio::test]
 async fn the_only_current_copy_is_waited_for_until_an_operator_accepts_the_loss() {
-    let mut quorum = protected("rpo-only-copy", "remote");
+    let (posted, notifications) = mpsc::channel();
+    let receiver = hook::start(move |post| {
+        _ = posted.send(serde_json::from_str::<Value>(&post.body).expect("JSON"));
+        (200, "{}".into())
+    });
+    let notified =
+        |event: &str| wait::until(event, || notifications.try_iter().find(|it| it["event"] == event).ok_or("not yet"));
+    let servers = pair::start_with_global(
+        "rpo-only-copy",
+        Keep::OnDisk,
+        &format!("notifications: [{{url: 'http://{receiver}'}}]"),
+    );
+    let mut quorum = protect(Quorum::of("rpo-only-copy", servers), "remote");
     quorum.b.kill();
     start(&quorum.a, "alone").await;
     quorum.a.until_logged("the namespace has no synchronous replica");
+    assert_eq!(notified("unprotected")["cluster"], "a");
     quorum.a.kill();
     quorum.b.restart();
+    assert_eq!(notified("blocked")["to"], "b");
     until_printed("waits for its only current copy", || quorum.at_b(&["quorum", "journal"]));
     let status = until_printed("A forced failover to b loses", || quorum.at_b(&["status", "--exit-code"]));
     assert_eq!(status.code, Some(4));
@@ -85,11 +106,13 @@ async fn the_old_side_of_a_handover_takes_over_with_the_first_write() {
 #[tokio::test]
 async fn with_a_frozen_replica_nothing_is_revealed_and_the_operator_has_ways_out() {
     let quorum = protected("rpo-frozen", "remote-or-wait");
-    let ways: [[&[&str]; 2]; 2] = [
+    let ways: [[&[&str]; 2]; 4] = [
+        [&["policy", "shop", "--durability=local"], &["policy", "shop", "--durability=remote-or-wait"]],
+        [&["policy", "shop", "--mode=manual"], &["policy", "shop", "--mode=automatic", "--durability=remote-or-wait"]],
         [&["quorum", "pause"], &["quorum", "resume"]],
         [&["policy", "shop", "--durability=remote"], &["policy", "shop", "--durability=remote-or-wait"]],
     ];
-    for (id, [way_out, way_back]) in ["one", "two"].into_iter().zip(ways) {
+    for (id, [way_out, way_back]) in ["one", "two", "three", "four"].into_iter().zip(ways) {
         quorum.b.process().signal("-STOP");
         let limit = json!({"taskQueue": id, "taskQueueType": 2, "updateQueueRateLimit": {"rateLimit": {"requestsPerSecond": 5}}});
         let replies = tokio::join!(
@@ -101,7 +124,11 @@ async fn with_a_frozen_replica_nothing_is_revealed_and_the_operator_has_ways_out
             <[_; 3]>::from(replies).map(|it| it.err().map(|refusal| refusal.code)),
             [Some(Code::Unavailable); 3]
         );
-        assert!(call(&quorum.a, "DescribeWorkflowExecution", execution(id)).await.is_err());
+        let reads = tokio::join!(
+            call(&quorum.a, "DescribeWorkflowExecution", execution(id)),
+            call(&quorum.a, "DescribeTaskQueue", json!({"taskQueue": {"name": id}, "reportConfig": true})),
+        );
+        assert!(reads.0.is_err() && reads.1.is_err(), "{reads:?}");
         call(&quorum.a, "DescribeNamespace", json!({})).await.expect("it never waits");
         until_printed("the synchronous replica b does not respond", || quorum.at_a(&["status"]));
 
@@ -116,6 +143,7 @@ async fn with_a_frozen_replica_nothing_is_revealed_and_the_operator_has_ways_out
 #[tokio::test]
 async fn what_is_answered_during_a_workflow_task_survives_its_cluster() {
     let mut quorum = protected("rpo-buffered", "remote-or-wait");
+    let _ = quorum.at_a(&["policy", "shop", "--detection=normal"]).ok();
     let (a, poll) = (&quorum.a, json!({"taskQueue": {"name": "w"}, "identity": "worker"}));
     start(a, "w").await;
     let task = retried(a, "PollWorkflowTaskQueue", poll.clone()).await;
@@ -128,6 +156,15 @@ async fn what_is_answered_during_a_workflow_task_survives_its_cluster() {
     retried(a, "RequestCancelWorkflowExecution", json!({"workflowExecution": {"workflowId": "w"}})).await;
     let described = retried(a, "DescribeWorkflowExecution", execution("w")).await;
     assert_eq!(described["pendingWorkflowTask"]["state"], "PENDING_WORKFLOW_TASK_STATE_STARTED");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    retried(
+        a,
+        "SignalWorkflowExecution",
+        json!({"workflowExecution": {"workflowId": "w"}, "signalName": "without a request id"}),
+    )
+    .await;
+    let later = retried(a, "DescribeWorkflowExecution", execution("w")).await;
+    assert_eq!(later["pendingWorkflowTask"], described["pendingWorkflowTask"]);
 
     quorum.a.kill();
     quorum.until_active("b");
@@ -149,4 +186,53 @@ async fn a_maximum_lag_refuses_one_promotion_and_allows_another() {
     let _ = quorum.at_b(&["policy", "shop", "--max-lag=5m"]).ok();
     quorum.until_active("b");
     start(&quorum.b, "promoted").await;
+}
+
+#[tokio::test]
+async fn a_replica_from_a_disk_snapshot_recovers_before_it_takes_over() {
+    let mut quorum = protected("rpo-snapshot", "remote-or-wait");
+    quorum.b.kill();
+    let files = ["cluster-b.db", "cluster-b.db-wal"].map(|name| quorum.b.folder().join(name));
+    let snapshot = files.each_ref().map(|file| fs::read(file).expect("a file of the database"));
+    quorum.b.restart();
+    start(&quorum.a, "confirmed").await;
+    quorum.b.kill();
+    // The files keep their identity.
+    files.iter().zip(snapshot).for_each(|(file, content)| fs::write(file, content).expect("overwrite it"));
+    quorum.b.restart();
+    quorum.b.until_logged("the database has gone back in time");
+    until_printed("its store was replaced", || quorum.at_a(&["quorum", "journal"]));
+    until_protected(&quorum);
+    quorum.a.kill();
+    quorum.until_active("b");
+    retried(&quorum.b, "DescribeWorkflowExecution", execution("confirmed")).await;
+}
+
+#[tokio::test]
+async fn a_third_cluster_archives_no_close_that_the_replica_lacks() {
+    let (quorum, mut c) = (Quorum::start("rpo-archive"), pair::third("rpo-archive", Keep::OnDisk));
+    let archive = provision::scratch("rpo-archive-files");
+    let is_archived = || fs::read_dir(&archive).expect("a folder").next().is_some();
+    c.kill();
+    c.configure(|text| text.to_owned() + &stores::archival("filestore: {}", &format!("file://{}", archive.display())));
+    c.restart();
+    [&quorum.a, &quorum.b].into_iter().for_each(|other| pair::join(other, &c));
+    let clusters = ["a", "b", "c"].map(|name| json!({"clusterName": name}));
+    retried(&quorum.a, "UpdateNamespace", json!({"replicationConfig": {"clusters": clusters}})).await;
+    retried(&c, "UpdateNamespace", json!({"config": {"historyArchivalState": "ARCHIVAL_STATE_ENABLED"}})).await;
+    let _ = quorum.at_a(&["quorum", "add", "c"]).ok();
+    let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--order=a,b", "--durability=remote-or-wait"]).ok();
+    start(&quorum.a, "w").await;
+
+    quorum.b.process().signal("-STOP");
+    let close = call(&quorum.a, "TerminateWorkflowExecution", json!({"workflowExecution": {"workflowId": "w"}})).await;
+    assert_eq!(close.err().map(|refusal| refusal.code), Some(Code::Unavailable));
+    let result = json!({"waitNewEvent": true, "historyEventFilterType": 2});
+    retried(&c, "GetWorkflowExecutionHistory", request::merged(execution("w"), result)).await;
+    c.kill();
+    c.restart_after(1);
+    c.until_logged("cluster b has not confirmed its close");
+    assert!(!is_archived());
+    quorum.b.process().signal("-CONT");
+    wait::until_eq(&true, is_archived);
 }

@@ -28,7 +28,7 @@ use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Request, Status, Streaming};
 
 use super::{
-    compression,
+    checkpoints, compression,
     ends::{Events, OpenStream},
     from_temporal::Reader,
 };
@@ -111,6 +111,7 @@ impl Group {
 }
 
 struct Call {
+    ports: Arc<Ports>,
     outbox: Outbox,
     state: Mutex<State>,
     /// Dropping it ends the task that reads the responses.
@@ -179,7 +180,8 @@ impl Call {
             }
             (message != Message::Close || may_close.load(Relaxed)).then(|| wire::to_request(stream, message))
         });
-        let mut request = Request::new(requests);
+        let own = pair.ports.checkpoints.clone().filter(|_| !is_temporal);
+        let mut request = Request::new(checkpoints::attach(requests, own, |it| &mut it.meridian));
         let me = pair.ports.clusters.borrow().federation.topology.current_id();
         let ends = [me.0.into(), pair.ours.0.into(), pair.peer.id.0.into(), pair.theirs.0.into()];
         wire::write_ends(request.metadata_mut(), ends);
@@ -191,7 +193,7 @@ impl Call {
         is_multiplexed.store(shards.is_some(), Relaxed);
         let (_alive, dropped) = oneshot::channel();
         let state = Mutex::new(State { shards: shards.unwrap_or_default(), ..State::default() });
-        let call = Arc::new(Self { outbox, state, _alive });
+        let call = Arc::new(Self { ports: Arc::clone(&pair.ports), outbox, state, _alive });
         let responses =
             Self::read(Arc::downgrade(&call), response.into_inner(), edge.map(|edge| Reader::new(edge, done)), dropped);
         Ok((call, responses))
@@ -240,7 +242,10 @@ impl Call {
                 *state = State::default();
                 return;
             };
-            unpacked.into_iter().for_each(|response| state.receive(response));
+            for response in unpacked {
+                checkpoints::observe(&call.ports, response.meridian.as_ref());
+                state.receive(response);
+            }
         }
     }
 }

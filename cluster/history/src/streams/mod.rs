@@ -4,6 +4,7 @@
 //! every call costs tasks, and buffers as large as its largest message.
 
 mod bandwidth;
+mod checkpoints;
 mod compression;
 mod ends;
 mod from_temporal;

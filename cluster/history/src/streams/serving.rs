@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 
 use super::{
     bandwidth::Bandwidth,
+    checkpoints,
     ends::{Events, OpenStream},
     link::Link,
 };
@@ -68,6 +69,7 @@ pub(crate) fn serve(
 
     let is_multiplexed = wire::offers_multiplexing(request.metadata());
     let edge = Edge::to(&call.sources.ports().metadata, call.peer.id);
+    let own = call.sources.ports().checkpoints.clone().filter(|_| edge.is_none());
     let responses = UnboundedReceiverStream::new(outgoing).map_while(move |(stream, mut message)| {
         if let (Some(edge), Message::Frame(frame)) = (&edge, &mut message)
             && let Frame::Tasks(messages) = &mut **frame
@@ -76,6 +78,7 @@ pub(crate) fn serve(
         }
         (is_multiplexed || message != Message::Close).then(|| wire::to_response(stream, message))
     });
+    let responses = checkpoints::attach(responses, own, |it| &mut it.meridian);
     let mut response = Response::new(call.link(wire::offers_compression(request.metadata())).carry(responses));
     if is_multiplexed {
         call.sources.owned().write(response.metadata_mut());
@@ -135,6 +138,7 @@ impl<S: Sources> ServedCall<S> {
 
     async fn read(&mut self, mut requests: MessageStream<StreamRequest>, is_multiplexed: bool) {
         while let Some(Ok(request)) = requests.next().await {
+            checkpoints::observe(self.sources.ports(), request.meridian.as_ref());
             match wire::from_request(request) {
                 Some((id, Message::Frame(frame))) => {
                     if let Some(stream) = self.streams.get(&id) {

@@ -1,6 +1,7 @@
 //! Sends packets to other members, around a broken link if necessary ([`crate::links`]).
 
 use proto::meridian::quorum::v1::{self as wire, packet::Body};
+use replicator_types::defects::{Defect, planted};
 
 use super::{Member, Output};
 use crate::decisions::MemberId;
@@ -18,7 +19,7 @@ impl Member {
 
     /// Passes on a packet for another member. A packet is relayed at most once.
     pub(super) fn relay(&mut self, packet: &wire::Packet) {
-        if packet.group != self.group || packet.is_relayed {
+        if packet.group != self.group || packet.is_relayed || planted(Defect::PacketsAreNotRelayed) {
             return;
         }
         if let Some(peer) = self.decisions().members.get(&MemberId(packet.to)).cloned() {

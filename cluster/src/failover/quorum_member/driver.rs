@@ -30,6 +30,7 @@ use tonic::Status;
 use tracing::{error, info, warn};
 
 use super::{MonotonicClock, follower, transport::Transport};
+use crate::failover::rollback::RollbackDetector;
 
 /// An input to the member.
 pub(crate) enum Event {
@@ -88,6 +89,7 @@ pub(crate) struct Parts {
     pub(crate) spawn: Spawner,
     pub(crate) seed: u64,
     pub(crate) transport: Transport,
+    pub(crate) rollbacks: RollbackDetector,
     /// The namespaces and clusters; `None` for a witness.
     pub(crate) metadata: Option<Metadata>,
     /// Starts a graceful handover of a namespace at the quorum's request.
@@ -250,6 +252,9 @@ impl Driver {
                 next = Instant::now() + TICK;
                 self.member.handle_finalized(self.finalized_rules());
                 self.member.handle_time(now, (self.parts.clock)());
+            }
+            if self.member.has_lost_entries() {
+                return self.parts.rollbacks.report("it lacks entries of the quorum's log that it had".into()).await;
             }
             self.process_outputs();
         }

@@ -7,8 +7,8 @@ use metadata::Metadata;
 use proto::meridian::quorum::v1::{
     AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
     MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
-    SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellRequest, TellResponse, Unprotected,
-    member_service_client::MemberServiceClient, member_service_server::MemberService,
+    SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellCheckpointRequest, TellCheckpointResponse, TellRequest,
+    TellResponse, Unprotected, member_service_client::MemberServiceClient, member_service_server::MemberService,
     quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
 };
 use quorum::{
@@ -25,12 +25,14 @@ use super::{
     health, response_of, restore,
     transport::Transport,
 };
+use crate::failover::rollback::RollbackDetector;
 
 /// Implements both services. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) quorum: Quorum,
     pub(crate) transport: Transport,
+    pub(crate) rollbacks: RollbackDetector,
     /// The namespaces and clusters; `None` for a witness.
     pub(crate) metadata: Option<Metadata>,
     /// The other hosts, if the cluster has several processes.
@@ -148,6 +150,13 @@ impl MemberService for Service {
             membership,
             finalized_rules: group_view.finalized_rules.0,
         }))
+    }
+
+    async fn tell_checkpoint(
+        &self,
+        request: Request<TellCheckpointRequest>,
+    ) -> Result<Response<TellCheckpointResponse>, Status> {
+        Ok(Response::new(self.rollbacks.respond(request.into_inner()).await))
     }
 
     async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {

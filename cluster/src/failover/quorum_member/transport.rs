@@ -2,10 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -27,13 +24,20 @@ use crate::ports::Connector;
 /// The connections to the other members. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Transport {
-    /// Connected clusters are reached over their existing channels; `None` for a witness, which knows no clusters.
+    /// Connected clusters are reached at their present addresses; `None` for a witness, which knows no clusters.
     pub(crate) clusters: Option<Clusters>,
     pub(crate) connect: Connector,
     pub(crate) sign: Sign,
     pub(crate) spawn: Spawner,
     /// The address and send queue of each member.
     lanes: Arc<Mutex<BTreeMap<MemberId, Lane>>>,
+    /// By the member's name.
+    connections: Arc<Mutex<BTreeMap<String, Arc<Connection>>>>,
+}
+
+struct Connection {
+    address: String,
+    channel: PeerChannel,
 }
 
 /// An address and its send queue.
@@ -43,13 +47,18 @@ impl Transport {
     /// The header in which a witness gives its own name when it rejects a caller.
     pub(crate) const WITNESS_NAME: &str = "meridian-witness-bin";
 
-    pub(crate) fn new(clusters: Option<Clusters>, connect: Connector, sign: Sign, spawn: Spawner) -> Self {
-        Self { clusters, connect, sign, spawn, lanes: Arc::default() }
+    pub(crate) fn new(connect: Connector, sign: Sign, spawn: Spawner) -> Self {
+        Self { clusters: None, connect, sign, spawn, lanes: Arc::default(), connections: Arc::default() }
+    }
+
+    /// The same connections, for a cluster that has read its metadata.
+    pub(crate) fn with_clusters(self, clusters: Clusters) -> Self {
+        Self { clusters: Some(clusters), ..self }
     }
 
     /// Queues a packet, or drops it if the queue is full.
     pub(crate) fn send(&self, to: &Peer, packet: Packet) {
-        let mut lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lanes = lock(&self.lanes);
         let lane = lanes.entry(to.id).or_insert_with(|| (to.address.clone(), self.lane(to)));
         if lane.0 != to.address {
             *lane = (to.address.clone(), self.lane(to));
@@ -70,9 +79,25 @@ impl Transport {
         address: &str,
         request: GreetRequest,
     ) -> Result<GreetResponse, Status> {
-        let mut client = MemberServiceClient::new(self.channel(name, address));
-        let response = timeout(CALL_TIMEOUT, client.greet(request)).await;
-        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(tonic::Response::into_inner)
+        let greet = |channel| async move { MemberServiceClient::new(channel).greet(request).await };
+        self.call(name, address, CALL_TIMEOUT, greet).await
+    }
+
+    /// Calls a member. A connection may lead to a frozen frontend, which keeps it open. So a timeout replaces it, and the
+    /// new one may reach another.
+    pub(crate) async fn call<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
+        &self,
+        name: &str,
+        address: &str,
+        time_limit: Duration,
+        call: impl FnOnce(PeerChannel) -> F,
+    ) -> Result<T, Status> {
+        let connection = self.connection(name, address);
+        let Ok(response) = timeout(time_limit, call(connection.channel.clone())).await else {
+            lock(&self.connections).retain(|_, known| !Arc::ptr_eq(known, &connection));
+            return Err(Status::deadline_exceeded("no response"));
+        };
+        response.map(tonic::Response::into_inner)
     }
 
     /// Like `greet`, for a witness whose name is not known yet. If the witness requires a secret, its rejection says
@@ -93,13 +118,20 @@ impl Transport {
 
     /// A signed channel to a member.
     pub(crate) fn channel(&self, name: &str, address: &str) -> PeerChannel {
-        self.peer(name).map_or_else(|| self.dial(name, address), |peer| peer.channel)
+        self.peer(name).map_or_else(|| self.connection(name, address).channel.clone(), |peer| peer.channel)
     }
 
-    /// A channel with a connection of its own.
-    fn dial(&self, name: &str, address: &str) -> PeerChannel {
+    /// The connection to a member. It carries neither long polls nor replication.
+    fn connection(&self, name: &str, address: &str) -> Arc<Connection> {
         let address = self.peer(name).map_or_else(|| address.to_owned(), |peer| peer.address);
-        PeerChannel::new((self.connect)(&address), Signature::new(name.into(), self.sign.clone()))
+        let mut connections = lock(&self.connections);
+        if let Some(known) = connections.get(name).filter(|known| known.address == address) {
+            return known.clone();
+        }
+        let channel = PeerChannel::new((self.connect)(&address), Signature::new(name.into(), self.sign.clone()));
+        let connection = Arc::new(Connection { address, channel });
+        connections.insert(name.to_owned(), connection.clone());
+        connection
     }
 
     fn peer(&self, name: &str) -> Option<metadata::Peer> {
@@ -109,32 +141,19 @@ impl Transport {
     fn lane(&self, to: &Peer) -> mpsc::Sender<Packet> {
         let (sender, mut waiting) = mpsc::channel(MAX_QUEUED_PACKETS);
         let (transport, to, in_flight) = (self.clone(), to.clone(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
-        let failed = Arc::new(AtomicU64::new(0));
         (self.spawn)(Box::pin(async move {
-            // A connection may lead to a frozen frontend, which keeps it open. After a timeout, a new one may reach another.
-            let (mut connections, mut redialled) = (1, None);
             while let Some(first) = waiting.recv().await {
                 let Ok(permit) = in_flight.clone().acquire_owned().await else { return };
                 let mut packets = vec![first];
                 while let Ok(next) = waiting.try_recv() {
                     packets.push(next);
                 }
-                if failed.load(Ordering::Relaxed) == connections {
-                    (connections, redialled) = (connections + 1, Some(transport.dial(to.name.as_str(), &to.address)));
-                }
-                let channel = redialled.clone().unwrap_or_else(|| transport.channel(to.name.as_str(), &to.address));
-                let (mut client, name, failed) = (MemberServiceClient::new(channel), to.name.clone(), failed.clone());
+                let tell = |channel| async { MemberServiceClient::new(channel).tell(TellRequest { packets }).await };
+                let (sender, to) = (transport.clone(), to.clone());
                 // A slow response must not block later packets.
                 (transport.spawn)(Box::pin(async move {
-                    match timeout(CALL_TIMEOUT, client.tell(TellRequest { packets })).await {
-                        Ok(Ok(_)) => {}
-                        Ok(Err(status)) => {
-                            debug!(member = %name, status = status.message(), "cannot send quorum packets")
-                        }
-                        Err(_) => {
-                            failed.fetch_max(connections, Ordering::Relaxed);
-                            debug!(member = %name, "timed out sending quorum packets");
-                        }
+                    if let Err(status) = sender.call(to.name.as_str(), &to.address, CALL_TIMEOUT, tell).await {
+                        debug!(member = %to.name, status = status.message(), "cannot send quorum packets");
                     }
                     drop(permit);
                 }));
@@ -142,6 +161,10 @@ impl Transport {
         }));
         sender
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The maximum number of packets queued for one member.

@@ -43,7 +43,7 @@ pub(crate) struct NexusDispatcher {
     clock: Clock,
     /// The URL of this cluster's HTTP port.
     own_url: Option<String>,
-    client: web::Client,
+    client: Arc<dyn web::HttpClient>,
     breakers: Mutex<Breakers>,
 }
 
@@ -98,7 +98,7 @@ impl NexusDispatcher {
             allowed: ports.allowed.clone(),
             clock: ports.now.clone(),
             own_url: config.cluster.http_address.as_ref().map(|address| format!("{scheme}://{address}")),
-            client: web::Client::default(),
+            client: ports.http.clone(),
             breakers: Mutex::default(),
         }
     }
@@ -199,7 +199,7 @@ impl Attempt<'_> {
         is_start: bool,
     ) -> Delivery {
         let outside = HttpSender {
-            client: &self.dispatcher.client,
+            client: &*self.dispatcher.client,
             allowed: &self.allowed,
             namespace: &self.from.name,
             time_limit: ATTEMPT_TIMEOUT,

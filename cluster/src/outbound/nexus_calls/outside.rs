@@ -17,7 +17,7 @@ use crate::network::web::{self, HttpError};
 
 /// Sends one HTTP request on behalf of a namespace.
 pub(crate) struct HttpSender<'a> {
-    pub(crate) client: &'a web::Client,
+    pub(crate) client: &'a dyn web::HttpClient,
     pub(crate) allowed: &'a Destinations,
     pub(crate) namespace: &'a str,
     /// The total timeout: name resolution, connections, redirects and the body.
@@ -53,7 +53,7 @@ impl HttpSender<'_> {
             if addresses.is_empty() {
                 return Err(HttpError::Other(forbidden));
             }
-            let response = self.client.exchange(request.clone(), &addresses, MAX_BODY_BYTES).await?;
+            let response = self.client.send(request.clone(), &addresses, MAX_BODY_BYTES).await?;
             // Other redirects would turn the request into a GET.
             if ![StatusCode::TEMPORARY_REDIRECT, StatusCode::PERMANENT_REDIRECT].contains(&response.status()) {
                 return Ok(calling::delivery(&response, is_start));

@@ -225,6 +225,10 @@ impl Store for Counted {
         self.system("GetCurrentClusterMetadata", self.store.store_incarnation())
     }
 
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>> {
+        self.system("SaveClusterMetadata", self.store.set_store_incarnation(next))
+    }
+
     fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         self.system("SaveClusterMetadata", self.store.begin_incarnation(fresh))
     }

@@ -350,6 +350,13 @@ impl Store for CassandraStore {
         Box::pin(ready(Ok(self.store_incarnation)))
     }
 
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>> {
+        let number = next.number().cast_signed();
+        let set =
+            self.tables.change_counters(move |_, changes| shared::set(changes, Counter::StoreIncarnation, number));
+        Box::pin(async { Ok(set.await?) })
+    }
+
     fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         Box::pin(self.tables.begin_incarnation(fresh))
     }

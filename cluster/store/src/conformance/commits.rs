@@ -112,6 +112,11 @@ pub async fn a_range_may_leap_and_a_restart_keeps_the_store_incarnation(fixture:
         (again.range, again.store.store_incarnation().await),
         (leapt.next(false).next(false), Ok(store_incarnation))
     );
+    let next = store_incarnation.after_restore(7);
+    assert_eq!(again.store.set_store_incarnation(next).await, Ok(()));
+    again.store.close().await;
+    drop(again);
+    assert_eq!(Owner::of(fixture).await.store.store_incarnation().await, Ok(next), "unless a new one was set");
 }
 
 /// Acknowledged writes survive closing and reopening the store.

@@ -270,6 +270,10 @@ impl<D: Database> Store for ServerStore<D> {
         Box::pin(std::future::ready(Ok(self.store_incarnation)))
     }
 
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(shared::set_store_incarnation(&self.database, next))
+    }
+
     fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         Box::pin(shared::begin_incarnation(&self.database, fresh))
     }

@@ -370,3 +370,12 @@ pub(crate) async fn store_incarnation<D: Database>(
     connection.commit().await?;
     Ok(StoreIncarnation::from_number(store_incarnation))
 }
+
+pub(crate) async fn set_store_incarnation<D: Database>(
+    database: &D,
+    next: StoreIncarnation,
+) -> Result<(), Unavailable> {
+    let mut connection = database.begin().await?;
+    set_counter(&mut connection, Counter::StoreIncarnation, next.number().cast_signed()).await?;
+    Ok(connection.commit().await?)
+}

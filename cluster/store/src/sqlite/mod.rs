@@ -604,6 +604,14 @@ impl Store for SqliteStore {
         Box::pin(std::future::ready(Ok(self.store_incarnation)))
     }
 
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(self.idempotent(move |_, runner| {
+            let mut script = Script::default();
+            put_counter(&mut script, Counter::StoreIncarnation, next.number().cast_signed());
+            Box::pin(runner.write(script))
+        }))
+    }
+
     fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         Box::pin(self.idempotent(move |connection, runner| {
             Box::pin(async move {

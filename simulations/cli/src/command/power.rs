@@ -18,7 +18,7 @@ use crate::{
 struct Found {
     /// The number of seeds that it took.
     seeds: u64,
-    invariant: &'static str,
+    invariant: String,
 }
 
 /// Plants each defect, searches for it, and reports how many seeds that took.
@@ -71,12 +71,16 @@ static PLANTED: OnceLock<String> = OnceLock::new();
 
 /// Runs seeds with a defect until one violates an invariant that it does not violate without the defect.
 fn search(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
+    #[cfg(feature = "servers")]
+    if OF_SERVERS.contains(&defect) {
+        return search_servers(args, defect);
+    }
     let mut next = 0;
     while let Some((index, invariant)) = first_violation(args, defect, next)? {
         defects::plant(None);
         let seed = args.from + index;
         if Case::World(seed).run(false).violation.is_none() {
-            return Ok(Some(Found { seeds: index + 1, invariant }));
+            return Ok(Some(Found { seeds: index + 1, invariant: invariant.to_owned() }));
         }
         next = index + 1;
     }
@@ -104,3 +108,30 @@ fn first_violation(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Op
     progress.clear();
     Ok(first)
 }
+
+/// Like [`search`], in worlds of whole servers with a quorum.
+#[cfg(feature = "servers")]
+fn search_servers(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
+    let run = |seed, options: &str| super::servers::result::WorldResult::run_in_child(seed, true, options);
+    for (seeds, seed) in (1..=args.most).zip(args.from..) {
+        if let Some(violation) = run(seed, &format!("--defect {defect:?}"))?.broken
+            && run(seed, "")?.broken.is_none()
+        {
+            return Ok(Some(Found { seeds, invariant: violation.promise }));
+        }
+    }
+    Ok(None)
+}
+
+/// The defects that the checkers of whole servers must find.
+#[cfg(feature = "servers")]
+const OF_SERVERS: [Defect; 8] = [
+    Defect::DroppedReplicaIsPromoted,
+    Defect::ReadsAreNotConfirmed,
+    Defect::CallbacksAreNotConfirmed,
+    Defect::SettingsAreNotConfirmed,
+    Defect::ReplicaLacksEarlierWrites,
+    Defect::RestoreRepeatsIdentity,
+    Defect::RollbackIsIgnored,
+    Defect::PacketsAreNotRelayed,
+];

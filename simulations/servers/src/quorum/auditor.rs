@@ -1,27 +1,40 @@
-//! Checks zero RPO with nothing but the public API: a cluster that takes over has every workflow that anybody has seen.
+//! Checks zero RPO with nothing but the public API: what anybody has seen agrees with the surviving history.
 //!
-//! The check runs as soon as the new cluster acknowledges a write. Later, the lost cluster may return, and deliver what
-//! was missing.
+//! The check runs as soon as another cluster acknowledges a write, because the lost one may return later and deliver what
+//! was missing. It runs again when the world is quiescent.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use futures_util::future::join_all;
-use proto::temporal::api::{
-    common::v1::WorkflowExecution,
-    workflowservice::v1::{
-        DescribeWorkflowExecutionRequest, PollWorkflowTaskQueueRequest, workflow_service_client::WorkflowServiceClient,
-    },
-};
-use simulations::program::queue;
-use tokio::time::{sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use prost::Message;
+use proto::temporal::api::history::v1::HistoryEvent;
+use tonic::{Code, Status};
 
-use super::plan::NAMES;
-use crate::{client::NAMESPACE, ledger::Ledger};
+use super::{api::Api, plan::NAMES};
+use crate::ledger::Ledger;
+
+/// Something that was seen of a workflow.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Fact {
+    Exists,
+    /// An event contains this text, which is unique in the world.
+    Mentions(String),
+    /// The history has this event, and so all before it.
+    Event(Box<HistoryEvent>),
+    /// The task queue that is named like the workflow has a rate limit.
+    RateLimit,
+}
+
+#[derive(Clone)]
+struct Observation {
+    fact: Fact,
+    how: &'static str,
+    /// The cluster that has shown it.
+    cluster: usize,
+}
 
 /// What was seen from outside. Clones share state.
 #[derive(Clone)]
@@ -33,9 +46,11 @@ pub(super) struct Auditor {
 #[derive(Default)]
 struct State {
     is_waived: bool,
-    /// How each workflow was first seen.
-    seen: BTreeMap<String, &'static str>,
-    /// The cluster that has last acknowledged a write.
+    /// By workflow id.
+    seen: BTreeMap<String, Vec<Observation>>,
+    /// The workflows whose activity a worker has run.
+    executed: BTreeSet<String>,
+    /// The cluster that has last acknowledged a start.
     serving: usize,
 }
 
@@ -44,74 +59,87 @@ impl Auditor {
         Self { ledger: ledger.clone(), state: Arc::default() }
     }
 
-    /// Ends the checks: the namespace is asynchronous, or an operator forces a failover.
+    /// Ends the checks: the policy allows a loss, or an operator forces a failover.
     pub(super) fn waive(&self) {
         self.lock().is_waived = true;
     }
 
-    /// Reads a workflow while its start may be waiting for the replica. A standby's reads promise nothing.
-    pub(super) async fn read(&self, cluster: usize, channel: Channel, id: &str) {
-        sleep(READ_DELAY).await;
-        let is_promised = || !self.lock().is_waived && self.lock().serving == cluster;
-        if is_promised() && describe(channel, id).await.is_ok() {
-            self.record(id, "audit: workflow described");
+    pub(super) fn is_waived(&self) -> bool {
+        self.lock().is_waived
+    }
+
+    pub(super) fn serving(&self) -> usize {
+        self.lock().serving
+    }
+
+    pub(super) fn record(&self, cluster: usize, id: &str, fact: Fact, how: &'static str) {
+        if !self.is_waived() {
+            self.ledger.count(how);
+            self.lock().seen.entry(id.to_owned()).or_default().push(Observation { fact, how, cluster });
         }
     }
 
-    /// Takes workflow tasks, and completes none.
-    pub(super) async fn poll(self, channel: Channel) {
-        let request = PollWorkflowTaskQueueRequest {
-            namespace: NAMESPACE.into(),
-            task_queue: Some(queue()),
-            ..Default::default()
+    /// Records that a worker has received the only activity of a workflow, which has one attempt.
+    pub(super) fn record_execution(&self, id: &str) {
+        if !self.lock().executed.insert(id.to_owned()) && !self.is_waived() {
+            self.ledger.report_violation("an activity with one attempt never runs twice", id);
+        }
+    }
+
+    /// Records an acknowledged start. If another cluster served before, checks what the others have shown. This one may
+    /// still buffer the events of its own replies.
+    pub(super) async fn acknowledged(&self, api: &Api, id: &str) {
+        self.record(api.cluster, id, Fact::Exists, "audit: start acknowledged");
+        if std::mem::replace(&mut self.lock().serving, api.cluster) != api.cluster && !self.is_waived() {
+            self.ledger.count("audit: failover checked");
+            // The next fault may have struck. The final check makes up for reads that fail.
+            _ = self.check(api, |it| it.cluster != api.cluster || !matches!(it.fact, Fact::Mentions(_))).await;
+        }
+    }
+
+    /// Checks everything. No workflow task may be running.
+    pub(super) async fn check_all(&self, api: &Api) -> Result<(), Status> {
+        if !self.is_waived() {
+            self.check(api, |_| true).await?;
+            self.ledger.count("audit: end checked");
+        }
+        Ok(())
+    }
+
+    async fn check(&self, api: &Api, is_due: impl Fn(&Observation) -> bool) -> Result<(), Status> {
+        let mut seen = self.lock().seen.clone();
+        seen.values_mut().for_each(|observations| observations.retain(&is_due));
+        join_all(seen.iter().map(|(id, observations)| self.check_workflow(api, id, observations)))
+            .await
+            .into_iter()
+            .collect()
+    }
+
+    async fn check_workflow(&self, api: &Api, id: &str, observations: &[Observation]) -> Result<(), Status> {
+        let history = match api.history(id).await {
+            Err(status) if status.code() == Code::NotFound => Vec::new(),
+            history => history?,
         };
-        let mut client = WorkflowServiceClient::new(channel);
-        while !self.lock().is_waived {
-            let mut poll = tonic::Request::new(request.clone());
-            poll.set_timeout(POLL_TIMEOUT);
-            match client.poll_workflow_task_queue(poll).await.map(|task| task.into_inner().workflow_execution) {
-                Ok(Some(execution)) => self.record(&execution.workflow_id, "audit: task received"),
-                _ => sleep(POLL_BACKOFF).await,
-            }
-        }
-    }
-
-    /// Records an acknowledged start. If another cluster served before, looks for all that was seen until now.
-    pub(super) async fn acknowledged(&self, cluster: usize, channel: Channel, id: &str) {
-        self.record(id, "audit: start acknowledged");
-        if std::mem::replace(&mut self.lock().serving, cluster) == cluster || self.lock().is_waived {
-            return;
-        }
-        self.ledger.count("audit: failover checked");
-        let seen = self.lock().seen.clone();
-        for ((id, how), found) in seen.iter().zip(join_all(seen.keys().map(|id| describe(channel.clone(), id))).await) {
-            if found.is_err_and(|status| status.code() == Code::NotFound) && !self.lock().is_waived {
-                let text = format!("{} serves, and lacks {id} ({how})", NAMES[cluster]);
+        for Observation { fact, how, cluster } in observations {
+            let holds = match fact {
+                Fact::Exists => !history.is_empty(),
+                Fact::Mentions(text) => {
+                    history.iter().any(|it| String::from_utf8_lossy(&it.encode_to_vec()).contains(text))
+                }
+                Fact::Event(event) => history.contains(event),
+                Fact::RateLimit => api.has_rate_limit(id).await?,
+            };
+            if !holds && !self.is_waived() {
+                let events = Vec::from_iter(history.iter().map(|it| format!("{:?}@{}", it.event_type(), it.version)));
+                let (now, then) = (NAMES[api.cluster], NAMES[*cluster]);
+                let text = format!("{id} has {events:?} in {now}, after {then} has shown {fact:?} ({how})");
                 self.ledger.report_violation("no automatic failover takes back what anybody has seen", text);
             }
         }
-    }
-
-    fn record(&self, id: &str, how: &'static str) {
-        self.ledger.count(how);
-        self.lock().seen.entry(id.to_owned()).or_insert(how);
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-async fn describe(channel: Channel, id: &str) -> Result<(), Status> {
-    let execution = Some(WorkflowExecution { workflow_id: id.into(), ..Default::default() });
-    let request = DescribeWorkflowExecutionRequest { namespace: NAMESPACE.into(), execution };
-    let response =
-        timeout(READ_TIMEOUT, WorkflowServiceClient::new(channel).describe_workflow_execution(request)).await;
-    response.map_err(|_| Status::deadline_exceeded("no response"))?.map(drop)
-}
-
-/// A start is usually durable in its own cluster by then.
-const READ_DELAY: Duration = Duration::from_millis(20);
-const READ_TIMEOUT: Duration = Duration::from_secs(6);
-const POLL_BACKOFF: Duration = Duration::from_millis(500);
-const POLL_TIMEOUT: Duration = Duration::from_secs(20);

@@ -6,8 +6,8 @@ use proto::{
     meridian::{
         failover::v1::{HandOverRequest, failover_service_client::FailoverServiceClient},
         quorum::v1::{
-            AddMemberRequest, GetQuorumRequest, GetQuorumResponse, Mode, Policy, RemoveMemberRequest, SetPolicyRequest,
-            quorum_service_client::QuorumServiceClient,
+            AddMemberRequest, Durability, GetQuorumRequest, GetQuorumResponse, Mode, Policy, RemoveMemberRequest,
+            SetPolicyRequest, quorum_service_client::QuorumServiceClient,
         },
     },
     temporal::api::{
@@ -96,14 +96,21 @@ impl Calls {
     }
 
     /// Returns the notice that says what is not in force yet, if anything.
-    pub(super) async fn set_policy(&self, plan: &Plan, minimum_stay: Duration) -> CallResult<String> {
+    pub(super) async fn set_policy(
+        &self,
+        plan: &Plan,
+        durability: Durability,
+        minimum_stay: Duration,
+    ) -> CallResult<String> {
         let policy = Policy {
             mode: Mode::Automatic.into(),
             order: NAMES[..plan.ordered].iter().map(ToString::to_string).collect(),
             is_fast: plan.is_fast,
             minimum_stay: Some(proto_duration(minimum_stay)),
             returns: false,
-            durability: plan.durability.into(),
+            durability: durability.into(),
+            allows_data_loss: plan.allows_data_loss,
+            max_lag: plan.max_lag.map(proto_duration),
             ..Policy::default()
         };
         let request = SetPolicyRequest { namespace: NAMESPACE.into(), policy: Some(policy), ..Default::default() };

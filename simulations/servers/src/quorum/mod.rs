@@ -3,9 +3,14 @@
 //! Members crash, stall and are partitioned, and so do single processes of a multi-host cluster. An operator restores clusters from backups of any age, removes and adds
 //! members, and fails the namespace over. The operator never pauses automation or bypasses the quorum.
 
+mod api;
+mod application;
 mod auditor;
 mod calls;
+mod faults;
 mod plan;
+#[cfg(test)]
+mod tests;
 mod writers;
 
 use std::{
@@ -17,15 +22,17 @@ use std::{
     time::Duration,
 };
 
-use config::{Config, Redirection};
+use config::Config;
 use futures_util::future::{join, join_all};
 use proto::meridian::quorum::v1::{Durability, GetQuorumResponse, Kind};
 use simulations::random::{Random, Range};
 use tokio::time::{Instant, sleep};
 
 use self::{
+    api::{Api, TASK_TIMEOUT},
+    application::Application,
     calls::{CallResult, Calls},
-    plan::{CLUSTERS, Fault, HostFault, NAMES, Plan, Stage, Step},
+    plan::{CLUSTERS, NAMES, Plan, Stage, Step},
     writers::Writers,
 };
 use crate::{
@@ -48,12 +55,17 @@ pub(crate) struct World {
     calls: Calls,
     writers: Writers,
     has_forced: AtomicBool,
-    background: Background,
+    /// The tasks of clients and workers.
+    load: Background,
 }
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
-        let (plan, ledger) = (Plan::from_seed(seed), Ledger::new(true));
+        Self::of(Plan::from_seed(seed))
+    }
+
+    fn of(plan: Plan) -> Self {
+        let (seed, ledger) = (plan.seed, Ledger::new(true));
         let network = Network::new(Random::of(seed, "network", 0), Range::millis(0, 2), plan.far);
         let (writers, background) = (Writers::new(&ledger), Background::new(&ledger));
         let machine = |member: usize| {
@@ -62,7 +74,9 @@ impl World {
             let disk = Arc::new(Storage::new(Random::of(seed, "disk", member as u64), seen));
             let host = |number| {
                 let config = config(&plan, member, number);
-                let host = Host::new((member, number), config, disk.clone(), &network, &ledger, Clock::new(0), seed);
+                let clock = Clock::new(i64::try_from(plan.skews[member].as_nanos()).expect("minutes"));
+                let host = Host::new((member, number), config, disk.clone(), &network, &ledger, clock, seed)
+                    .with_callbacks(application::callbacks(member, writers.auditor.clone()));
                 if member < CLUSTERS { host } else { host.into_witness() }
             };
             (member, ((0..plan.hosts_of(member)).map(host).collect(), disk))
@@ -72,6 +86,7 @@ impl World {
             |at: usize| network.channel(Site::Callers(at), &configuration::address(NAMES[at]), background.clone());
         let calls = Calls((0..plan.clusters).map(channel).collect());
         Self {
+            load: Background::new(&ledger),
             plan,
             ledger,
             network,
@@ -80,7 +95,6 @@ impl World {
             calls,
             writers,
             has_forced: false.into(),
-            background,
         }
     }
 
@@ -90,8 +104,36 @@ impl World {
         tokio::select! {
             biased;
             () = self.ledger.until_violation() => {}
+            () = self.serve_restarts() => {}
             () = self.simulate() => {}
         }
+        if self.ledger.violation().is_some() {
+            join_all((0..self.plan.clusters).map(|cluster| self.note_quorum(cluster))).await;
+        }
+    }
+
+    /// Adds a cluster's view of the quorum to the event log.
+    async fn note_quorum(&self, cluster: usize) {
+        let Ok(quorum) = self.calls.quorum_at(cluster).await else { return };
+        let (name, GetQuorumResponse { leader, findings, unprotected, decisions, .. }) = (NAMES[cluster], quorum);
+        self.ledger.note(format!("{name} sees the leader {leader:?}, {findings:?}, {unprotected:?}"));
+        for entry in decisions.unwrap_or_default().journal.iter().filter(|entry| entry.kind() != Kind::Joined) {
+            let at = entry.at.map(|at| at.to_string()).unwrap_or_default();
+            self.ledger.note(format!("  {at} {:?} {} {}", entry.kind(), entry.to, entry.why));
+        }
+    }
+
+    /// Restarts the processes that have detected a rollback.
+    async fn serve_restarts(&self) {
+        let hosts = self.machines.iter().flat_map(|(member, (hosts, _))| hosts.iter().map(|host| (*member, host)));
+        let serve = async |(member, host): (usize, &Host)| loop {
+            host.serve_restart().await;
+            self.ledger.count("rollback detected");
+            if !self.plan.rolls_back(member) {
+                self.ledger.report_violation("only a store that went back in time is recovered", NAMES[member]);
+            }
+        };
+        join_all(hosts.map(serve)).await;
     }
 
     async fn simulate(&self) {
@@ -101,8 +143,7 @@ impl World {
         }
         self.machines.values().for_each(|(_, disk)| disk.set_profile(self.plan.disk_profile));
         self.begin_writing();
-        let faults = join_all(self.plan.faults.iter().map(|(at, fault, time)| self.inject(*at, *fault, *time)));
-        join(faults, self.operate()).await;
+        join(self.inject_all(&self.plan.faults), self.operate()).await;
         self.survive_outages().await;
 
         self.ledger.note("all faults are repaired".into());
@@ -112,6 +153,25 @@ impl World {
         if let Err(reason) = retry(QUIESCENCE_TIMEOUT, async || self.check_quiescent().await).await {
             self.ledger.report_violation("one cluster serves and the quorum decides when faults end", reason);
         }
+        if let Err(reason) = self.audit().await {
+            self.ledger.report_violation("all that was seen can be read when faults end", reason);
+        }
+    }
+
+    /// Ends the load, lets its tasks time out, and checks all that it has seen.
+    async fn audit(&self) -> CallResult {
+        let auditor = &self.writers.auditor;
+        self.load.kill();
+        if !auditor.is_waived() {
+            sleep(TASK_TIMEOUT + RETRY_INTERVAL).await;
+        }
+        let check =
+            async || auditor.check_all(&self.api(auditor.serving())).await.map_err(|it| it.message().to_owned());
+        retry(STEP_TIMEOUT, check).await
+    }
+
+    fn api(&self, cluster: usize) -> Api {
+        Api { cluster, channel: self.calls.0[cluster].clone() }
     }
 
     async fn prepare(&self) -> CallResult {
@@ -139,7 +199,7 @@ impl World {
         retry(STEP_TIMEOUT, async || calls.healthy_quorum().await).await?;
         self.reached(Stage::Founded);
         // Outages must be tolerated from the moment that the policy is said to be in force.
-        let set_policy = async || match calls.set_policy(plan, MINIMUM_STAY).await? {
+        let set_policy = async || match calls.set_policy(plan, plan.durability, MINIMUM_STAY).await? {
             notice if notice.is_empty() || plan.outages.is_empty() => Ok(()),
             notice => Err(notice),
         };
@@ -188,7 +248,8 @@ impl World {
 
     /// If a restore has erased the only current copy, does what the quorum advises.
     async fn accept_loss(&self, quorum: &GetQuorumResponse) -> CallResult {
-        let has_restored = self.plan.steps.iter().any(|(_, step)| matches!(step, Step::Restore(..)));
+        let has_restored =
+            self.plan.steps.iter().any(|(_, step)| matches!(step, Step::Restore(..) | Step::RollBack(..)));
         let is_erased = quorum.decisions.iter().flat_map(|it| &it.namespaces).any(|it| it.in_sync.is_empty());
         let advised = NAMES.iter().position(|name| quorum.unprotected.iter().any(|it| it.force_target == *name));
         let Some(to) = advised.filter(|_| has_restored && is_erased) else { return Ok(()) };
@@ -197,22 +258,34 @@ impl World {
     }
 
     fn begin_writing(&self) {
-        if self.plan.durability == Durability::Unspecified {
-            self.writers.auditor.waive();
+        let (auditor, texts) = (&self.writers.auditor, Arc::default());
+        if self.plan.durability == Durability::Unspecified || self.plan.allows_data_loss {
+            auditor.waive();
         }
         // Connections are spread over a cluster's hosts.
         let clusters =
             (0..self.plan.clusters).flat_map(|cluster| std::iter::repeat_n(cluster, self.plan.hosts[cluster]));
         for (writer, cluster) in clusters.enumerate() {
             let address = configuration::address(NAMES[cluster]);
-            let channel = self.network.channel(Site::Callers(cluster), &address, self.background.clone());
-            self.background.spawn(self.writers.auditor.clone().poll(channel.clone()));
-            let (writers, background) = (self.writers.clone(), self.background.clone());
+            let api =
+                Api { cluster, channel: self.network.channel(Site::Callers(cluster), &address, self.load.clone()) };
+            let application = Application { api, auditor: auditor.clone(), texts: Arc::clone(&texts) };
+            if !auditor.is_waived() {
+                self.load.spawn(application.clone().work(self.load.clone()));
+            }
+            let (writers, load, hosts) = (self.writers.clone(), self.load.clone(), self.plan.hosts[cluster]);
             let mut random = Random::of(self.plan.seed, "writer", writer as u64);
-            self.background.spawn(async move {
+            self.load.spawn(async move {
                 loop {
-                    let (writers, channel) = (writers.clone(), channel.clone());
-                    background.spawn(async move { _ = writers.write(cluster, channel).await });
+                    let (writers, application, choice) =
+                        (writers.clone(), application.clone(), random.index(10 * hosts));
+                    load.spawn(async move {
+                        match (writers.write(&application.api).await.filter(|_| !writers.auditor.is_waived()), choice) {
+                            (Some(id), 0) => application.configure(&id).await,
+                            (Some(id), 1..=3) => application.order(&id).await,
+                            _ => {}
+                        }
+                    });
                     sleep(random.duration(BETWEEN_WRITES)).await;
                 }
             });
@@ -222,99 +295,58 @@ impl World {
     /// Runs the operator's steps. Each waits for a healthy quorum: two members that lose their votes at the same time
     /// may leave no majority.
     async fn operate(&self) {
-        for (pause, step) in &self.plan.steps {
+        for (number, (pause, step)) in (1..).zip(&self.plan.steps) {
             sleep(*pause).await;
             let Ok(quorum) = retry(STEP_TIMEOUT, async || self.calls.healthy_quorum().await).await else { continue };
-            self.ledger.note(format!("{step:?}"));
-            let (what, result) = match *step {
-                Step::BackUp(cluster) => {
-                    self.back_up(cluster);
-                    continue;
-                }
-                Step::Restore(cluster, time) => {
-                    let (hosts, disk) = &self.machines[&cluster];
-                    hosts.iter().for_each(Host::crash);
-                    disk.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[&cluster]);
-                    sleep(time).await;
-                    hosts.iter().for_each(Host::start);
-                    ("operator: restored", Ok(()))
-                }
-                Step::Toggle(member) if quorum.members.iter().all(|known| known.name != NAMES[member]) => {
-                    ("operator: member added", self.calls.add(0, member).await)
-                }
-                Step::Toggle(member) if quorum.leader == NAMES[member] => {
-                    ("operator: leader removed", self.calls.remove(member).await)
-                }
-                Step::Toggle(member) => ("operator: member removed", self.calls.remove(member).await),
-                Step::FailOver(to, true) => ("operator: forced", self.force(to).await),
-                Step::FailOver(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
-            };
-            self.ledger.count(if result.is_ok() { what } else { "operator: refused" });
-            self.ledger.note(format!("{what}: {result:?}"));
+            let strikes = if number == self.plan.steps.len() { &self.plan.strikes[..] } else { &[] };
+            join(self.take_step(*step, &quorum), self.inject_all(strikes)).await;
         }
     }
 
-    async fn inject(&self, at: Duration, fault: Fault, time: Duration) {
-        sleep(at).await;
-        self.ledger.note(format!("{fault:?} for {time:?}"));
-        let cut = |from: usize, to: usize| {
-            for one in &self.machines[&from].0 {
-                self.machines[&to].0.iter().for_each(|other| self.network.cut(one.site, other.site, time));
+    async fn take_step(&self, step: Step, quorum: &GetQuorumResponse) {
+        self.ledger.note(format!("{step:?}"));
+        let (what, result) = match step {
+            Step::BackUp(cluster) => return self.back_up(cluster),
+            Step::Restore(cluster, time) => {
+                let (hosts, disk) = &self.machines[&cluster];
+                hosts.iter().for_each(Host::crash);
+                disk.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[&cluster]);
+                sleep(time).await;
+                hosts.iter().for_each(Host::start);
+                ("operator: restored", Ok(()))
+            }
+            Step::RollBack(member, age) => {
+                let (hosts, disk) = &self.machines[&member];
+                let snapshot = disk.tables().clone();
+                sleep(age).await;
+                hosts.iter().for_each(Host::crash);
+                *disk.tables() = snapshot;
+                sleep(REBOOT).await;
+                hosts.iter().for_each(Host::start);
+                ("fault: store goes back in time", Ok(()))
+            }
+            Step::Toggle(member) if quorum.members.iter().all(|known| known.name != NAMES[member]) => {
+                ("operator: member added", self.calls.add(0, member).await)
+            }
+            Step::Toggle(member) if quorum.leader == NAMES[member] => {
+                ("operator: leader removed", self.calls.remove(member).await)
+            }
+            Step::Toggle(member) => ("operator: member removed", self.calls.remove(member).await),
+            Step::FailOver(to, true) => ("operator: forced", self.force(to).await),
+            Step::FailOver(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
+            Step::SetDurability(durability) => {
+                ("operator: policy set", self.calls.set_policy(&self.plan, durability, MINIMUM_STAY).await.map(drop))
             }
         };
-        match fault {
-            Fault::Crash(member) => self.machines[&member].0.iter().for_each(Host::crash),
-            Fault::Host(cluster, number, fault) => self.inject_into_host(cluster, number, fault, time).await,
-            Fault::Stall(member) => self.machines[&member].1.stall(time),
-            Fault::Cut(from, to) => cut(from, to),
-            Fault::Isolate(member) => {
-                for other in self.plan.members.iter().filter(|other| **other != member) {
-                    cut(member, *other);
-                    cut(*other, member);
-                }
-            }
-        }
-        self.ledger.count(match fault {
-            Fault::Crash(_) => "fault: crash",
-            Fault::Stall(_) => "fault: disk stalls",
-            Fault::Cut(..) => "fault: cut one way",
-            Fault::Isolate(_) => "fault: member cut off",
-            Fault::Host(.., HostFault::Crash) => "fault: host crashes",
-            Fault::Host(.., HostFault::Restart) => "fault: host restarts",
-            Fault::Host(.., HostFault::Freeze) => "fault: host freezes",
-            Fault::Host(.., HostFault::Partition) => "fault: host cut off from its neighbours",
-        });
-        sleep(time).await;
-        match fault {
-            Fault::Crash(member) => self.machines[&member].0.iter().for_each(Host::start),
-            Fault::Host(cluster, number, HostFault::Crash | HostFault::Restart) => {
-                self.machines[&cluster].0[number].start()
-            }
-            _ => {}
-        }
-    }
-
-    async fn inject_into_host(&self, cluster: usize, number: usize, fault: HostFault, time: Duration) {
-        let hosts = &self.machines[&cluster].0;
-        let host = &hosts[number];
-        match fault {
-            HostFault::Crash => host.crash(),
-            HostFault::Restart => host.stop().await,
-            HostFault::Freeze => host.freeze(time),
-            HostFault::Partition => {
-                for other in hosts.iter().filter(|other| other.site != host.site) {
-                    self.network.cut(host.site, other.site, time);
-                    self.network.cut(other.site, host.site, time);
-                }
-            }
-        }
+        self.ledger.count(if result.is_ok() { what } else { "operator: refused" });
+        self.ledger.note(format!("{what}: {result:?}"));
     }
 
     /// Checks that the quorum is healthy and can decide, the clusters agree with it, and the active one accepts a
     /// write.
     async fn check_quiescent(&self) -> CallResult {
         self.accept_loss(&self.calls.healthy_quorum().await?).await?;
-        self.calls.set_policy(&self.plan, 2 * MINIMUM_STAY).await?;
+        self.calls.set_policy(&self.plan, self.plan.durability, 2 * MINIMUM_STAY).await?;
         let decisions = self.calls.healthy_quorum().await?.decisions.unwrap_or_default();
         let governed = decisions.namespaces.first().ok_or("the quorum has no namespace")?;
         let decided = (governed.holder.clone(), governed.failover_version);
@@ -325,7 +357,7 @@ impl World {
             }
         }
         let active = NAMES.iter().position(|name| *name == decided.0).ok_or("an unknown cluster is active")?;
-        if !self.writers.write(active, self.calls.0[active].clone()).await {
+        if self.writers.write(&self.api(active)).await.is_none() {
             return Err(format!("{} accepts no write", decided.0));
         }
         for failover in decisions.journal.iter().filter(|entry| entry.kind() == Kind::Moved) {
@@ -348,7 +380,7 @@ fn config(plan: &Plan, member: usize, number: usize) -> Config {
     let mut config = configuration::process(NAMES[member], member, plan.shards, (number, plan.hosts_of(member)));
     let others = NAMES[..plan.clusters].iter().filter(|name| **name != NAMES[member]);
     config.cluster.peers = others.map(|name| ((*name).to_owned(), configuration::address(name))).collect();
-    Config { redirection: Redirection::Noop, ..config }
+    Config { redirection: plan.redirection, ..config }
 }
 
 /// Retries until the attempt succeeds or the time is up.
@@ -365,6 +397,8 @@ async fn retry<T>(within: Duration, attempt: impl AsyncFn() -> CallResult<T>) ->
 /// Writes must be served from this time after an outage began: it takes a takeover, a resync and a new replica.
 const RECOVERY_BOUND: Duration = Duration::from_secs(17);
 const OUTAGE: Duration = Duration::from_secs(20);
+/// How long it takes to start a machine from a snapshot.
+const REBOOT: Duration = Duration::from_millis(1_500);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const BETWEEN_WRITES: Range = Range::millis(50, 450);
 const MINIMUM_STAY: Duration = Duration::from_secs(10);
@@ -374,30 +408,3 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The world must be quiescent within this time after the last fault.
 const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(120);
-
-#[cfg(test)]
-mod tests {
-    use proto::meridian::failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient};
-
-    use super::*;
-
-    /// Time is simulated.
-    #[tokio::test(start_paused = true)]
-    async fn the_plan_of_a_forced_failover_does_not_wait_for_a_silent_cluster() {
-        let is_single = |seed: &u64| Plan::from_seed(*seed).hosts == [1; CLUSTERS];
-        let world = World::new((1..).find(is_single).expect("some worlds have single hosts"));
-        world.machines.values().flat_map(|(hosts, _)| hosts).for_each(Host::start);
-        world.prepare().await.expect("a quorum");
-        let (active, _) = world.calls.active_cluster(0).await.expect("a namespace");
-        let (from, to) = if active == NAMES[0] { (0, 1) } else { (1, 0) };
-        world.network.cut(Site::Host(from, 0), Site::Host(to, 0), Duration::from_secs(60));
-        let request = PlanFailoverRequest {
-            namespace: crate::client::NAMESPACE.into(),
-            to_cluster: NAMES[to].into(),
-            is_urgent: true,
-        };
-        let began = Instant::now();
-        let plan = FailoverServiceClient::new(world.calls.0[to].clone()).plan_failover(request).await.expect("a plan");
-        assert_eq!((plan.into_inner().outage.is_some(), began.elapsed().as_secs()), (true, 1));
-    }
-}

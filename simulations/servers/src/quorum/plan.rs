@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use config::Redirection;
 use proto::meridian::quorum::v1::Durability;
 use simulations::random::{Random, Range};
 
@@ -22,7 +23,14 @@ pub(super) struct Plan {
     /// How many of the first clusters are in the policy's order. The others may leave the quorum.
     pub(super) ordered: usize,
     pub(super) is_fast: bool,
+    /// Generated worlds forward nothing, so that clients know which cluster has answered.
+    pub(super) redirection: Redirection,
     pub(super) durability: Durability,
+    pub(super) allows_data_loss: bool,
+    /// Longer than any fault.
+    pub(super) max_lag: Option<Duration>,
+    /// How far each member's wall clock is ahead.
+    pub(super) skews: [Duration; NAMES.len()],
     pub(super) shards: u32,
     /// The latency between members.
     pub(super) far: Range,
@@ -33,6 +41,8 @@ pub(super) struct Plan {
     pub(super) steps: Vec<(Duration, Step)>,
     /// The concurrent faults, each with its start and duration.
     pub(super) faults: Vec<(Duration, Fault, Duration)>,
+    /// Faults that strike in a state: each begins this long after the operator's last step has begun.
+    pub(super) strikes: Vec<(Duration, Fault, Duration)>,
     /// Whether the faults are only losses of single processes, which must not move the namespace.
     pub(super) must_stay: bool,
     /// Faults that the deployment must tolerate. The first strikes the moment that the operator is done. Each other one
@@ -65,18 +75,27 @@ pub(super) enum Step {
     Toggle(usize),
     /// Fail over to a cluster, by force or gracefully.
     FailOver(usize, bool),
+    /// Change the policy's durability.
+    SetDurability(Durability),
+    /// Take a snapshot of a member's disk, kill the member after this time, and start it from the snapshot. Nobody marks
+    /// the store as restored.
+    RollBack(usize, Duration),
 }
 
 /// An injected fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     Crash(usize),
+    /// Every process of a member is suspended.
+    Freeze(usize),
     /// A member reaches no other one, and none reaches it.
     Isolate(usize),
     /// The link from one member to another is cut.
     Cut(usize, usize),
     /// A disk stalls.
     Stall(usize),
+    /// A disk refuses every write.
+    FillDisk(usize),
     /// Something happens to one process of a cluster.
     Host(usize, usize, HostFault),
 }
@@ -104,6 +123,11 @@ impl Plan {
             clusters,
             hosts: [1; CLUSTERS],
             must_stay: false,
+            redirection: Redirection::Noop,
+            allows_data_loss: false,
+            max_lag: None,
+            skews: Default::default(),
+            strikes: Vec::new(),
             outages: Vec::new(),
             members: members.to_vec(),
             founder: random.index(clusters),
@@ -128,7 +152,69 @@ impl Plan {
         if random.chance(500_000) {
             plan.durability = *random.pick(&[Durability::Remote, Durability::RemoteOrWait]);
         }
-        if random.chance(300_000) { plan.with_outages(&mut random) } else { plan }
+        let mut more = Random::of(seed, "states of a quorum", 0);
+        if more.chance(300_000) {
+            plan.skews = plan.skews.map(|_| more.duration(Range::millis(0, 600_000)));
+        }
+        if random.chance(300_000) {
+            return plan.with_outages(&mut random);
+        }
+        if more.chance(400_000) {
+            return plan.with_strikes(&mut more);
+        }
+        match plan.durability {
+            Durability::Remote => plan.allows_data_loss = more.chance(100_000),
+            Durability::Unspecified => plan.max_lag = more.chance(200_000).then_some(Duration::from_secs(60)),
+            _ => {}
+        }
+        plan
+    }
+
+    /// Replaces the steps and faults by the loss of the active cluster during or just after a change of a synchronous
+    /// namespace. No fault precedes a rollback, so a member that can know of it is reachable.
+    fn with_strikes(mut self, random: &mut Random) -> Self {
+        let durabilities = [Durability::Remote, Durability::RemoteOrWait];
+        (self.durability, self.faults, self.must_stay) = (*random.pick(&durabilities), Vec::new(), false);
+        let (seconds, mut time) = (Duration::from_secs, |from, to| random.duration(Range::millis(from, to)));
+        let (warm_up, soon, later, age) = (time(2_000, 5_000), time(0, 1_500), time(0, 9_000), time(0, 600));
+        let (keep, restore) = (Step::SetDurability(self.durability), |cluster| Step::Restore(cluster, seconds(1)));
+        let (last, victim, delay) = match random.below(8) {
+            0 | 1 => (Step::FailOver(1, false), random.index(2), soon),
+            2 => (Step::SetDurability(*random.pick(&durabilities)), 0, soon),
+            // The replica is dropped or replaced, and may be entering again.
+            3 | 4 => {
+                let cut = *random.pick(&[Fault::Cut(0, 1), Fault::Cut(1, 0), Fault::Isolate(1), Fault::Stall(1)]);
+                self.strikes.push((Duration::ZERO, cut, random.duration(Range::millis(3_000, 12_000))));
+                (keep, 0, later)
+            }
+            5 => (restore(random.index(2)), random.index(2), later),
+            6 => {
+                let (member, age) = (*random.pick(&self.members), age * *random.pick(&[1, 10]));
+                let is_visible = member < 2 || seconds(3) < age;
+                (
+                    Step::RollBack(if is_visible { member } else { 1 }, age),
+                    usize::from(member == 0),
+                    age + seconds(4) + later,
+                )
+            }
+            _ => (keep, 0, soon),
+        };
+        self.steps = vec![(warm_up, last)];
+        if self.strikes.is_empty() && matches!(last, Step::SetDurability(_)) && random.chance(400_000) {
+            // One backup is restored twice, and its cluster serves after each time.
+            let life = [(seconds(6), restore(0)), (seconds(12), Step::FailOver(0, false))];
+            self.steps =
+                [(seconds(1), Step::BackUp(0))].into_iter().chain(life).chain(life).chain(self.steps).collect();
+        }
+        let loss =
+            *random.pick(&[Fault::Crash, Fault::Crash, Fault::Isolate, Fault::Isolate, Fault::Freeze, Fault::FillDisk]);
+        self.strikes.push((delay, loss(victim), random.duration(Range::millis(5_000, 12_000))));
+        self
+    }
+
+    /// Whether a member's store goes back in time.
+    pub(super) fn rolls_back(&self, member: usize) -> bool {
+        self.steps.iter().any(|(_, step)| matches!(step, Step::RollBack(it, _) if *it == member))
     }
 
     /// Replaces the faults by outages that leave a majority, and a cluster that is in sync.
@@ -141,7 +227,7 @@ impl Plan {
         let active = random.index(2);
         self.steps.extend((active != 0).then_some((Duration::ZERO, Step::FailOver(active, false))));
         let others = Vec::from_iter(self.members.iter().copied().filter(|member| *member != active));
-        let (other, loss) = (*random.pick(&others), *random.pick(&[Fault::Crash, Fault::Isolate]));
+        let (other, loss) = (*random.pick(&others), *random.pick(&[Fault::Crash, Fault::Isolate, Fault::Freeze]));
         self.outages = match random.below(6) {
             // `c` misses the last writes of one cluster, and must have them when it takes over from the next.
             0..=2 if self.members.len() == NAMES.len() && self.durability == Durability::Remote => {

@@ -4,21 +4,12 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
-use futures_util::future::join;
-use proto::temporal::api::{
-    common::v1::WorkflowType,
-    workflowservice::v1::{StartWorkflowExecutionRequest, workflow_service_client::WorkflowServiceClient},
-};
 use replicator::{io::Transaction, version::FailoverVersion, workflow::MutableState};
-use simulations::program::queue;
-use tokio::time::timeout;
-use tonic::transport::Channel;
 
-use super::{auditor::Auditor, plan::NAMES};
-use crate::{client::NAMESPACE, ledger::Ledger, store::Tables};
+use super::{api::Api, auditor::Auditor, plan::NAMES};
+use crate::{ledger::Ledger, store::Tables};
 
 /// The writing clients. Clones share state.
 #[derive(Clone)]
@@ -51,34 +42,19 @@ impl Writers {
         }
     }
 
-    /// Starts a workflow at a cluster, which forwards nothing. Returns whether the start was acknowledged.
+    /// Starts a workflow that no worker runs. Returns its id if the start was acknowledged.
     ///
     /// Once a write is acknowledged, no write that is sent later may be acknowledged under a lower version.
-    pub(super) async fn write(&self, cluster: usize, channel: Channel) -> bool {
+    pub(super) async fn write(&self, api: &Api) -> Option<String> {
         let (id, before) = {
             let mut state = self.lock();
             state.started += 1;
             (format!("order-{}", state.started), state.newest)
         };
-        let request = StartWorkflowExecutionRequest {
-            namespace: NAMESPACE.into(),
-            workflow_id: id.clone(),
-            workflow_type: Some(WorkflowType { name: "errand".into() }),
-            task_queue: Some(queue()),
-            request_id: id.clone(),
-            ..Default::default()
-        };
-        let start = async {
-            let mut client = WorkflowServiceClient::new(channel.clone());
-            let is_acknowledged =
-                matches!(timeout(WRITE_TIMEOUT, client.start_workflow_execution(request)).await, Ok(Ok(_)));
-            if is_acknowledged {
-                self.check_version(cluster, &id, before);
-                self.auditor.acknowledged(cluster, channel.clone(), &id).await;
-            }
-            is_acknowledged
-        };
-        join(start, self.auditor.read(cluster, channel.clone(), &id)).await.0
+        api.start(&id, "idle").await.ok()?;
+        self.check_version(api.cluster, &id, before);
+        self.auditor.acknowledged(api, &id).await;
+        Some(id)
     }
 
     /// The number of acknowledged starts.
@@ -112,5 +88,3 @@ impl Writers {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-const WRITE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -69,6 +69,7 @@ struct State {
     /// The start and end of the sync that writes may still join.
     begins: Instant,
     ends: Instant,
+    full_until: Instant,
 }
 
 /// The timing and faults of one operation.
@@ -85,7 +86,7 @@ impl Storage {
     #[must_use]
     pub fn new(random: Random, observer: CommitObserver) -> Self {
         let now = Instant::now();
-        let state = State { profile: DiskProfile::IDEAL, random, begins: now, ends: now };
+        let state = State { profile: DiskProfile::IDEAL, random, begins: now, ends: now, full_until: now };
         Self { tables: Mutex::default(), state: Mutex::new(state), observer: Mutex::new(observer) }
     }
 
@@ -101,12 +102,18 @@ impl Storage {
         state.ends = state.ends.max(end);
     }
 
+    /// Refuses writes for this time.
+    pub fn fill(&self, time: Duration) {
+        lock(&self.state).full_until = Instant::now() + time;
+    }
+
     /// Replaces the durable state with a backup, and marks it as `meridian schema restored` does. No process may have
     /// the disk open.
     pub fn restore(&self, backup: &Tables) {
         let mut tables = self.tables();
-        let rows = backup.rows.restored(&tables.rows);
-        *tables = Tables { rows, ..backup.clone() };
+        *tables = backup.clone();
+        let random = lock(&self.state).random.number() as u32;
+        tables.rows.set_store_incarnation(backup.rows.store_incarnation().after_restore(random));
     }
 
     /// The durable state.
@@ -123,7 +130,8 @@ impl State {
             self.begins = now.max(self.ends);
             self.ends = self.begins + self.random.duration(self.profile.write);
         }
-        Operation { at: self.ends, is_unknown: self.random.chance(self.profile.unknown_outcome), ..self.any() }
+        let (is_unknown, any) = (self.random.chance(self.profile.unknown_outcome), self.any());
+        Operation { at: self.ends, is_unknown, is_refused: any.is_refused || now < self.full_until, ..any }
     }
 
     fn read(&mut self) -> Operation {
@@ -144,6 +152,8 @@ impl State {
 pub struct Disk {
     storage: Arc<Storage>,
     is_closed: AtomicBool,
+    /// Like a real store, it reads its incarnation when it is opened.
+    incarnation: StoreIncarnation,
     /// Sees the tables after each commit of this process.
     on_commit: Box<dyn Fn(&Tables) + Send + Sync>,
 }
@@ -152,7 +162,8 @@ impl Disk {
     /// Opens the storage that an earlier process left.
     #[must_use]
     pub fn open(storage: Arc<Storage>) -> Self {
-        Self { storage, is_closed: AtomicBool::new(false), on_commit: Box::new(|_| {}) }
+        let incarnation = storage.tables().rows.store_incarnation();
+        Self { storage, incarnation, is_closed: AtomicBool::new(false), on_commit: Box::new(|_| {}) }
     }
 
     /// Calls `on_commit` after each commit through this handle.
@@ -223,7 +234,12 @@ impl Store for Disk {
                 Load::AcquireShard { .. } => self.write(|tables| tables.load(shard, &load)).await,
                 load => self.read(|tables| tables.load(shard, load)).await,
             };
-            loaded.unwrap_or_else(|cause| Loaded::Failed(cause.0))
+            match loaded {
+                Ok(Loaded::Shard { range, state, .. }) => {
+                    Loaded::Shard { range, state, store_incarnation: self.incarnation }
+                }
+                other => other.unwrap_or_else(|cause| Loaded::Failed(cause.0)),
+            }
         })
     }
 
@@ -369,7 +385,11 @@ impl Store for Disk {
     }
 
     fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>> {
-        Box::pin(std::future::ready(Ok(self.storage.tables().rows.store_incarnation())))
+        Box::pin(std::future::ready(Ok(self.incarnation)))
+    }
+
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>> {
+        Box::pin(self.write(move |tables| tables.rows.set_store_incarnation(next)))
     }
 
     fn begin_incarnation(&self, fresh: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
@@ -390,7 +410,7 @@ impl CopyableStore for Disk {
 
     fn set_counters(&self, counters: Counters) -> StoreFuture<'_, Result<(), Unavailable>> {
         Box::pin(self.write(move |tables| {
-            tables.rows.set_store_incarnation(counters.store_incarnation as u8);
+            tables.rows.set_store_incarnation(StoreIncarnation::from_number(counters.store_incarnation));
             tables.shared.set_counters(counters);
         }))
     }

@@ -320,6 +320,11 @@ impl Store for MemoryStore {
         Box::pin(std::future::ready(Ok(StoreIncarnation::from_number(1 + self.state().restored))))
     }
 
+    fn set_store_incarnation(&self, next: StoreIncarnation) -> StoreFuture<'_, Result<(), Unavailable>> {
+        self.state().restored = next.number().cast_signed() - 1;
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn begin_incarnation(&self, _: Uuid) -> StoreFuture<'_, Result<Identity, Unavailable>> {
         panic!("{RUNS}")
     }

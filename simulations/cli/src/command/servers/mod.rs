@@ -1,7 +1,7 @@
 //! `simulate servers`: simulates whole servers, with one process per seed.
 
 mod report;
-mod result;
+pub(super) mod result;
 
 use std::{
     io::Write,
@@ -21,6 +21,7 @@ use crate::{
     args::Servers,
     pool,
     progress::{Goal, Progress},
+    report::planted,
 };
 
 /// Runs the requested seeds, and reports.
@@ -73,7 +74,7 @@ fn run_many(args: &Servers, first: u64) -> anyhow::Result<Vec<WorldResult>> {
                 while !should_stop.load(Ordering::Relaxed) {
                     let Some(seed) = seeds.lock().expect("the lock is not poisoned").next() else { return };
                     // The receiver is gone if the main thread has failed.
-                    if sender.send(WorldResult::run_in_child(seed, args.quorum)).is_err() {
+                    if sender.send(WorldResult::run_in_child(seed, args.quorum, planted())).is_err() {
                         return;
                     }
                 }

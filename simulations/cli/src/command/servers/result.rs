@@ -13,8 +13,6 @@ use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use servers::run::Kind;
 
-use crate::report::planted;
-
 /// The result of a world.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct WorldResult {
@@ -79,13 +77,13 @@ impl WorldResult {
         })
     }
 
-    /// Runs the world in a child process.
-    pub(crate) fn run_in_child(seed: u64, has_quorum: bool) -> anyhow::Result<Self> {
+    /// Runs the world in a child process, which gets these options too.
+    pub(crate) fn run_in_child(seed: u64, has_quorum: bool, options: &str) -> anyhow::Result<Self> {
         let this = env::current_exe().context("cannot find this binary")?;
         let mut command = Command::new(this);
         command.args(["servers", "--told-as-json", "--seed", &seed.to_string()]);
         command.args(has_quorum.then_some("--quorum"));
-        command.args(planted().split_whitespace());
+        command.args(options.split_whitespace());
         let output = command.stdin(Stdio::null()).output().context("cannot start a process for a seed")?;
         match serde_json::from_slice(&output.stdout) {
             Ok(result) => Ok(result),
