@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | A replica enters, replaces another, or is dropped | The active cluster, and the new replica if any |
 //! | Handover | Both sides |
-//! | Any other failover; a pause | The active cluster |
+//! | Any other failover; a pause; the start of automatic failover | The active cluster |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -189,10 +189,14 @@ impl Decisions {
     /// Whether a member of the active cluster must not serve a namespace, because its store was restored.
     #[must_use]
     pub fn has_lost_writes(&self, namespace: &Governed, member: MemberId) -> bool {
-        self.has_in_sync_sets()
-            && namespace.policy.is_lossless()
-            && namespace.ownership != Ownership::Unleased
-            && !namespace.in_sync.contains(&member)
+        // Before the first lease, an operator may have failed the namespace over without the quorum.
+        let is_judged = namespace.ownership != Ownership::Unleased
+            || self.is_leased(namespace) && self.is_of_active_cluster(namespace, member);
+        self.has_in_sync_sets() && namespace.policy.is_lossless() && is_judged && !namespace.in_sync.contains(&member)
+    }
+
+    fn is_of_active_cluster(&self, namespace: &Governed, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(|peer| peer.name == namespace.active_cluster)
     }
 
     /// Applies the entry at `index`.
@@ -200,11 +204,29 @@ impl Decisions {
         self.index = index;
         let protected = self.namespaces.iter().filter(|(_, governed)| governed.sync_replica.is_some());
         let protected: Vec<NamespaceId> = protected.map(|(id, _)| *id).collect();
+        let leased = self.leased();
         self.apply_action(index, command)?;
         if self.has_in_sync_sets() {
+            if matches!(command.action, Action::SetPolicy { .. } | Action::Pause { .. }) {
+                self.leased().difference(&leased).for_each(|(namespace, _)| self.begin_in_sync_set(*namespace));
+            }
             protected.into_iter().for_each(|namespace| self.record_lost_replica(index, command, namespace));
         }
         Ok(())
+    }
+
+    /// The namespaces whose active cluster needs a lease, with their failover versions.
+    fn leased(&self) -> BTreeSet<(NamespaceId, FailoverVersion)> {
+        self.namespaces.iter().filter(|(_, it)| self.is_leased(it)).map(|(id, it)| (*id, it.version)).collect()
+    }
+
+    /// The set begins with the policy, not with the first lease: the active cluster may be restored in between.
+    fn begin_in_sync_set(&mut self, namespace: NamespaceId) {
+        let governed = &self.namespaces[&namespace];
+        if !governed.in_sync.iter().any(|member| self.is_of_active_cluster(governed, *member)) {
+            let in_sync = self.cluster(&governed.active_cluster).map(|peer| peer.id).into_iter().collect();
+            self.namespaces.entry(namespace).and_modify(|governed| governed.in_sync = in_sync);
+        }
     }
 
     /// If a command has left a namespace without its synchronous replica, shrinks the in-sync set and tells operators.

@@ -225,3 +225,20 @@ fn a_pause_shrinks_the_in_sync_set_and_the_journal_says_so() {
     assert_eq!(log.shop().in_sync, [MemberId(1)].into());
     assert_eq!(log.decisions.journal.back().unwrap().kind, Kind::SyncReplicaCleared);
 }
+
+#[test]
+fn a_cluster_that_is_restored_before_its_first_lease_serves_its_backup_only_by_choice() {
+    let mut log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    let pause_and_resume = |log: &mut Log| {
+        for is_paused in [true, false] {
+            log.append(Action::Pause { namespace: None, is_paused }).unwrap();
+        }
+    };
+    pause_and_resume(&mut log);
+    let restored = Peer { id: MemberId(4), ..log.decisions.members[&MemberId(1)].clone() };
+    log.append(Action::Join(restored)).unwrap();
+    log.append(Action::Leave(MemberId(1))).unwrap();
+    assert_eq!(log.accept("a", log.shop().revision, 10_001), Err("cluster a may lack acknowledged writes".into()));
+    pause_and_resume(&mut log);
+    log.accept("a", log.shop().revision, 10_001).unwrap();
+}
