@@ -157,7 +157,8 @@ async fn of_shards(history: &History, namespaces: &[Checked]) -> GetHealthRespon
         let confirmations = confirmations.into_values().filter(|_| is_complete).map(of_shard);
         health.namespaces.push(NamespaceHealth {
             quarantined_tasks: quarantined_at_least(status.as_ref(), listed) as u64,
-            shards_needing_resync: resynced.values().filter(|is_resynced| !**is_resynced).count() as u64,
+            // The replica has all that was acknowledged. The source of its resync may be waiting for its takeover.
+            shards_needing_resync: resynced.values().filter(|it| !**it && in_sync_at.is_none()).count() as u64,
             ..confirmations.reduce(merge).unwrap_or_default()
         });
     }
