@@ -88,6 +88,23 @@ fn a_failed_start_is_retried_after_a_backoff_that_survives_a_restart() {
     assert_eq!(respond(&mut world, A, Delivery::Accepted), first);
 }
 
+/// Its record may be outdated, and its peers may send it events that a failover has taken back.
+#[test]
+fn a_restored_cluster_sends_no_request_before_it_resumes() {
+    let mut world = streaming_world(2);
+    let backup = world.back_up(A);
+    world.clusters[A].shard.set_endpoints(Arc::new([("shop".into(), "shop".into())].into()));
+    let run = world.start(A, 0);
+    world.work(A, vec![operation("shop")]);
+    exchange(&mut world);
+    world.clusters[A].outbound.clear();
+    world.restore(A, &backup);
+    reconnect(&mut world, A);
+    exchange(&mut world);
+    assert!(world.has(A, run) && world.clusters[A].shard.is_recovering());
+    assert_eq!(world.clusters[A].outbound, []);
+}
+
 /// The resync is ahead of the result, and ends its turn to read the history.
 #[test]
 fn a_request_is_not_repeated_while_its_result_cannot_be_written() {

@@ -143,7 +143,7 @@ impl Shard {
         turn.dispatches.retain(|dispatched| is_still_needed(&runs, dispatched));
         turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
-        if namespace.is_active_in(self.topology.current()) {
+        if namespace.is_active_in(self.topology.current()) && !self.failover.is_recovering(key.namespace) {
             turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
             let current = current.and_then(|id| runs.get(&id)).map(|run| &run.state);
             turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), current, namespace);
