@@ -7,7 +7,7 @@ use alloc::{
 use core::time::Duration;
 
 use super::{
-    dependencies::{Dependency, hands_out_task},
+    dependencies::{Dependency, hands_out_task, has_limited_attempts},
     unconfirmed::Unconfirmed,
 };
 use crate::{
@@ -101,15 +101,18 @@ impl Confirmations {
         taken
     }
 
-    /// The start that a reply which has timed out would have delivered, unless a retry of its request may still do that.
-    pub(super) fn undelivered_start(&self, expired: &Held) -> Option<UndeliveredStart> {
-        let task = expired.limited_activity()?;
-        let waiting = self.waiting.get(&expired.workflow.namespace).into_iter().flat_map(|it| it.outputs.values());
-        let held = waiting.flatten().map(|held| (&held.workflow, &held.dependency));
-        let mut pending =
-            self.tracked_requests.values().map(|(workflow, dependency)| (workflow, dependency)).chain(held);
-        let is_retried = pending.any(|other| other == (&expired.workflow, &expired.dependency));
-        (!is_retried).then_some(UndeliveredStart { scheduled: task.scheduled, time: task.poll.started_time?.into() })
+    /// The starts that a reply which has timed out would have delivered, unless a retry of its request may still do that.
+    pub(super) fn undelivered_starts(&self, expired: &Held) -> Vec<UndeliveredStart> {
+        let is_retried = |scheduled| {
+            let waiting = self.waiting.get(&expired.workflow.namespace).into_iter().flat_map(|it| it.outputs.values());
+            let held = waiting.flatten().map(|held| (&held.workflow, &held.dependency));
+            let undecided = self.tracked_requests.values().map(|(workflow, dependency)| (workflow, dependency));
+            undecided.chain(held).any(|other| other == (&expired.workflow, &Dependency::ActivityStart(scheduled)))
+        };
+        let start = |task: &StartedActivity| {
+            Some(UndeliveredStart { scheduled: task.scheduled, time: task.poll.started_time?.into() })
+        };
+        expired.limited_activities().filter(|task| !is_retried(task.scheduled)).filter_map(start).collect()
     }
 
     /// Removes and returns the replies that have timed out.
@@ -178,25 +181,26 @@ impl Held {
     /// For a reply: when it times out, and its request.
     pub(super) fn deadline(&self) -> Option<(Timestamp, RequestId)> {
         let Output::Reply(request, reply) = &self.output else { return None };
-        let timeout = match self.limited_activity() {
-            // The attempt's timeouts are running, and its worker needs most of them.
-            Some(StartedActivity { poll, .. }) => {
-                let timeouts = [poll.start_to_close_timeout, poll.heartbeat_timeout].map(|it| duration(it.as_ref()));
-                let shortest = timeouts.into_iter().filter(|it| !it.is_zero()).min().unwrap_or(Duration::MAX);
-                (shortest / 4).clamp(MIN_ACTIVITY_TIMEOUT, REPLY_TIMEOUT)
-            }
+        // The timeouts of these attempts are running, and their worker needs most of that time.
+        let timeouts =
+            self.limited_activities().flat_map(|it| [it.poll.start_to_close_timeout, it.poll.heartbeat_timeout]);
+        let timeout = match timeouts.map(|it| duration(it.as_ref())).filter(|it| !it.is_zero()).min() {
+            Some(shortest) => (shortest / 4).clamp(MIN_ACTIVITY_TIMEOUT, REPLY_TIMEOUT),
             None if hands_out_task(reply) => TASK_TIMEOUT,
             None => REPLY_TIMEOUT,
         };
         Some((self.since + timeout, *request))
     }
 
-    /// The activity that a reply hands out, if its attempts are limited.
-    fn limited_activity(&self) -> Option<&StartedActivity> {
-        let (Output::Reply(_, reply), Dependency::ActivityStart(_)) = (&self.output, &self.dependency) else {
-            return None;
+    /// The activities with limited attempts that a reply hands out.
+    fn limited_activities(&self) -> impl Iterator<Item = &StartedActivity> {
+        let response = if let Output::Reply(_, reply) = &self.output { (**reply).as_ref().ok() } else { None };
+        let tasks = match response {
+            Some(Response::ActivityTask(task)) => core::slice::from_ref(&**task),
+            Some(Response::WorkflowTaskCompleted { activities, .. }) => activities,
+            _ => &[],
         };
-        if let Ok(Response::ActivityTask(task)) = &**reply { Some(task) } else { None }
+        tasks.iter().filter(|task| has_limited_attempts(task))
     }
 }
 

@@ -261,7 +261,7 @@ impl Shard {
     /// once. An activity that no worker has received is offered again, as the same attempt.
     pub(in crate::shard) fn expire_held_replies(&mut self, now: Timestamp) {
         for held in self.failover.confirmations.take_expired(now) {
-            if let Some(start) = self.failover.confirmations.undelivered_start(&held) {
+            for start in self.failover.confirmations.undelivered_starts(&held) {
                 self.park_and_advance(now, held.workflow.clone(), Work::RevertStart(start));
             }
             self.abandon(held.output, "the synchronous replica did not confirm it in time");

@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use crate::{
     ids::EventId,
-    io::{Call, Failure, Reply, Response},
+    io::{Call, Failure, Reply, Response, StartedActivity},
 };
 
 /// What an output depends on.
@@ -56,11 +56,7 @@ impl Dependency {
             Ok(Response::Heartbeat { cancel_requested: false, is_paused: false, is_reset: false }) => None,
             Ok(Response::WorkflowTask(_)) => Some(Self::Events),
             // With a limit on attempts, a lost start would allow one attempt too many.
-            Ok(Response::ActivityTask(task))
-                if task.poll.retry_policy.as_ref().is_some_and(|it| it.maximum_attempts == 0) =>
-            {
-                Some(Self::Events)
-            }
+            Ok(Response::ActivityTask(task)) if !has_limited_attempts(task) => Some(Self::Events),
             Ok(_) => Some(self),
         }
     }
@@ -74,4 +70,8 @@ impl Dependency {
 /// Whether a reply answers a worker's poll with a task.
 pub(super) fn hands_out_task(reply: &Reply) -> bool {
     matches!(reply, Ok(Response::WorkflowTask(_) | Response::ActivityTask(_)))
+}
+
+pub(super) fn has_limited_attempts(task: &StartedActivity) -> bool {
+    task.poll.retry_policy.as_ref().is_none_or(|policy| policy.maximum_attempts != 0)
 }

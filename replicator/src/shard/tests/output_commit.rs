@@ -159,6 +159,25 @@ fn waiting_for_the_replica_uses_up_no_attempt() {
 }
 
 #[test]
+fn an_eager_activity_that_was_never_delivered_is_offered_to_other_workers() {
+    let (mut world, mut command) = (World::new(2), activity("pack"));
+    if let Some(Attributes::ScheduleActivityTaskCommandAttributes(attributes)) = &mut command.attributes {
+        attributes.retry_policy = Some(RetryPolicy { maximum_attempts: 1, ..RetryPolicy::default() });
+        attributes.request_eager_execution = true;
+    }
+    world.enable_streaming();
+    world.start(A, 0);
+    let task = world.poll(A);
+    world.set_sync_replica(Some(B));
+    let completion = world.send_completion(A, &task, vec![command]);
+    assert_eq!(world.try_start_activity(A), None, "it has started");
+    (0..5).for_each(|_| world.tick(1_000));
+    assert!(matches!(world.reply(A, completion), Some(Err(Failure::Unavailable(_)))));
+    let start = start_activity(&world);
+    assert!(matches!(confirmed(&mut world, [start]), [Ok(Response::ActivityTask(task))] if task.poll.attempt == 1));
+}
+
+#[test]
 fn a_start_stands_while_a_retry_of_its_request_may_deliver_it() {
     let mut world = world(1);
     world.set_link(false);

@@ -96,10 +96,7 @@ fn may_skip_the_queue(transition: &Transition<'_>, activity: &Activity, worker: 
     let affinity = state.affinity_of_activity(activity);
     let version = transition.routing.version_for(kind, queue, state.run.workflow.workflow.as_str(), &affinity);
     let waits = state.is_open() && state.pause().is_none() && !state.is_paused() && activity.waits_for_worker();
-    // If the reply were not confirmed, such an activity would lose an attempt.
-    let is_at_risk = transition.namespace.sync_replica.is_some()
-        && activity.attributes.retry_policy.as_ref().is_none_or(|policy| policy.maximum_attempts != 0);
-    transition.limits.eager_activities && !is_at_risk && waits && !has_rate && version.as_ref() == worker
+    transition.limits.eager_activities && waits && !has_rate && version.as_ref() == worker
 }
 
 /// The activity task that the worker receives.
