@@ -13,7 +13,8 @@ pub(crate) fn settings(options: &Options) -> String {
     format!(
         "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', innodb_lock_wait_timeout = {seconds}, \
          max_sort_length = {SORTED_BYTES}, net_read_timeout = {silence}, net_write_timeout = {silence}, \
-         wait_timeout = {silence} /*M! , max_statement_time = {seconds}, idle_transaction_timeout = {pause} */ \
+         autocommit = 1, wait_timeout = {silence} \
+         /*M! , max_statement_time = {seconds}, idle_transaction_timeout = {pause} */ \
          /*!80000 , max_execution_time = {seconds}000 */"
     )
 }

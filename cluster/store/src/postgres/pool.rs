@@ -67,6 +67,13 @@ impl Database for Pool {
         .await
     }
 
+    async fn execute(&self, text: &'static str, values: Values) -> Result<u64, WriteError> {
+        let mut connection = before_commit(self.response_timeout, self.pool.acquire()).await?;
+        let done = sqlx::query_with(text, arguments(values)).execute(&mut *connection);
+        let done = timeout(self.response_timeout, done).await.map_err(|_| timed_out(WriteErrorKind::Unknown))?;
+        Ok(done.map_err(|error| write_failed(&error))?.rows_affected())
+    }
+
     async fn begin(&self) -> Result<PoolTransaction, WriteError> {
         let transaction = before_commit(self.response_timeout, self.pool.begin()).await?;
         Ok(PoolTransaction { transaction, response_timeout: self.response_timeout })

@@ -68,6 +68,9 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
         read: impl Fn(&Self::Row) -> Result<T, Malformed> + Send,
     ) -> impl Future<Output = Result<Vec<T>, Unavailable>> + Send;
 
+    /// Execute one autocommitted statement. Returns the number of affected rows.
+    fn execute(&self, text: &'static str, values: Values) -> impl Future<Output = Result<u64, WriteError>> + Send;
+
     /// Begin a transaction.
     fn begin(&self) -> impl Future<Output = Result<Self::Connection, WriteError>> + Send;
 

@@ -257,14 +257,21 @@ pub(crate) async fn document<D: Database>(database: &D, name: &str) -> Result<Op
     Ok(found.into_iter().next().map(|document| (document.version, document.record)))
 }
 
-/// Write a document if its version is the expected one.
+/// Write a document if its version is the expected one. Heartbeats and checkpoints are frequent, so a replacement is one
+/// statement: a host that freezes within a transaction would block all others. It still locks the counter, on which
+/// hosts of release 0.3 rely.
 pub(crate) async fn put_document<D: Database>(
     database: &D,
     name: &str,
     expected: Option<i64>,
     record: Bytes,
 ) -> Result<Option<i64>, Unavailable> {
-    compare_and_put(database, &DOCUMENT, name, expected, record).await
+    let Some(expected) = expected else { return compare_and_put(database, &DOCUMENT, name, None, record).await };
+    let mut values = Values::default();
+    values.add(record).add(name).add(expected).add(Counter::Notification.number());
+    let text = "UPDATE document SET version = version + 1, record = $1 WHERE name = $2 AND version = $3 \
+                AND (SELECT value FROM counter WHERE counter = $4 FOR UPDATE) IS NOT NULL";
+    Ok((database.execute(text, values).await? == 1).then(|| expected + 1))
 }
 
 /// Remove a cluster record.

@@ -96,16 +96,20 @@ impl<D: Database> Database for Snapshot<D> {
         Err(Unavailable("a snapshot does not support visibility queries".into()))
     }
 
+    async fn execute(&self, _: &'static str, _: Values) -> Result<u64, WriteError> {
+        Err(read_only())
+    }
+
     async fn begin(&self) -> Result<D::Connection, WriteError> {
-        Err(WriteError {
-            text: "a snapshot cannot be changed".into(),
-            kind: WriteErrorKind::Environment,
-            reconnect: false,
-        })
+        Err(read_only())
     }
 
     async fn close(&self) {
         drop(self.connection.lock().await.take());
         self.database.close().await;
     }
+}
+
+fn read_only() -> WriteError {
+    WriteError { text: "a snapshot cannot be changed".into(), kind: WriteErrorKind::Environment, reconnect: false }
 }
