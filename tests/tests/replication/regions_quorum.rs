@@ -115,8 +115,9 @@ async fn drills_the_console_and_recommendations_work_and_each_is_notified_once()
     expect(&["moved a", "moved b", "moved b"]);
 
     let _ = at(&regions, 0, &["policy", "default", "--mode", "recommend"]).ok();
+    expect(&["moved a", "moved b", "moved b", "unprotected null"]);
     regions.clusters[1].hosts.iter_mut().for_each(|(_, host)| host.kill());
-    expect(&["moved a", "moved b", "moved b", "should-move a"]);
+    expect(&["moved a", "moved b", "moved b", "should-move a", "unprotected null"]);
     assert_eq!(moves(&regions, 0).len(), 3);
 }
 
