@@ -1,5 +1,5 @@
 //! Data shared by all shards: namespaces, their replication queue, clusters, and the identity. Any host may write it,
-//! but writes are rare. Each write is a transaction that locks the counter which orders it.
+//! and each write locks the counter which orders it. Only documents are written often.
 
 use std::collections::BTreeMap;
 

@@ -138,7 +138,7 @@ pub(super) struct Turn {
     /// Peers' branches that cannot be merged with this cluster's, because one of the two was removed.
     pub(super) expired_branches: Vec<(RunId, ExpiredBranch)>,
     /// Whether the draft holds local decisions or replicated changes; it never holds both. So a peer's writes are not
-    /// forwarded to other peers, and no reply is lost when a peer's task invalidates the draft.
+    /// replicated as this cluster's, and no reply is lost when a peer's task invalidates the draft.
     mode: Mode,
     /// Tasks that leave quarantine.
     pub(super) released: Vec<TaskKey>,
