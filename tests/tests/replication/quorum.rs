@@ -282,8 +282,8 @@ fn a_cluster_whose_database_was_always_slow_is_replaced() {
     let link = Link::to_postgres(database.folder());
     let clusters = pair::start_forwarding_all_on_linked_postgres("quorum-slow", &link, database, &database.create());
     let quorum = Quorum::of("quorum-slow", clusters);
-    // Writes are timed only once there is a policy. Each takes three round trips.
-    link.delay(Duration::from_millis(100));
+    // Writes are timed only once there is a policy. Each takes one round trip, and the limit is 250 ms.
+    link.delay(Duration::from_millis(300));
     let policy = ["policy", "shop", "--mode", "automatic", "--minimum-stay", "1s"];
     wait::until("the policy", || quorum.at_b(&policy).success.then_some(()).ok_or("refused"));
     quorum.until_active("b");
