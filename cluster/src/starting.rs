@@ -38,7 +38,7 @@ use crate::{
         handovers::RunningHandovers,
         log::FailoverRecorder,
         pause_reaper::{self, Drivers},
-        quorum_member::{self, Author, ClusterParts, Quorum, Transport},
+        quorum_member::{self, Author, ClusterParts, FailoverKind, Quorum, Transport},
         rollback::RollbackDetector,
         settings,
     },
@@ -494,7 +494,7 @@ fn failover_hook(quorum: Quorum) -> FailoverHandler {
             if !quorum.controls_failover(namespace.id) {
                 return Ok(None);
             }
-            quorum.fail_over(&namespace, &to, Author::named(by).as_str(), "", false).await.map(Some)
+            quorum.fail_over(&namespace, &to, Author::named(by).as_str(), FailoverKind::Forced).await.map(Some)
         })
     })
 }

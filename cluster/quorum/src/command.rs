@@ -112,7 +112,7 @@ pub struct Failover {
     pub is_forced_takeover: bool,
     /// Whether the target cluster has every write that the old one acknowledged.
     pub is_complete: bool,
-    /// Whether the quorum itself has initiated the failover.
+    /// Whether no operator has forced it. It is then refused if it may lose writes that the policy protects.
     pub is_automatic: bool,
 }
 

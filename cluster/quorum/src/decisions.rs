@@ -413,6 +413,13 @@ impl Decisions {
         Ok(())
     }
 
+    /// Whether a failover loses nothing that the policy protects. A target that `is_complete` has what the active cluster has,
+    /// which may have been restored.
+    pub(crate) fn keeps_writes(&self, governed: &Governed, to: &ClusterName, is_complete: bool) -> bool {
+        let is_source_whole = !self.has_in_sync_sets() || self.may_promote(governed, &governed.active_cluster);
+        is_complete && is_source_whole || self.may_promote(governed, to)
+    }
+
     fn check_failover(&self, governed: &Governed, request: &Failover) -> Result<(), Refusal> {
         let Failover { revision, from, to, is_forced_takeover, is_complete, is_automatic, .. } = request;
         if governed.revision != *revision || governed.active_cluster != *from {
@@ -422,7 +429,7 @@ impl Decisions {
             return Err("the active cluster may be serving the namespace without a lease".into());
         }
         match (self.has_in_sync_sets(), &governed.sync_replica) {
-            (true, _) if *is_automatic && !self.may_promote(governed, to) => {
+            (true, _) if *is_automatic && !self.keeps_writes(governed, to, *is_complete) => {
                 Err(format!("cluster {to} may lack acknowledged writes"))
             }
             (false, Some(sync_replica)) if !is_complete && sync_replica != to => {

@@ -3,6 +3,7 @@ use std::time::Duration;
 use proto::meridian::quorum::v1 as wire;
 
 use super::*;
+use crate::pending_failover::Cause;
 
 fn id() -> NamespaceId {
     NamespaceId::from_bytes([1; 16])
@@ -206,6 +207,23 @@ fn a_dropped_replica_is_promoted_only_by_choice_and_the_journal_records_the_risk
         let reason = &log.decisions.journal.back().unwrap().reason;
         assert_eq!(reason, "why; b was not in sync, so acknowledged writes may be lost");
     }
+}
+
+#[test]
+fn only_force_may_lose_writes() {
+    let log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    let allows = |cause: Cause, governed: &Governed| {
+        cause.check(&log.decisions, governed, &"b".into(), cause == Cause::Handover).is_ok()
+    };
+    let allowed =
+        |governed| [Cause::Fault, Cause::TakeBack, Cause::Handover, Cause::Force].map(|it| allows(it, governed));
+    assert_eq!(allowed(log.shop()), [false, false, true, true]);
+    let restored = Governed { in_sync: Default::default(), ..log.shop().clone() };
+    assert_eq!(allowed(&restored), [false, false, false, true]);
+    let in_sync = ["a", "b"].map(|name| log.decisions.cluster(&name.into()).unwrap().id).into();
+    let accepted = Governed { in_sync, ..log.shop().clone() };
+    assert_eq!(allowed(&accepted), [true, false, true, true]);
+    assert!(allows(Cause::TakeBack, &Governed { ownership: Ownership::Vacant, ..accepted.clone() }));
 }
 
 #[test]

@@ -6,7 +6,8 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::{Governed, Ownership},
+    command::Failover,
+    decisions::{Decisions, Governed, Ownership},
     timing::MonotonicTime,
 };
 
@@ -24,8 +25,7 @@ pub(crate) struct PendingFailover {
     pub(crate) stepped_down: Option<u64>,
     /// The revision at which the target cluster has every acknowledged write.
     pub(crate) complete: Option<u64>,
-    /// The quorum itself initiated the failover, and abandons it once the reason is gone.
-    pub(crate) is_automatic: bool,
+    pub(crate) cause: Cause,
     pub(crate) since: MonotonicTime,
     /// When the active cluster was last asked to step down, or the failover was last proposed.
     pub(crate) tried: Option<MonotonicTime>,
@@ -41,6 +41,45 @@ pub(crate) enum Next {
     },
     /// Ask the active cluster to step down.
     RequestStepDown,
+}
+
+/// Why a namespace is to fail over. Only an operator's force may lose acknowledged writes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Cause {
+    /// The leader has detected a fault.
+    Fault,
+    Handover,
+    /// The target of a handover has not accepted the namespace in time.
+    TakeBack,
+    Force,
+}
+
+impl Cause {
+    pub(crate) fn of_proposal(request: &Failover) -> Self {
+        match (request.is_automatic, request.is_complete) {
+            (false, _) => Self::Force,
+            (true, true) => Self::Handover,
+            (true, false) => Self::TakeBack,
+        }
+    }
+
+    /// Why such a failover must not happen, or no longer. `is_complete`: the target has all writes of the active cluster.
+    pub(crate) fn check(
+        self,
+        decisions: &Decisions,
+        governed: &Governed,
+        to: &ClusterName,
+        is_complete: bool,
+    ) -> Result<(), String> {
+        match self {
+            Self::Force => Ok(()),
+            Self::TakeBack if matches!(governed.ownership, Ownership::Held(_)) => {
+                Err(format!("cluster {} has accepted the namespace", governed.active_cluster))
+            }
+            _ if decisions.keeps_writes(governed, to, is_complete) => Ok(()),
+            _ => Err(format!("cluster {to} may lack acknowledged writes; only a forced failover accepts that")),
+        }
+    }
 }
 
 impl PendingFailover {

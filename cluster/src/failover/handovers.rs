@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{log::FailoverRecorder, readiness::Inspector, requirements::Waivers};
 use crate::{
-    failover::quorum_member::{Author, Quorum},
+    failover::quorum_member::{Author, FailoverKind, Quorum},
     multi_host::AllShards,
     observability::metrics::Metrics,
     ports::Clock,
@@ -40,6 +40,8 @@ enum Event {
     TargetReadiness(Result<(), String>),
     /// The target cluster has confirmed the switch.
     Confirmed,
+    /// The target has accepted the namespace after all.
+    TakeBackRefused,
     /// An operator requests an abort. The reply says whether it came in time.
     Abort(oneshot::Sender<bool>),
 }
@@ -197,6 +199,9 @@ impl Driver {
         let is_decided_elsewhere = self.quorum.controls_failover(id);
         match step {
             Step::Switch { before } if is_decided_elsewhere => self.fail_over_via_quorum(context, to, Some(before)),
+            Step::TakeBack { version } if is_decided_elsewhere && self.quorum.is_accepted(id, version) => {
+                self.running.inbox(id).into_iter().for_each(|inbox| _ = inbox.send(Event::TakeBackRefused));
+            }
             Step::TakeBack { .. } if is_decided_elsewhere => {
                 let here = self.metadata.clusters().view().current().clone();
                 self.fail_over_via_quorum(context, here, None);
@@ -270,7 +275,7 @@ impl Driver {
             let Some(mut namespace) = namespaces.get_by_id(id) else { return };
             let result = match paused_until {
                 Some(until) => quorum.hand_over(&namespace, &to, author.as_str(), || clock() < until).await,
-                None => quorum.fail_over(&namespace, &to, author.as_str(), "the new side did not take it", false).await,
+                None => quorum.fail_over(&namespace, &to, author.as_str(), FailoverKind::TakeBack).await,
             };
             if let Ok(version) = result {
                 while namespace.failover_version < version {
@@ -307,6 +312,7 @@ fn handle(handover: &mut Handover, now: Timestamp, event: Event) {
         Event::Version(version) => handover.handle_version(version),
         Event::Written(written) => handover.handle_written(now, written),
         Event::TargetReadiness(ready) => handover.handle_target_readiness(now, ready),
+        Event::TakeBackRefused => handover.handle_take_back_refused(now),
         Event::Confirmed => handover.handle_confirmed(now),
         Event::Abort(reply) => {
             // The caller may have gone.

@@ -13,7 +13,7 @@ use crate::{
     decisions::{MemberId, Rules, not_sync_replica},
     entry,
     evaluation::{Evaluator, Finding},
-    pending_failover::{Next, PendingFailover},
+    pending_failover::{Cause, Next, PendingFailover},
     policy::Mode,
     protection::Unprotected,
     timing::RETRY_INTERVAL,
@@ -56,7 +56,7 @@ impl Member {
             version: request.version,
             stepped_down: has_stepped_down.then_some(request.revision).or(known.and_then(|known| known.stepped_down)),
             complete: has_stepped_down.then_some(request.revision),
-            is_automatic: false,
+            cause: Cause::of_proposal(request),
             since: known.map_or(self.now, |known| known.since),
             tried: known.and_then(|known| known.tried),
         };
@@ -111,7 +111,9 @@ impl Member {
                         }
                         _ => Ok(()),
                     },
-                }
+                }?;
+                let is_complete = has_stepped_down && request.revision == governed.revision;
+                Cause::of_proposal(request).check(decisions, governed, &request.to, is_complete)
             }
             _ => Ok(()),
         }
@@ -145,7 +147,8 @@ impl Member {
         let is_found = |namespace: &NamespaceId, pending: &PendingFailover| {
             findings.iter().any(|finding| finding.namespace == *namespace && finding.to.as_ref() == Ok(&pending.to))
         };
-        self.pending_failovers.retain(|namespace, pending| !pending.is_automatic || is_found(namespace, pending));
+        self.pending_failovers
+            .retain(|namespace, pending| pending.cause != Cause::Fault || is_found(namespace, pending));
         for finding in findings {
             let Finding { namespace, reason, to, is_graceful, .. } = finding;
             let Some(governed) = self.decisions().namespaces.get(&namespace).cloned() else { continue };
@@ -202,7 +205,7 @@ impl Member {
                         version: governed.version,
                         stepped_down: None,
                         complete: None,
-                        is_automatic: true,
+                        cause: Cause::Fault,
                         since: self.now,
                         tried: None,
                     };
@@ -283,7 +286,11 @@ impl Member {
             let Some(governed) = governed.filter(|governed| governed.active_cluster != pending.to) else {
                 return false;
             };
-            if pending.is_automatic && !decisions.may_promote(governed, &pending.to) {
+            if pending
+                .cause
+                .check(&decisions, governed, &pending.to, pending.complete == Some(governed.revision))
+                .is_err()
+            {
                 return false;
             }
             if PROPOSAL_TIMEOUT <= now.since(pending.since) {
@@ -305,8 +312,7 @@ impl Member {
             let revision = governed.revision;
             match next {
                 Next::Propose { is_forced_takeover } => {
-                    let PendingFailover { to, requester, reason, at, ticket, version, complete, is_automatic, .. } =
-                        pending;
+                    let PendingFailover { to, requester, reason, at, ticket, version, complete, cause, .. } = pending;
                     let (from, is_complete) = (governed.active_cluster, complete == Some(revision));
                     let action = Action::Failover(Failover {
                         namespace,
@@ -316,7 +322,7 @@ impl Member {
                         version,
                         is_forced_takeover,
                         is_complete,
-                        is_automatic,
+                        is_automatic: cause != Cause::Force,
                     });
                     self.propose(&Command { at, requester, reason, ticket, action });
                 }

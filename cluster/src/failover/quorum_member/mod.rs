@@ -125,6 +125,17 @@ async fn response_of<T>(
     }
 }
 
+/// Why this cluster asks the quorum for a failover.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum FailoverKind {
+    /// An operator accepts that writes may be lost.
+    Forced,
+    /// This cluster is the active one, and has stopped serving the namespace.
+    Handover,
+    /// The target of its handover has not accepted the namespace in time.
+    TakeBack,
+}
+
 impl Quorum {
     /// Waits briefly until some host runs the member.
     async fn locate(&self) -> Result<Location, Status> {
@@ -227,8 +238,6 @@ impl Quorum {
     /// Proposes a failover and waits until this cluster has applied the decision. Returns the namespace's failover
     /// version.
     ///
-    /// `has_stepped_down`: this cluster is the active one and has stopped serving the namespace.
-    ///
     /// # Errors
     ///
     /// The reason why the failover was rejected, or that its outcome is unknown.
@@ -237,9 +246,13 @@ impl Quorum {
         namespace: &Namespace,
         to: &ClusterName,
         requester: &str,
-        reason: &str,
-        has_stepped_down: bool,
+        kind: FailoverKind,
     ) -> Result<FailoverVersion, Status> {
+        let (reason, has_stepped_down) = match kind {
+            FailoverKind::Forced => ("", false),
+            FailoverKind::Handover => ("it was handed over", true),
+            FailoverKind::TakeBack => ("the new side did not take it", false),
+        };
         let governed = self.lease_state.borrow().decisions.namespaces.get(&namespace.id).cloned();
         let Some(governed) = governed else {
             return Err(Status::failed_precondition("the quorum does not govern the namespace"));
@@ -255,7 +268,7 @@ impl Quorum {
             version: namespace.failover_version,
             is_forced_takeover: false,
             is_complete: has_stepped_down,
-            is_automatic: false,
+            is_automatic: kind != FailoverKind::Forced,
         };
         self.propose(requester, reason, Action::Failover(failover), has_stepped_down).await?;
         let decisions = self.lease_state.borrow().decisions.clone();
@@ -285,7 +298,7 @@ impl Quorum {
         loop {
             attempts += 1;
             let before = position(&lease_state.borrow());
-            let result = self.fail_over(namespace, to, requester, "it was handed over", true).await;
+            let result = self.fail_over(namespace, to, requester, FailoverKind::Handover).await;
             let (Err(_), Some((version, _))) = (&result, before) else { return result };
             // The refusal may reach this process before the decision that caused it.
             let changed = timeout(DECISION_DELAY, lease_state.wait_for(|state| position(state) != before)).await;
@@ -294,6 +307,14 @@ impl Quorum {
                 return result;
             }
         }
+    }
+
+    /// Whether the namespace's active cluster has accepted exactly this failover version.
+    pub(crate) fn is_accepted(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
+        self.decisions()
+            .namespaces
+            .get(&namespace)
+            .is_some_and(|it| it.version == version && it.ownership != Ownership::Vacant)
     }
 
     /// Waits until the namespace's active cluster has accepted this failover version, or the namespace has a higher

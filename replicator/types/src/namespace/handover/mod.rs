@@ -271,6 +271,13 @@ impl Handover {
         }
     }
 
+    /// The namespace cannot be taken back, because a quorum has recorded that the target serves it.
+    pub fn handle_take_back_refused(&mut self, now: Timestamp) {
+        if let Phase::TakingBack(TakingBack { since, version, .. }) = self.phase {
+            self.phase = Phase::Finished(Outcome::Completed { version, paused: now.since(since) });
+        }
+    }
+
     /// The target has confirmed that it is active.
     pub fn handle_confirmed(&mut self, now: Timestamp) {
         if let Phase::Confirming { since, version, .. } = self.phase {
