@@ -83,7 +83,8 @@ fn checked_namespaces(decisions: &Decisions, me: &ClusterName) -> Vec<Checked> {
         .collect()
 }
 
-/// A cluster that is about to enter the in-sync set must also have what is replicated outside the shards.
+/// A cluster that is about to enter the in-sync set must also have what is replicated outside the shards. No other counts
+/// as complete: the log may drop the present replica, because it was restored, before this status is used.
 async fn check_entering(
     inspector: Inspector<'_>,
     decisions: &Decisions,
@@ -93,6 +94,7 @@ async fn check_entering(
     for (id, status) in statuses.iter_mut().filter(|(_, status)| status.is_replica_complete) {
         let logged = decisions.namespaces[id].sync_replica.as_ref();
         let entering = status.enforced.clusters().last().filter(|name| Some(*name) != logged).cloned();
+        status.is_replica_complete = !decisions.has_in_sync_sets();
         if let Some(name) = entering.filter(|_| decisions.has_in_sync_sets()) {
             // The rest follow in later rounds.
             let is_checked = checks.len() < MAX_ENTERING;
