@@ -18,6 +18,8 @@ pub struct Database {
     pub user: String,
     /// The password; empty if there is none. Never printed.
     pub password: String,
+    /// The program that prints the password instead.
+    pub password_command: Option<PasswordCommand>,
     /// Maximum number of connections; at least 2.
     pub max_connections: u32,
     /// The age at which a connection is replaced; `None` for no limit.
@@ -38,6 +40,32 @@ pub struct DatabaseTls {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
+/// A program that prints the current password, such as a token that expires.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct PasswordCommand {
+    /// Its name or path.
+    pub command: String,
+    /// Its arguments. No shell interprets them.
+    pub args: Vec<String>,
+    /// How long it may take.
+    pub timeout: Duration,
+}
+
+impl PasswordCommand {
+    const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+    fn read(mut section: Section<'_>, report: &mut Report) -> Option<Self> {
+        let command = section.required_text("command", "a program that prints the password", report);
+        let (args, timeout) = (section.texts("args", report), section.duration("timeout", report));
+        section.finish(report);
+        Some(Self {
+            command: command?,
+            args: args?.into_iter().map(|(_, argument)| argument).collect(),
+            timeout: Some(timeout?).filter(|timeout| !timeout.is_zero()).unwrap_or(Self::DEFAULT_TIMEOUT),
+        })
+    }
+}
+
 impl Database {
     /// Reads the section, after its plugin has been identified.
     pub(crate) fn read(mut sql: Section<'_>, server: Server, report: &mut Report) -> Option<Self> {
@@ -47,9 +75,15 @@ impl Database {
             read_address(&mut sql, server, is_socket.unwrap_or(false), report).filter(|_| is_socket.is_some());
         let user = sql.required_text("user", "the name of a user of the database", report);
         let password = sql.text("password", report);
-        for key in ["passwordCommand", "authPlugin"] {
-            sql.refused(key, "does not exist yet; give the password in password", report);
-        }
+        let password_command = match sql.is_set("passwordCommand") {
+            true if password.as_ref().is_some_and(|it| !it.is_empty()) => {
+                sql.refused("passwordCommand", "cannot be set together with password", report);
+                None
+            }
+            true => sql.section("passwordCommand", report).and_then(|it| PasswordCommand::read(it, report)).map(Some),
+            false => Some(None),
+        };
+        sql.refused("authPlugin", "does not exist yet; use passwordCommand", report);
         let max_connections = match sql.is_set("maxConns") {
             true => sql.integer("maxConns", 2..=MAX_CONNECTIONS, report),
             false => Some(DEFAULT_CONNECTIONS),
@@ -74,6 +108,7 @@ impl Database {
             database: database?,
             user: user?,
             password: password?,
+            password_command: password_command?,
             max_connections: u32::try_from(max_connections?).expect("in range"),
             max_connection_lifetime: lifetime.map(|lifetime| (!lifetime.is_zero()).then_some(lifetime))?,
             tls: tls?,
@@ -201,6 +236,7 @@ mod tests {
             database: "meridian".into(),
             user: "me".into(),
             password: "hunter2".into(),
+            password_command: None,
             max_connections: 20,
             max_connection_lifetime: None,
             tls: None,
@@ -273,8 +309,8 @@ mod tests {
         check(&with("connectProtocol: udp"), "! sql.connectProtocol: is \"udp\"; allowed are: tcp, unix");
         check(
             &with("authPlugin: {plugin: rds-iam-auth}, passwordCommand: {command: x}"),
-            "! sql.passwordCommand: does not exist yet; give the password in password\n\
-             ! sql.authPlugin: does not exist yet; give the password in password",
+            "! sql.passwordCommand: cannot be set together with password\n\
+             ! sql.authPlugin: does not exist yet; use passwordCommand",
         );
         check(
             &with("tls: {enabled: true, certFile: c.pem, caData: QUJD, serverName: other}"),

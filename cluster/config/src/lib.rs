@@ -58,7 +58,7 @@ pub use crate::{
     cassandra::{Keyspace, Login},
     cluster::Cluster,
     config::{Config, parse},
-    database::{Database, DatabaseTls},
+    database::{Database, DatabaseTls, PasswordCommand},
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{decode_text, strip_bom},

@@ -4,6 +4,7 @@ pub(crate) mod archiving;
 pub(crate) mod copying;
 pub(crate) mod counted_store;
 pub(crate) mod documents;
+mod password;
 pub(crate) mod promotion;
 pub(crate) mod removals;
 pub(crate) mod visibility_stores;
@@ -27,6 +28,7 @@ pub(crate) async fn open(
         Location::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), spawner).await?),
         Location::Postgres(database) => {
             let mut options = postgres::Options::from_address(&address(database));
+            options.password_source = database.password_command.clone().map(password::source);
             options.max_connections = database.max_connections;
             options.max_lifetime = database.max_connection_lifetime;
             // Another server that is unaware of this one would only steal its shards.
@@ -36,6 +38,7 @@ pub(crate) async fn open(
         }
         Location::Mysql(database) => {
             let mut options = mysql::Options::from_address(&address(database));
+            options.password_source = database.password_command.clone().map(password::source);
             options.max_connections = database.max_connections;
             options.max_lifetime = database.max_connection_lifetime;
             options.exclusive = exclusive;

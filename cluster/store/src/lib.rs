@@ -42,7 +42,7 @@ pub mod conformance;
 // For `forward!`, whose callers need not depend on it.
 #[doc(hidden)]
 pub use replicator_types as types;
-pub use server::{Address, Fence, ServerStore, Tls};
+pub use server::{Address, Fence, PasswordSource, ServerStore, Tls, schema::check_server};
 
 pub use contract::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,

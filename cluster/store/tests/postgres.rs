@@ -109,3 +109,28 @@ async fn a_copy_of_a_database_starts_a_new_store_incarnation() {
     assert_eq!((restored.sequence(), store_incarnation(&copy).await), (2, Ok(restored)));
     assert_eq!(store_incarnation(&original).await, Ok(StoreIncarnation::FIRST));
 }
+
+#[tokio::test]
+async fn the_pool_outlives_its_sessions_and_its_password() {
+    let server = scratch_postgres::Server::start(&[]);
+    server.query("postgres", "CREATE ROLE rotating LOGIN SUPERUSER PASSWORD '1'");
+    let rules = "local all meridian trust\nlocal all rotating md5\n";
+    std::fs::write(server.folder().join("data/pg_hba.conf"), rules).expect("write the rules");
+    server.kill();
+    server.restart();
+    let mut options = Options::from_url(&format!("{}&user=rotating", server.url("postgres"))).expect("a URL");
+    static PASSWORD: AtomicU32 = AtomicU32::new(1);
+    options.password_source = Some(Arc::new(|| Box::pin(async { Ok(PASSWORD.load(Ordering::SeqCst).to_string()) })));
+    let store = Scratch(options, String::new()).open().await;
+    let reads = async || {
+        let (one, other) = tokio::join!(store.document("one"), store.document("other"));
+        one.and(other)
+    };
+    assert_eq!(reads().await, Ok(None));
+    let sessions = "FROM pg_stat_activity WHERE usename = 'rotating'";
+    server.query("postgres", "ALTER ROLE rotating PASSWORD '2'");
+    while !server.ask("postgres", &format!("SELECT pg_terminate_backend(pid) {sessions}")).trim().is_empty() {}
+    PASSWORD.store(2, Ordering::SeqCst);
+    assert_eq!(reads().await, Ok(None));
+    store.close().await;
+}

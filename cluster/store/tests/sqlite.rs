@@ -110,3 +110,14 @@ async fn a_renumbered_device_keeps_the_store_incarnation() {
 mod in_memory {
     store::suite!(super::Memory);
 }
+
+#[tokio::test]
+async fn a_symbolic_link_leads_to_the_same_lock() {
+    let scratch = Scratch::new();
+    let [file, link] = ["real.db", "current.db"].map(|name| scratch.0.path().join(name));
+    std::os::unix::fs::symlink("real.db", &link).expect("a link to a file that is yet to be made");
+    let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
+    let store = sqlite::open(&sqlite::Location::File(link), &spawner).await.expect("opens");
+    assert!(sqlite::restored(&file).await.expect_err("in use").0.ends_with("is in use by another process"));
+    store.close().await;
+}

@@ -133,8 +133,11 @@ impl Server {
     }
 }
 
-/// The folder of PostgreSQL's binaries: the newest Debian version, or else from the search path.
+/// The folder of PostgreSQL's binaries: `POSTGRES_BIN`, or the newest Debian version, or else from the search path.
 fn bin_dir() -> PathBuf {
+    if let Some(folder) = std::env::var_os("POSTGRES_BIN") {
+        return folder.into();
+    }
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<(u32, PathBuf)> = versions
         .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path().join("bin"))))

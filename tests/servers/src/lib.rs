@@ -32,7 +32,7 @@ impl Server {
     #[must_use]
     pub fn start(script: &str, variables: &[&str]) -> Self {
         let tools: &[&str] = match script {
-            "cassandra" | "opensearch" => &["java"],
+            "cassandra" | "elasticsearch" | "opensearch" => &["java"],
             "mysql" => &["micromamba", "mariadb"],
             "s3-durable" => &["go"],
             _ => &[],
@@ -40,6 +40,12 @@ impl Server {
         tools.iter().copied().for_each(require);
         let (port, lock) = free_ports(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.provision"));
         Self::start_at(script, variables, Ipv4Addr::LOCALHOST, port, lock)
+    }
+
+    /// OpenSearch, or the Elasticsearch that `ELASTICSEARCH_RELEASE` names.
+    #[must_use]
+    pub fn search_engine() -> Self {
+        Self::start(std::env::var_os("ELASTICSEARCH_RELEASE").map_or("opensearch", |_| "elasticsearch"), &[])
     }
 
     /// Starts another node of this Cassandra cluster, at 127.0.0.`number` and the same port.

@@ -131,6 +131,10 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
 /// The schema state of a keyspace, and a fingerprint that differs in a copy of it.
 pub(super) async fn read_state(session: &Session, options: &Options) -> Result<(SchemaState, i64), Failed> {
     let failed = |cause: Unavailable| Failed(format!("{options} cannot be read: {cause}"));
+    let statement = session::prepare(session, "SELECT release_version FROM system.local").await.map_err(failed)?;
+    for (found,) in session::rows::<(String,)>(session, &statement, ()).await.map_err(failed)? {
+        server::schema::check_server(options, "Cassandra", &found, "3.0")?;
+    }
     let text = "SELECT table_name, comment, id FROM system_schema.tables WHERE keyspace_name = ?";
     let statement = session::prepare(session, text).await.map_err(failed)?;
     let rows: Vec<(String, String, Uuid)> =

@@ -28,7 +28,8 @@ pub(super) async fn connect(options: &Options) -> Result<Session, Failed> {
         .keepalive_interval(KEEP_ALIVE)
         .keepalive_timeout(KEEP_ALIVE.max(options.timeout))
         .keyspaces_to_fetch([&options.keyspace])
-        .fetch_schema_metadata(false)
+        // Token-aware routing needs only the replication of the keyspace.
+        .fetch_full_schema_metadata(false)
         .tls_context(options.tls.clone());
     if let Some((user, password)) = &options.login {
         builder = builder.user(user, password);

@@ -2,12 +2,10 @@
 
 use std::{future::Future, time::Duration};
 
-use sqlx::{
-    ConnectOptions as _, MySqlConnection,
-    mysql::{MySqlConnectOptions, MySqlDatabaseError},
-};
+use sqlx::{ConnectOptions as _, MySqlConnection, mysql::MySqlDatabaseError};
 use tokio::time::timeout;
 
+use super::Options;
 use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
@@ -15,8 +13,8 @@ use crate::{
 };
 
 /// Connect, or return the reason for the failure.
-pub(crate) async fn connect(options: &MySqlConnectOptions) -> Result<MySqlConnection, String> {
-    match timeout(CONNECT_TIMEOUT, options.connect()).await {
+pub(crate) async fn connect(options: &Options) -> Result<MySqlConnection, String> {
+    match timeout(CONNECT_TIMEOUT, options.connect_options().await?.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
         Err(_) => Err(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     }
@@ -79,6 +77,12 @@ pub(crate) fn text(error: &sqlx::Error) -> String {
         sqlx::Error::Io(cause) => cause.to_string(),
         other => other.to_string(),
     }
+}
+
+/// Whether the server, or something in between, has ended the session.
+pub(crate) fn is_session_over(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(_))
+        || server_error(error).is_some_and(|cause| matches!(cause.number(), 1053 | 1927 | 4031))
 }
 
 /// The server's error, if it came from the server.

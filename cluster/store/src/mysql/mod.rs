@@ -47,11 +47,10 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
     schema::check_version(options, schema::inspect(options).await?)?;
     schema::add_fingerprint_sequence(options).await;
     let primary = Primary::new(options.fence.clone());
-    let pool = connections(options, &primary);
+    let pool = connections(options, &primary).await?;
     let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
     let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
-    let pool = Pool::new(pool, options.response_timeout());
     let store_incarnation = shared::store_incarnation(&pool, &primary)
         .await
         .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
@@ -67,15 +66,17 @@ pub async fn snapshot(options: &Options) -> Result<Arc<dyn CopyableStore>, Faile
     schema::check_version(options, schema::inspect(options).await?)?;
     let begin = ["COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION READ ONLY"];
     let primary = Primary::new(None);
-    let pool = Pool::new(connections(options, &primary), options.response_timeout());
+    let pool = connections(options, &primary).await?;
     Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
 }
 
-fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
+async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Failed> {
+    let connect =
+        options.connect_options().await.map_err(|why| Failed(format!("{options} cannot be opened: {why}")))?;
     let (settings, admits, trusts) = (session::settings(options), primary.clone(), primary.clone());
     // The server ends a session that has been idle for `session_timeout`.
     let idle = options.session_timeout / 2;
-    MySqlPoolOptions::new()
+    let pool = MySqlPoolOptions::new()
         .max_connections(options.pool_size())
         .acquire_timeout(CONNECT_TIMEOUT)
         .idle_timeout(IDLE_TIMEOUT)
@@ -90,7 +91,8 @@ fn connections(options: &Options, primary: &Primary) -> sqlx::MySqlPool {
                 primary.admit(primary::identify(connection).await?).map_err(|why| sqlx::Error::Protocol(why.into()))
             })
         })
-        .connect_lazy_with(options.connect_options())
+        .connect_lazy_with(connect);
+    Ok(Pool::new(pool, options))
 }
 
 /// How long an unused connection is kept.

@@ -9,7 +9,7 @@ use sqlx::{
 
 use crate::{
     Failed,
-    server::{self, Address, authorities},
+    server::{self, Address, authorities, connections::Login},
 };
 
 /// Options for a database on a MariaDB or MySQL server.
@@ -86,10 +86,14 @@ impl Options {
         let database = connect.get_database().unwrap_or_default().to_owned();
         Self::at(connect, &database, &place)
     }
+}
 
-    /// The driver's connection options.
-    pub(crate) fn connect_options(&self) -> MySqlConnectOptions {
-        self.connect.clone().statement_cache_capacity(STATEMENT_CACHE_CAPACITY).disable_statement_logging()
+impl Login for MySqlConnectOptions {
+    fn complete(self, password: Option<&str>) -> Self {
+        // The driver would look up an IPv6 address in brackets as a name.
+        let host = self.get_host().trim_matches(['[', ']']).to_owned();
+        let connect = password.into_iter().fold(self.host(&host), Self::password);
+        connect.statement_cache_capacity(STATEMENT_CACHE_CAPACITY).disable_statement_logging()
     }
 }
 

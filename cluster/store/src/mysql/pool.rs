@@ -1,12 +1,13 @@
 //! The connection pool, separate from the writer's connection.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlPool, mysql::MySqlRow};
 use tokio::time::timeout;
 
 use super::{
-    errors::{before_commit, commit_failed, timed_out, unwritten},
+    Options,
+    errors::{before_commit, commit_failed, is_session_over, timed_out, unwritten},
     text::translate,
     value::arguments,
 };
@@ -14,14 +15,14 @@ use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
     select::{Dialect, Indexes, Statement},
-    server::{Connection, Database},
+    server::{Connection, Database, connections::Connections},
     table::{Malformed, Values},
 };
 
 /// Connections for reads, and for data shared by all shards.
 #[derive(Clone, Debug)]
 pub struct Pool {
-    pool: MySqlPool,
+    connections: Arc<Connections<MySql>>,
     response_timeout: Duration,
 }
 
@@ -32,8 +33,8 @@ pub(crate) struct PoolTransaction {
 }
 
 impl Pool {
-    pub(crate) fn new(pool: MySqlPool, response_timeout: Duration) -> Self {
-        Self { pool, response_timeout }
+    pub(crate) fn new(pool: MySqlPool, options: &Options) -> Self {
+        Self { connections: Connections::new(pool, options), response_timeout: options.response_timeout() }
     }
 
     async fn fetch<T>(
@@ -42,8 +43,17 @@ impl Pool {
         is_cached: bool,
         read: impl Fn(&MySqlRow) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        let query = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).persistent(is_cached);
-        let rows = before_commit(self.response_timeout, query.fetch_all(&self.pool)).await?;
+        let query = || sqlx::query_with(AssertSqlSafe(text.as_str()), arguments(&values)).persistent(is_cached);
+        let rows = async {
+            let first = query().fetch_all(&mut *self.connections.acquire().await?).await;
+            match first {
+                Err(error) if is_session_over(&error) => {
+                    query().fetch_all(&mut *self.connections.acquire_live().await?).await
+                }
+                rows => rows,
+            }
+        };
+        let rows = before_commit(self.response_timeout, rows).await?;
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unwritten(&error).into())
     }
 }
@@ -72,7 +82,7 @@ impl Database for Pool {
     }
 
     async fn execute(&self, text: &'static str, values: Values) -> Result<u64, WriteError> {
-        let mut connection = before_commit(self.response_timeout, self.pool.acquire()).await?;
+        let mut connection = before_commit(self.response_timeout, self.connections.acquire()).await?;
         let (text, values) = translate(text, values);
         let done = sqlx::query_with(AssertSqlSafe(text), arguments(&values)).execute(&mut *connection);
         let done = timeout(self.response_timeout, done).await.map_err(|_| timed_out(WriteErrorKind::Unknown))?;
@@ -80,12 +90,12 @@ impl Database for Pool {
     }
 
     async fn begin(&self) -> Result<PoolTransaction, WriteError> {
-        let transaction = before_commit(self.response_timeout, self.pool.begin()).await?;
+        let transaction = before_commit(self.response_timeout, self.connections.begin()).await?;
         Ok(PoolTransaction { transaction, response_timeout: self.response_timeout })
     }
 
     async fn close(&self) {
-        let _ = timeout(self.response_timeout, self.pool.close()).await;
+        let _ = timeout(self.response_timeout, self.connections.pool.close()).await;
     }
 }
 

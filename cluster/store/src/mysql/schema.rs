@@ -285,8 +285,13 @@ pub(crate) async fn read_state(connection: &mut MySqlConnection, options: &Optio
 }
 
 async fn connect(options: &Options) -> Result<MySqlConnection, Failed> {
-    let connected = errors::connect(&options.connect_options()).await;
-    connected.map_err(|error| Failed(format!("{options} cannot be opened: {error}")))
+    let failed = |error: String| Failed(format!("{options} cannot be opened: {error}"));
+    let mut connection = errors::connect(options).await.map_err(failed)?;
+    let row = connection.fetch_one("SELECT VERSION()").await;
+    let found: String =
+        row.and_then(|row| sqlx::Row::try_get_unchecked(&row, 0)).map_err(|error| failed(errors::text(&error)))?;
+    let (product, oldest) = if found.contains("MariaDB") { ("MariaDB", "10.3") } else { ("MySQL", "8.0") };
+    schema::check_server(options, product, &found, oldest).map(|()| connection)
 }
 
 /// A database with the schema of an earlier release.

@@ -223,7 +223,7 @@ async fn connect<'c>(
         None => {
             let refused = |text| WriteError { text, kind: WriteErrorKind::Environment, reconnect: true };
             let failed = |text| refused(format!("the database request failed: {text}"));
-            let mut connection = errors::connect(&options.connect_options()).await.map_err(failed)?;
+            let mut connection = errors::connect(options).await.map_err(failed)?;
             before_commit(options.response_timeout(), session::prepare(&mut connection, session::settings(options)))
                 .await?;
             let found = before_commit(options.response_timeout(), primary::identify(&mut connection)).await?;

@@ -4,10 +4,11 @@ use std::{future::Future, time::Duration};
 
 use sqlx::{
     ConnectOptions as _, PgConnection,
-    postgres::{PgConnectOptions, PgDatabaseError, PgSeverity},
+    postgres::{PgDatabaseError, PgSeverity},
 };
 use tokio::time::timeout;
 
+use super::Options;
 use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
@@ -15,8 +16,8 @@ use crate::{
 };
 
 /// Connect, or return the reason for the failure.
-pub(crate) async fn connect(options: &PgConnectOptions) -> Result<PgConnection, String> {
-    match timeout(CONNECT_TIMEOUT, options.connect()).await {
+pub(crate) async fn connect(options: &Options) -> Result<PgConnection, String> {
+    match timeout(CONNECT_TIMEOUT, options.connect_options().await?.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
         Err(_) => Err(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     }
@@ -51,6 +52,12 @@ fn is_rolled_back(error: &sqlx::Error) -> bool {
 /// Whether the server cancelled a statement because of a statement or lock timeout.
 pub(crate) fn is_timeout(error: &sqlx::Error) -> bool {
     server_error(error).is_some_and(|cause| matches!(cause.code(), "57014" | "55P03"))
+}
+
+/// Whether the server, or something in between, has ended the session.
+pub(crate) fn is_session_over(error: &sqlx::Error) -> bool {
+    matches!(error, sqlx::Error::Io(_))
+        || server_error(error).is_some_and(|cause| matches!(cause.severity(), PgSeverity::Fatal))
 }
 
 /// Whether the server can never execute a statement, because a function, privilege or setting is missing.
@@ -91,6 +98,10 @@ pub(crate) fn unavailable(error: &sqlx::Error) -> Unavailable {
 /// The server's or the connection's error message on one line, without our prefix.
 pub(crate) fn text(error: &sqlx::Error) -> String {
     match error {
+        // A prepared statement exists twice, or not at all.
+        sqlx::Error::Database(cause) if matches!(cause.code().as_deref(), Some("42P05" | "26000")) => {
+            format!("{}; a connection pooler must be in session mode, not in transaction mode", cause.message())
+        }
         sqlx::Error::Database(cause) => cause.message().to_owned(),
         sqlx::Error::Io(cause) => cause.to_string(),
         other => other.to_string(),

@@ -1,4 +1,4 @@
-//! The PostgreSQL store, for version 15 and later.
+//! The PostgreSQL store, for version 13 and later.
 //!
 //! Several hosts may use one database, each with one writer. All queued transactions share the writer's next statement,
 //! which is one database transaction (`writer`, `script`, `statement`). The statement has no effect unless every shard
@@ -43,11 +43,10 @@ pub type PostgresStore = ServerStore<Pool>;
 pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore, Failed> {
     schema::check_version(options, schema::inspect(options).await?)?;
     let primary = Primary::new(options.fence.clone());
-    let pool = connections(options, &primary);
+    let pool = connections(options, &primary).await?;
     let mut writer = Writer::new(options.clone(), primary.clone());
     writer.open().await?;
     let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
-    let pool = Pool::new(pool, options.response_timeout());
     let store_incarnation = shared::store_incarnation(&pool, &primary)
         .await
         .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
@@ -66,13 +65,15 @@ pub async fn snapshot(options: &Options) -> Result<Arc<dyn CopyableStore>, Faile
         "SET idle_in_transaction_session_timeout = 600000",
     ];
     let primary = Primary::new(None);
-    let pool = Pool::new(connections(options, &primary), options.response_timeout());
+    let pool = connections(options, &primary).await?;
     Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
 }
 
-fn connections(options: &Options, primary: &Primary) -> sqlx::PgPool {
+async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Failed> {
+    let connect =
+        options.connect_options().await.map_err(|why| Failed(format!("{options} cannot be opened: {why}")))?;
     let (settings, admits, trusts) = (session::pool_settings(options), primary.clone(), primary.clone());
-    PgPoolOptions::new()
+    let pool = PgPoolOptions::new()
         .max_connections(options.pool_size())
         .acquire_timeout(CONNECT_TIMEOUT)
         .idle_timeout(IDLE_TIMEOUT)
@@ -87,7 +88,8 @@ fn connections(options: &Options, primary: &Primary) -> sqlx::PgPool {
                 primary.admit(primary::identify(connection).await?).map_err(|why| sqlx::Error::Protocol(why.into()))
             })
         })
-        .connect_lazy_with(options.connect_options())
+        .connect_lazy_with(connect);
+    Ok(Pool::new(pool, options))
 }
 
 /// How long an unused connection is kept.

@@ -6,7 +6,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
 use crate::{
     Failed,
-    server::{self, Address, authorities},
+    server::{self, Address, authorities, connections::Login},
 };
 
 /// Options for a database on a PostgreSQL server.
@@ -86,13 +86,15 @@ impl Options {
         let database = connect.get_database().unwrap_or_default().to_owned();
         Self::at(connect, &database, &place)
     }
+}
 
-    /// The driver's connection options. Other settings are sent after connecting (`session`), because poolers reject
-    /// connections with unknown startup parameters.
-    pub(crate) fn connect_options(&self) -> PgConnectOptions {
-        let connect =
-            self.connect.clone().application_name("meridian").statement_cache_capacity(STATEMENT_CACHE_CAPACITY);
-        connect.extra_float_digits(None)
+impl Login for PgConnectOptions {
+    /// Other settings are sent after connecting (`session`), because poolers reject unknown startup parameters.
+    fn complete(self, password: Option<&str>) -> Self {
+        // The driver would look up an IPv6 address in brackets as a name.
+        let host = self.get_host().trim_matches(['[', ']']).to_owned();
+        let connect = password.into_iter().fold(self.host(&host), Self::password);
+        connect.application_name("meridian").statement_cache_capacity(STATEMENT_CACHE_CAPACITY).extra_float_digits(None)
     }
 }
 
@@ -122,6 +124,12 @@ mod tests {
             "postgres://db/m?sslmode=maybe",
             "the URL of the store is not of the form postgres://USER@HOST:PORT/DATABASE",
         );
+    }
+
+    #[test]
+    fn an_ipv6_address_is_no_name() {
+        let options = Options::from_url("postgres://u@[::1]:5432/d").unwrap();
+        assert_eq!(options.connect.complete(None).get_host(), "::1");
     }
 
     #[test]

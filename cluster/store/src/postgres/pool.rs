@@ -1,26 +1,27 @@
 //! The connection pool, separate from the writer's connection.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use sqlx::{AssertSqlSafe, Executor as _, PgPool, Postgres, postgres::PgRow};
+use sqlx::{AssertSqlSafe, Executor as _, PgPool, Postgres, SqlSafeStr as _, SqlStr, postgres::PgRow};
 use tokio::time::timeout;
 
 use super::{
-    errors::{timed_out, unwritten, with_timeout, write_failed},
+    Options,
+    errors::{is_session_over, timed_out, unavailable, unwritten, with_timeout, write_failed},
     value::arguments,
 };
 use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
     select::{Dialect, Indexes, Statement},
-    server::{Connection, Database},
+    server::{Connection, Database, connections::Connections},
     table::{Malformed, Values},
 };
 
 /// Connections for reads, and for data shared by all shards.
 #[derive(Clone, Debug)]
 pub struct Pool {
-    pool: PgPool,
+    connections: Arc<Connections<Postgres>>,
     response_timeout: Duration,
 }
 
@@ -31,8 +32,22 @@ pub(crate) struct PoolTransaction {
 }
 
 impl Pool {
-    pub(crate) fn new(pool: PgPool, response_timeout: Duration) -> Self {
-        Self { pool, response_timeout }
+    pub(crate) fn new(pool: PgPool, options: &Options) -> Self {
+        Self { connections: Connections::new(pool, options), response_timeout: options.response_timeout() }
+    }
+
+    async fn fetch(&self, text: SqlStr, values: Values, is_cached: bool) -> Result<Vec<PgRow>, Unavailable> {
+        let query = || sqlx::query_with(text.clone(), arguments(values.clone())).persistent(is_cached);
+        let rows = async {
+            let first = query().fetch_all(&mut *self.connections.acquire().await?).await;
+            match first {
+                Err(error) if is_session_over(&error) => {
+                    query().fetch_all(&mut *self.connections.acquire_live().await?).await
+                }
+                rows => rows,
+            }
+        };
+        with_timeout(self.response_timeout, rows).await
     }
 }
 
@@ -48,11 +63,8 @@ impl Database for Pool {
         values: Values,
         read: impl Fn(&PgRow) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        with_timeout(self.response_timeout, async {
-            let rows = sqlx::query_with(text, arguments(values)).fetch_all(&self.pool).await?;
-            rows.iter().map(read).collect()
-        })
-        .await
+        let rows = self.fetch(text.into_sql_str(), values, true).await?;
+        rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unavailable(&error))
     }
 
     async fn filtered<T: Send>(
@@ -60,27 +72,24 @@ impl Database for Pool {
         statement: Statement,
         read: impl Fn(&PgRow) -> Result<T, Malformed> + Send,
     ) -> Result<Vec<T>, Unavailable> {
-        with_timeout(self.response_timeout, async {
-            let query = sqlx::query_with(AssertSqlSafe(statement.text), arguments(statement.values)).persistent(false);
-            query.fetch_all(&self.pool).await?.iter().map(read).collect()
-        })
-        .await
+        let rows = self.fetch(AssertSqlSafe(statement.text).into_sql_str(), statement.values, false).await?;
+        rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unavailable(&error))
     }
 
     async fn execute(&self, text: &'static str, values: Values) -> Result<u64, WriteError> {
-        let mut connection = before_commit(self.response_timeout, self.pool.acquire()).await?;
+        let mut connection = before_commit(self.response_timeout, self.connections.acquire()).await?;
         let done = sqlx::query_with(text, arguments(values)).execute(&mut *connection);
         let done = timeout(self.response_timeout, done).await.map_err(|_| timed_out(WriteErrorKind::Unknown))?;
         Ok(done.map_err(|error| write_failed(&error))?.rows_affected())
     }
 
     async fn begin(&self) -> Result<PoolTransaction, WriteError> {
-        let transaction = before_commit(self.response_timeout, self.pool.begin()).await?;
+        let transaction = before_commit(self.response_timeout, self.connections.begin()).await?;
         Ok(PoolTransaction { transaction, response_timeout: self.response_timeout })
     }
 
     async fn close(&self) {
-        let _ = timeout(self.response_timeout, self.pool.close()).await;
+        let _ = timeout(self.response_timeout, self.connections.pool.close()).await;
     }
 }
 

@@ -252,7 +252,10 @@ pub(crate) async fn read_state(connection: &mut PgConnection, options: &Options)
 
 async fn connect(options: &Options) -> Result<PgConnection, Failed> {
     let failed = |error: String| Failed(format!("{options} cannot be opened: {error}"));
-    let mut connection = errors::connect(&options.connect_options()).await.map_err(failed)?;
+    let mut connection = errors::connect(options).await.map_err(failed)?;
+    if let Some(number) = connection.server_version_num() {
+        schema::check_server(options, "PostgreSQL", &(number / 10_000).to_string(), "13")?;
+    }
     let prepared = session::prepare(&mut connection, session::pool_settings(options)).await;
     prepared.map_err(|error| failed(text(&error)))?;
     Ok(connection)

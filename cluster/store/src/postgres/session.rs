@@ -11,15 +11,24 @@ pub(crate) fn pool_settings(options: &Options) -> String {
     let (timeout, pause) = (options.statement_timeout.as_millis(), options.idle_transaction_timeout().as_millis());
     format!(
         "{SETTINGS} SET statement_timeout = {timeout}; SET idle_in_transaction_session_timeout = {pause}; \
-         SET tcp_user_timeout = {}",
-        TCP_USER_TIMEOUT.as_millis()
+         SET tcp_user_timeout = {}; {}",
+        TCP_USER_TIMEOUT.as_millis(),
+        idle_session_timeout(0)
     )
 }
 
 /// Settings of the writer's session.
 pub(crate) fn writer_settings(options: &Options) -> String {
     let silence = options.session_timeout.as_millis().max(1);
-    format!("{}; {PLANS} SET idle_session_timeout = {silence}", pool_settings(options))
+    format!("{}; {PLANS} {}", pool_settings(options), idle_session_timeout(silence))
+}
+
+/// PostgreSQL 13 lacks this setting. There, only TCP keepalive ends the session of a writer that has disappeared.
+fn idle_session_timeout(milliseconds: u128) -> String {
+    format!(
+        "SELECT set_config('idle_session_timeout', '{milliseconds}', false) \
+         WHERE current_setting('idle_session_timeout', true) IS NOT NULL"
+    )
 }
 
 /// Apply the settings to a session.

@@ -233,7 +233,7 @@ async fn connect<'c>(
         None => {
             let refused = |text| WriteError { text, kind: WriteErrorKind::Environment, reconnect: true };
             let failed = |text| refused(format!("the database request failed: {text}"));
-            let mut connection = errors::connect(&options.connect_options()).await.map_err(failed)?;
+            let mut connection = errors::connect(options).await.map_err(failed)?;
             let settings = session::writer_settings(options);
             read_with_timeout(options.response_timeout(), session::prepare(&mut connection, settings)).await?;
             let found = read_with_timeout(options.response_timeout(), primary::identify(&mut connection)).await?;

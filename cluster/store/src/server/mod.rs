@@ -17,6 +17,7 @@ use uuid::Uuid;
 
 mod address;
 pub(crate) mod authorities;
+pub(crate) mod connections;
 mod options;
 pub(crate) mod primary;
 mod read;
@@ -29,6 +30,7 @@ use self::writer::Writers;
 pub(crate) use self::{address::CONNECT_TIMEOUT, options::Options};
 pub use self::{
     address::{Address, Tls},
+    connections::PasswordSource,
     primary::Fence,
 };
 use crate::{

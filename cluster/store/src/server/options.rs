@@ -2,7 +2,7 @@
 
 use std::{fmt, thread::available_parallelism, time::Duration};
 
-use super::Fence;
+use super::{Fence, PasswordSource};
 
 /// Options for a database on a server. `C` is the driver's connection options.
 #[derive(Clone)]
@@ -25,6 +25,8 @@ pub struct Options<C> {
     pub exclusive: bool,
     /// What to do when another server becomes the primary; `None`: the store continues on it.
     pub fence: Option<Fence>,
+    /// Replaces the password of the address. It is asked again when the server rejects a login.
+    pub password_source: Option<PasswordSource>,
 }
 
 impl<C> Options<C> {
@@ -41,6 +43,7 @@ impl<C> Options<C> {
             session_timeout: SESSION_TIMEOUT,
             exclusive: false,
             fence: None,
+            password_source: None,
         }
     }
 

@@ -45,6 +45,19 @@ pub(crate) fn insert_oldest(oldest: i64) -> AssertSqlSafe<String> {
     ))
 }
 
+/// Refuses a database server whose version, such as `8.0.33-log`, is before the oldest that works.
+///
+/// # Errors
+///
+/// A sentence with both versions.
+pub fn check_server(options: &impl fmt::Display, product: &str, found: &str, oldest: &str) -> Result<(), Failed> {
+    let numbers = |text: &str| Vec::<u32>::from_iter(text.split(['.', '-', ' ']).map_while(|part| part.parse().ok()));
+    if !numbers(found).is_empty() && numbers(found) < numbers(oldest) {
+        return Err(Failed(format!("{options} is on {product} {found}, and version {oldest} or later is required")));
+    }
+    Ok(())
+}
+
 /// Why a schema from before online upgrades is not updated while it is in use.
 pub(crate) fn in_use(options: &impl fmt::Display, found: i64) -> Failed {
     Failed(format!(
@@ -70,5 +83,19 @@ pub(crate) fn check_version(options: &impl fmt::Display, found: SchemaState, ver
             Err(Failed(format!("{options} has no tables yet: run meridian schema setup --store URL")))
         }
         SchemaState::Foreign => Err(Failed(format!("{options} holds tables of another program"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_server_is_refused_by_its_version() {
+        let refusal = check_server(&"database m", "MySQL", "5.7.20-log", "8.0").unwrap_err();
+        assert_eq!(refusal.0, "database m is on MySQL 5.7.20-log, and version 8.0 or later is required");
+        for (found, oldest) in [("8.0.33", "8.0"), ("10.11.6-MariaDB", "10.3"), ("13", "13"), ("unknown", "13")] {
+            check_server(&"database m", "it", found, oldest).unwrap();
+        }
     }
 }

@@ -190,6 +190,9 @@ static IN_MEMORY: AtomicU64 = AtomicU64::new(0);
 /// 8192. The work is about the same from 2048 up; below that, ordinary rows do not fit into a page.
 const PAGE_BYTES: u32 = 2048;
 
+/// More symbolic links in a row than the system follows.
+const MAX_LINKS: usize = 256;
+
 fn common_options(options: SqliteConnectOptions) -> SqliteConnectOptions {
     options
         .disable_statement_logging()
@@ -200,8 +203,11 @@ fn common_options(options: SqliteConnectOptions) -> SqliteConnectOptions {
         .pragma("temp_store", "memory")
 }
 
+/// Locks the file that SQLite will open, which is the target of any symbolic links. It may not exist yet.
 fn lock(path: &Path) -> Result<File, Failed> {
-    let mut name = path.as_os_str().to_owned();
+    let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+    let target = std::iter::successors(Some(path.to_owned()), follow).take(MAX_LINKS).last();
+    let mut name = target.unwrap_or_default().into_os_string();
     name.push(".lock");
     let failed = |error: std::io::Error| Failed(format!("{} cannot be opened: {error}", path.display()));
     let file = File::options().create(true).truncate(false).write(true).open(&name).map_err(failed)?;

@@ -68,6 +68,7 @@ impl SearchIndex {
     ///
     /// The server refuses, or the index is not ours.
     pub async fn setup(&self, replicas: Option<u32>) -> Result<(), Unavailable> {
+        self.check_server().await?;
         if self.version().await?.is_none() {
             // For ten minutes the index remembers the version of a deleted run, and rejects older entries.
             let mut settings = json!({"gc_deletes": "10m"});
@@ -89,6 +90,7 @@ impl SearchIndex {
     /// What was found instead.
     pub async fn check(&self) -> Result<(), Unavailable> {
         if !self.is_checked.load(Relaxed) {
+            self.check_server().await?;
             match self.version().await? {
                 Some(VERSION) => self.is_checked.store(true, Relaxed),
                 Some(other) => {
@@ -98,6 +100,14 @@ impl SearchIndex {
             }
         }
         Ok(())
+    }
+
+    /// Refuses an Elasticsearch before 7.10, if the user may see its version. Every OpenSearch is later.
+    async fn check_server(&self) -> Result<(), Unavailable> {
+        let (_, about) = self.send_to_server(Method::GET, "", String::new()).await?;
+        let found = about["version"]["number"].as_str().filter(|_| about["version"]["distribution"].is_null());
+        store::check_server(self, "Elasticsearch", found.unwrap_or_default(), "7.10")
+            .map_err(|failed| Unavailable(failed.0))
     }
 
     /// Sends bulk actions. Rejected ones are retried as long as the server accepts some in each request.
@@ -166,8 +176,17 @@ impl SearchIndex {
 
     /// `rest` follows the name of the index in the URL.
     async fn send(&self, method: Method, rest: &str, body: String) -> Result<(StatusCode, Json), Unavailable> {
-        let config::SearchIndex { origin, name, login, .. } = &self.config;
-        let mut request = Request::builder().method(method).uri(format!("{origin}/{name}{rest}"));
+        self.send_to_server(method, &format!("{}{rest}", self.config.name), body).await
+    }
+
+    async fn send_to_server(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+    ) -> Result<(StatusCode, Json), Unavailable> {
+        let config::SearchIndex { origin, login, .. } = &self.config;
+        let mut request = Request::builder().method(method).uri(format!("{origin}/{path}"));
         if let Some(config::Login { user, password }) = login {
             request = request
                 .header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));

@@ -60,7 +60,7 @@ async fn a_bulk_that_is_too_large_is_sent_in_parts() {
     });
     index.write(&Vec::from_iter((1..=7).map(|number| entry("w", number)))).await.expect("written");
     let actions: Vec<_> = requests.try_iter().map(|request| request.lines().count() / 2).collect();
-    assert_eq!(actions, [0, 7, 3, 1, 1, 1, 1, 1, 1, 1]);
+    assert_eq!(actions, [0, 0, 7, 3, 1, 1, 1, 1, 1, 1, 1]);
 }
 
 #[tokio::test]

@@ -28,7 +28,7 @@ mod cassandra;
 mod limits;
 mod queue;
 
-static OPENSEARCH: requirements::Fixture<Server> = requirements::Fixture::new(|| Server::start("opensearch", &[]));
+static OPENSEARCH: requirements::Fixture<Server> = requirements::Fixture::new(Server::search_engine);
 
 fn spawner() -> Spawner {
     Arc::new(|task| drop(tokio::spawn(task)))

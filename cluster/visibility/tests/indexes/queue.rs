@@ -79,7 +79,9 @@ async fn what_a_bulk_leaves_out_is_sent_again() {
     let index = search_at(&listener.local_addr().unwrap().to_string(), "runs");
     let (taken, full) = (json!({"index": {"status": 201}}), json!({"index": {"status": 429, "error": "full"}}));
     let mapping = json!({"runs-v1": {"mappings": {"_meta": {"meridian": 1}}}});
-    let responses = [mapping, json!({"items": [full, taken]}), json!({"items": [taken]}), json!({"items": [taken]})];
+    let [old, new] = ["6.8.23", "7.10.2"].map(|number| json!({"version": {"number": number}}));
+    let responses =
+        [old, new, mapping, json!({"items": [full, taken]}), json!({"items": [taken]}), json!({"items": [taken]})];
     std::thread::spawn(move || {
         for (response, client) in responses.iter().zip(listener.incoming()) {
             let mut client = BufReader::new(client.unwrap());
@@ -92,8 +94,10 @@ async fn what_a_bulk_leaves_out_is_sent_again() {
         }
     });
     let entries = [entry(1, 1, true), entry(2, 1, true)];
+    let refusal = index.write(&entries).await.expect_err("it is too old").0;
+    assert!(refusal.ends_with("is on Elasticsearch 6.8.23, and version 7.10 or later is required"), "{refusal}");
     index.write(&entries).await.expect("written");
     let requests: Vec<_> = requests.try_iter().collect();
-    assert!(requests[2].lines().eq(requests[1].lines().take(2)));
+    assert!(requests[4].lines().eq(requests[3].lines().take(2)));
     assert!(index.write(&entries).await.expect_err("one is not answered").0.contains("bulk response is incomplete"));
 }

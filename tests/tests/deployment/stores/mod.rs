@@ -28,8 +28,7 @@ static CASSANDRA: Fixture<scratch_servers::Server> = Fixture::new(|| {
     scratch_servers::Server::start("cassandra", &[&settings])
 });
 
-static OPENSEARCH: Fixture<scratch_servers::Server> =
-    Fixture::new(|| scratch_servers::Server::start("opensearch", &[]));
+static OPENSEARCH: Fixture<scratch_servers::Server> = Fixture::new(scratch_servers::Server::search_engine);
 
 /// The test that kills these servers takes this lock exclusively.
 static SERVERS: RwLock<()> = RwLock::const_new(());
