@@ -36,6 +36,11 @@ impl Caller {
         matches!(self.header("client-name"), "temporal-cli" | "temporal-ui")
     }
 
+    /// Whether the caller follows a retry or a cron schedule by the next run id of any close event.
+    pub(crate) fn follows_next_run_id(&self) -> bool {
+        self.header("supported-features").split(',').any(|feature| feature.trim() == "follows-next-run-id")
+    }
+
     /// Whether an operator calls one of the methods needed to inspect namespaces and fail them over. SDKs do not claim
     /// to be operators, and the claim has no effect on the methods that applications use.
     pub(crate) fn is_operator(&self) -> bool {

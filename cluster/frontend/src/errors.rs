@@ -230,7 +230,7 @@ fn failure_status(failure: Failure) -> Status {
 }
 
 /// The status of a multi-operation request in which one operation failed. The others were not attempted.
-fn multi_operation_status(operations: [Option<Status>; 2]) -> Status {
+pub(crate) fn multi_operation_status(operations: [Option<Status>; 2]) -> Status {
     use detail::multi_operation_execution_failure::OperationStatus;
     let code = operations.iter().flatten().map(Status::code).next().unwrap_or(Code::Unknown);
     let aborted = || {

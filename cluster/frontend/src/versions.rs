@@ -49,6 +49,16 @@ pub(crate) fn check(caller: &Caller) -> Result<(), Error> {
     Ok(())
 }
 
+/// Whether the caller is a release of an SDK that asks for eager activities, and then does not run them.
+pub(crate) fn mishandles_eager_activities(caller: &Caller) -> bool {
+    let version = caller.header("client-version");
+    match caller.header("client-name") {
+        "temporal-typescript" => Version::parse(version).is_ok_and(|version| version.numbers < [1, 4, 4]),
+        "temporal-python" => version.starts_with("0.1a") || matches!(version, "0.1b1" | "0.1b2"),
+        _ => false,
+    }
+}
+
 /// A semantic version, without its build metadata.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Version {
@@ -174,6 +184,22 @@ mod tests {
         }
         for text in ["", "xx", "<2.0.0 ||", "<<1.0.0", "> 1.0.0"] {
             assert!(Range::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_early_sdks_get_no_eager_activities() {
+        for (name, version, expected) in [
+            ("temporal-typescript", "1.4.3", true),
+            ("temporal-typescript", "1.11.0", false),
+            ("temporal-python", "0.1b2", true),
+            ("temporal-go", "1.0.0", false),
+        ] {
+            let worker = crate::caller::tests::caller(
+                "RespondWorkflowTaskCompleted",
+                &[("client-name", name), ("client-version", version)],
+            );
+            assert_eq!(mishandles_eager_activities(&worker), expected, "{name} {version}");
         }
     }
 

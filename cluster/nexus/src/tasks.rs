@@ -16,7 +16,7 @@ use proto::{
         },
     },
 };
-use replicator_types::{io::Delivery, nexus::MAX_TOKEN_LENGTH};
+use replicator_types::{io::Delivery, nexus::MAX_TOKEN_LENGTH, search::value::null_payload};
 
 use crate::{
     callback_token::{self, TokenForm},
@@ -39,7 +39,7 @@ pub fn start(
         operation: operation.operation.clone(),
         request_id: operation.request_id.clone(),
         callback,
-        payload: operation.input.clone(),
+        payload: Some(operation.input.clone().unwrap_or_else(null_payload)),
         callback_header: callback_token::headers(reference, form),
         links: links::write(link).into_iter().collect(),
     };

@@ -10,7 +10,7 @@ use proto::temporal::api::{
 };
 use replicator::{ids::RunKey, io::Failure};
 
-use super::{Call, history, visibility};
+use super::{Call, close_event, history, visibility};
 use crate::{errors::Error, frontend::Frontend, response::HistoryPage, validation};
 
 /// Prefix of the page tokens of archived histories.
@@ -48,7 +48,9 @@ pub(crate) async fn history(
     let next_page_token =
         found.next.map(|(version, byte)| format!("{TOKEN_PREFIX}{version} {byte}")).unwrap_or_default().into();
     let mut page = HistoryPage { next_page_token, archived: true, ..HistoryPage::default() };
-    page.history.extend(&found.events);
+    let is_result = request.history_event_filter_type() == Filter::CloseEvent;
+    let shown = |event| if is_result { close_event::for_caller(call.caller, event) } else { event };
+    page.history.extend(&Vec::from_iter(found.events.into_iter().map(shown)));
     Ok(page)
 }
 

@@ -24,7 +24,7 @@ use replicator::{
 };
 use tokio::{select, time::sleep};
 
-use super::Call;
+use super::{Call, close_event};
 use crate::{
     errors::Error,
     frontend::Frontend,
@@ -172,7 +172,7 @@ impl Reader<'_> {
         let Some(last) = batches.0.last() else {
             return Err(Error::Internal(format!("{:?} has no last batch", view.run)));
         };
-        let last = decode(last)?.events.pop();
+        let last = decode(last)?.events.pop().map(|event| close_event::for_caller(self.call.caller, event));
         let mut history = RawHistory::default();
         history.extend(last.as_slice());
         Ok(HistoryPage { history, ..Default::default() })

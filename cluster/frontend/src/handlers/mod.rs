@@ -6,6 +6,7 @@ pub(crate) mod batch;
 mod build_id_state;
 pub(crate) mod build_ids;
 pub(crate) mod cancel;
+mod close_event;
 pub(crate) mod delete;
 pub(crate) mod deployment;
 pub(crate) mod describe;

@@ -1,7 +1,10 @@
 //! Outcomes of workflow tasks.
 
-use proto::temporal::api::workflowservice::v1::{
-    RespondWorkflowTaskCompletedRequest, RespondWorkflowTaskFailedRequest, RespondWorkflowTaskFailedResponse,
+use proto::temporal::api::{
+    command::v1::command::Attributes,
+    workflowservice::v1::{
+        RespondWorkflowTaskCompletedRequest, RespondWorkflowTaskFailedRequest, RespondWorkflowTaskFailedResponse,
+    },
 };
 use replicator::{
     ids::{RunId, RunKey, WorkflowKey},
@@ -15,13 +18,13 @@ use crate::{
     frontend::{Frontend, unexpected},
     response::WorkflowTaskCompleted,
     tokens::{Malformed, TaskRef, TaskToken},
-    validation,
+    validation, versions,
 };
 
 pub(crate) async fn completed(
     frontend: &Frontend,
     call: Call<'_>,
-    request: RespondWorkflowTaskCompletedRequest,
+    mut request: RespondWorkflowTaskCompletedRequest,
 ) -> Result<WorkflowTaskCompleted, Error> {
     let (workflow, run, claim) = decode_token(&request.task_token)?;
     validation::identity(&request.identity, call.sizes)?;
@@ -29,6 +32,13 @@ pub(crate) async fn completed(
     let mut names = request.commands.iter().filter_map(target_namespace).map(|(_, namespace)| namespace);
     if let Some(unknown) = names.find(|name| frontend.namespaces.by_name(name).is_none()) {
         return Err(Error::NamespaceNotFound(unknown.to_owned()));
+    }
+    if versions::mishandles_eager_activities(call.caller) {
+        for command in &mut request.commands {
+            if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut command.attributes {
+                activity.request_eager_execution = false;
+            }
+        }
     }
     let call = io::Call::CompleteWorkflowTask(claim, Box::new(request));
     let key = RunKey { workflow: workflow.clone(), run };

@@ -4,10 +4,9 @@ use proto::temporal::api::workflowservice::v1::{
     ExecuteMultiOperationRequest, StartWorkflowExecutionRequest, UpdateWorkflowExecutionRequest,
     execute_multi_operation_request::operation::Operation,
 };
-use replicator::io::Failure;
 
 use super::{limits::SizeLimits, start::start, update::update};
-use crate::errors::Error;
+use crate::errors::{Error, multi_operation_status};
 
 /// Returns the two operations of the request, with their defaults filled in. An error names the operation that caused
 /// it.
@@ -23,8 +22,8 @@ pub(crate) fn update_with_start(
     else {
         return Err(Error::invalid("Operations have to be exactly [Start, Update]."));
     };
-    let start_error = |error| wrap_error(error, Failure::StartRejected);
-    let update_error = |error| wrap_error(error, Failure::UpdateRejected);
+    let start_error = |error: Error| multi_operation_status([Some(error.into()), None]);
+    let update_error = |error: Error| multi_operation_status([None, Some(error.into())]);
     check_start(&mut start_request, namespace, sizes).map_err(start_error)?;
     check_update(&mut update_request, namespace, &start_request.workflow_id, sizes).map_err(update_error)?;
     Ok((start_request, update_request))
@@ -72,11 +71,4 @@ fn check_update(
         return Err(Error::invalid("FirstExecutionRunId is not allowed."));
     }
     update(update_request, sizes)
-}
-
-fn wrap_error(error: Error, wrap: fn(Box<Failure>) -> Failure) -> Error {
-    match error {
-        Error::Refused(failure) => Error::Refused(wrap(Box::new(failure))),
-        other => other,
-    }
 }

@@ -111,10 +111,7 @@ impl NamespaceCalls {
     pub fn describe(&self, request: &DescribeNamespaceRequest) -> Result<DescribeNamespaceResponse, Status> {
         let (name, id) = (request.namespace.as_str(), request.id.as_str());
         let found = match (name, id) {
-            ("", "") => {
-                let text = "GetNamespace operation failed.  Both ID and Name are empty.";
-                return Err(Status::invalid_argument(text));
-            }
+            ("", "") => return Err(Status::invalid_argument("Namespace not set on request.")),
             (name, "") => self.namespaces.get(name),
             ("", id) => NamespaceId::parse(id).ok().and_then(|id| self.namespaces.get_by_id(id)),
             _ => {

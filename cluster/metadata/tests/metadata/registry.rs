@@ -144,7 +144,7 @@ async fn calls_respond_as_the_api_specifies() {
     assert_eq!(self::detail::<NamespaceNotFoundFailure>(&error).namespace, "m");
     let both = "GetNamespace operation failed.  Both ID and Name specified in request.";
     check(a.calls.describe(&describe("n", &id)), Code::InvalidArgument, both);
-    let neither = "GetNamespace operation failed.  Both ID and Name are empty.";
+    let neither = "Namespace not set on request.";
     check(a.calls.describe(&describe("", "")), Code::InvalidArgument, neither);
     let unnamed = "Namespace is not set on request.";
     check(a.calls.register(RegisterNamespaceRequest::default()).await, Code::InvalidArgument, unnamed);

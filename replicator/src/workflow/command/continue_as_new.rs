@@ -38,7 +38,9 @@ impl Completion<'_, '_> {
         self.require_no_unhandled_events()?;
         check(command, &self.transition.run.state.execution.start, self.transition.limits)?;
         let given = command.search_attributes.as_ref();
-        let search_attributes = check_search_attributes(BAD, self.transition.namespace, given)?.map(with_values);
+        let search_attributes =
+            check_search_attributes(BAD, self.transition.namespace, given, &self.transition.run.state)?
+                .map(with_values);
         let run = self.transition.entropy.run_id_at(self.transition.now);
         let mut started =
             WorkflowExecutionStartedEventAttributes { search_attributes, ..self.next_start(command, run) };

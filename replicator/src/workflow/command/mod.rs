@@ -32,7 +32,8 @@ use proto::temporal::api::{
 };
 
 use super::{
-    EventMeta, chains::succession::Successor, external::pending::ExternalKind, transaction::draft::Transition,
+    EventMeta, MutableState, chains::succession::Successor, external::pending::ExternalKind,
+    transaction::draft::Transition,
 };
 use crate::{
     ids::EventId,
@@ -318,14 +319,25 @@ fn check_queue(name: &str) -> Result<(), &'static str> {
 
 /// Reject search attributes that the namespace does not define, or whose values have the wrong type. Returns them in
 /// the form for an event. `command` is the cause to use if they are too large.
+///
+/// One that was removed while the run `of` had it is left out instead: SDKs pass a run's attributes on.
 fn check_search_attributes(
     command: Cause,
     namespace: &Namespace,
     given: Option<&SearchAttributes>,
+    of: &MutableState,
 ) -> Result<Option<SearchAttributes>, Refusal> {
-    let Some(given) = given else { return Ok(None) };
+    let Some(mut given) = given.cloned() else { return Ok(None) };
     let names = Names::new(&namespace.extra_config.search_attribute_aliases);
-    search::check(&namespace.name, names, given).map(Some).map_err(|problem| bad_search_attributes(command, problem))
+    let first = of.execution.start.attributes.search_attributes.as_ref();
+    let is_of_run = |name: &String| {
+        of.execution.search_attributes.contains_key(name)
+            || first.is_some_and(|it| it.indexed_fields.contains_key(name))
+    };
+    if namespace.id == of.run.workflow.namespace {
+        given.indexed_fields.retain(|name, _| names.find(name).is_some() || !is_of_run(name));
+    }
+    search::check(&namespace.name, names, &given).map(Some).map_err(|problem| bad_search_attributes(command, problem))
 }
 
 /// A run whose search attributes are too large is terminated.

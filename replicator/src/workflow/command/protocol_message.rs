@@ -19,6 +19,7 @@ use crate::{
     io::UpdateStage,
     version::Feature,
     workflow::{
+        EventMeta,
         messages::update::{Progress, Update},
         request::{notify_update_callers, reject_update},
     },
@@ -88,13 +89,17 @@ impl Completion<'_, '_> {
         };
         self.require(Feature::Updates, BAD)?;
         self.transition.run.updates.take(id);
+        // The event links back to the Nexus operation that has started the update.
+        let callbacks = accepted_request.iter().flat_map(|request| &request.completion_callbacks);
+        let links = callbacks.flat_map(|callback| callback.links.clone()).collect();
         let attributes = WorkflowExecutionUpdateAcceptedEventAttributes {
             protocol_instance_id: id.into(),
             accepted_request_message_id: message.accepted_request_message_id,
             accepted_request_sequencing_event_id: message.accepted_request_sequencing_event_id,
             accepted_request,
         };
-        self.transition.record(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(attributes));
+        let meta = EventMeta { links, ..EventMeta::default() };
+        self.transition.record_with(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(attributes), meta);
         // The update's callers are notified after the last message, which may carry the outcome.
         Ok(())
     }

@@ -42,7 +42,8 @@ impl Completion<'_, '_> {
         let target = self.target(BAD, &command.namespace)?;
         self.check_child(command, target)?;
         let given = command.search_attributes.as_ref();
-        let search_attributes = check_search_attributes(BAD, target, given)?.map(with_values);
+        let search_attributes =
+            check_search_attributes(BAD, target, given, &self.transition.run.state)?.map(with_values);
         self.require(Feature::OtherWorkflows, BAD)?;
         let limits = self.transition.limits;
         check_size(

@@ -18,10 +18,11 @@ impl Completion<'_, '_> {
         meta: EventMeta,
     ) -> Result<(), Refusal> {
         let given = command.search_attributes.as_ref();
-        let Some(changes) = check_search_attributes(BAD, self.transition.namespace, given)? else {
+        let Some(changes) = check_search_attributes(BAD, self.transition.namespace, given, &self.transition.run.state)?
+        else {
             return Err(Refusal::new(BAD, "SearchAttributes is not set on UpsertWorkflowSearchAttributesCommand."));
         };
-        if changes.indexed_fields.is_empty() {
+        if given.is_some_and(|given| given.indexed_fields.is_empty()) {
             return Err(Refusal::new(BAD, "IndexedFields is not set on UpsertWorkflowSearchAttributesCommand."));
         }
         let mut all = self.transition.run.state.execution.search_attributes.clone();

@@ -30,12 +30,17 @@ impl MutableState {
                 // The update may have been rejected and sent again. Peers know nothing of the rejection.
                 self.callbacks.unschedule(|id| id == a.protocol_instance_id);
                 self.register(at, a.accepted_request.as_ref());
+                self.callbacks.note_acceptance(&a.protocol_instance_id, at);
             }
             Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(a) => {
                 for options in &a.workflow_update_options {
                     if self.updates.table.get(&options.update_id).is_some_and(|update| !update.is_completed()) {
-                        let update =
-                            UpdateTrigger { update_id: options.update_id.clone(), is_attached: true, end: None };
+                        let update = UpdateTrigger {
+                            update_id: options.update_id.clone(),
+                            is_attached: true,
+                            end: None,
+                            event_id: at.event.0,
+                        };
                         let callbacks = &options.attached_completion_callbacks;
                         self.callbacks.register(at, &options.attached_request_id, callbacks, Some(&update));
                     }
@@ -79,6 +84,16 @@ impl Callbacks {
     /// Schedule the callbacks of an update that failed without an event.
     pub(in crate::workflow) fn fail_update(&mut self, id: &str, now: Timestamp, failure: Failure) {
         self.schedule(Some(id), now, failed(failure));
+    }
+
+    /// The caller's link names the request, and a description resolves that to this event.
+    fn note_acceptance(&mut self, id: &str, at: EventContext) {
+        let is_own = |update: &UpdateTrigger| update.update_id == id && !update.is_attached;
+        let own = self.table.iter().filter(|(_, callback)| callback.update.as_ref().is_some_and(is_own));
+        for number in own.map(|(number, _)| *number).collect::<Vec<_>>() {
+            let callback = self.table.get_mut(&number).expect("it was listed");
+            callback.update.iter_mut().for_each(|update| update.event_id = at.event.0);
+        }
     }
 
     /// Undo [`Self::fail_update`] for the callbacks of the selected updates that are still due.

@@ -283,7 +283,8 @@ fn create_as(draft: &mut Draft<'_>, run: RunId, request: &StartWorkflowExecution
             versioning::inherit(&mut attributes, from, &requested.parent_task_queue, draft.routing, Default::default());
         }
     }
-    if attributes.eager_execution_accepted {
+    // A run takes the version of the caller's worker, unless an override names one.
+    if attributes.eager_execution_accepted && attributes.versioning_override.is_some() {
         let affinity = versioning::affinity(versioning::begin(&attributes).as_deref());
         let requested =
             draft.routing.version_for(TaskQueueType::Workflow, queue(request), &request.workflow_id, &affinity);

@@ -159,6 +159,14 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
         }
         _ => None,
     }));
+    let updates = state.callbacks.table.iter().filter_map(|(_, callback)| {
+        let update = callback.update.as_ref().filter(|update| update.event_id != 0)?;
+        let mut info = attached(update.event_id, false);
+        if !update.is_attached {
+            info.set_event_type(EventType::WorkflowExecutionUpdateAccepted);
+        }
+        Some((callback.request_id.clone(), info))
+    });
     let is_cancel_request =
         |event: &HistoryEvent| event.event_type == i32::from(EventType::WorkflowExecutionCancelRequested);
     WorkflowExecutionExtendedInfo {
@@ -175,6 +183,7 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
         }),
         request_id_infos: signals
             .chain(requests)
+            .chain(updates)
             .chain(buffered)
             .chain([(start.public_request_id(), started)])
             .collect(),

@@ -14,7 +14,7 @@ use proto::temporal::api::common::v1::{Memo, SearchAttributes, WorkflowExecution
 use crate::{
     ids::EventId,
     io::{VisibilityRecord, VisibilityWrite},
-    search::value::keywords,
+    search::value::{keywords, with_registered_types},
     workflow::{ExecutionKind, MutableState},
 };
 
@@ -81,7 +81,7 @@ impl MutableState {
                     Memo { fields: execution.memo.clone() }.encode_to_vec().into()
                 }
             },
-            search_attributes: self.search_attributes().encode_to_vec().into(),
+            search_attributes: with_registered_types(self.search_attributes()).encode_to_vec().into(),
             parent: start.attributes.parent_workflow_execution.clone(),
             root: Some(if self.is_operation() { self.endpoint_as_root() } else { self.root_execution() }),
         }))

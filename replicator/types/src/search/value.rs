@@ -72,16 +72,36 @@ pub fn sortable_double(number: f64) -> i64 {
     bits ^ (((bits >> 63).cast_unsigned()) >> 1).cast_signed()
 }
 
-/// The type of an attribute that a run has.
+/// The type by which an attribute of a run is indexed.
 #[must_use]
 pub fn type_of(name: &str, payload: &Payload) -> Option<Type> {
-    let noted = || Type::from_name(core::str::from_utf8(payload.metadata.get(TYPE)?).ok()?);
-    builtin::find(name).map(|(kind, _)| kind).or_else(noted)
+    builtin::find(name)
+        .map(|(kind, _)| kind)
+        .or_else(|| noted(payload, REGISTERED_TYPE))
+        .or_else(|| noted(payload, TYPE))
 }
 
-/// Notes the type of a value in its payload.
+/// Notes the registered type of a value in its payload. Another type that the sender gave it stays, because workflow code
+/// looks an attribute up by its name and type.
 pub fn set_type(payload: &mut Payload, kind: Type) {
-    payload.metadata.insert(TYPE.to_string(), kind.name().into());
+    let keeps_own = noted(payload, TYPE).is_some_and(|own| own != kind && read(payload, own).is_ok());
+    payload.metadata.remove(REGISTERED_TYPE);
+    payload.metadata.insert(if keeps_own { REGISTERED_TYPE } else { TYPE }.to_string(), kind.name().into());
+}
+
+fn noted(payload: &Payload, key: &str) -> Option<Type> {
+    Type::from_name(core::str::from_utf8(payload.metadata.get(key)?).ok()?)
+}
+
+/// Gives each value its registered type, as lists show it.
+#[must_use]
+pub fn with_registered_types(mut attributes: SearchAttributes) -> SearchAttributes {
+    for payload in attributes.indexed_fields.values_mut() {
+        if let Some(kind) = payload.metadata.remove(REGISTERED_TYPE) {
+            payload.metadata.insert(TYPE.to_string(), kind);
+        }
+    }
+    attributes
 }
 
 /// Every attribute that a run has, with its type and values.
@@ -133,6 +153,7 @@ pub fn with_values(attributes: SearchAttributes) -> SearchAttributes {
 pub fn visible_attributes(attributes: SearchAttributes, names: Names<'_>) -> SearchAttributes {
     let typed = |(name, mut payload): (String, Payload)| {
         let kind = names.find(&name)?;
+        payload.metadata.remove(REGISTERED_TYPE);
         payload.metadata.entry(TYPE.to_string()).or_insert_with(|| kind.name().into());
         Some((name, payload))
     };
@@ -147,6 +168,9 @@ const ENCODING: &str = "encoding";
 
 /// The payload metadata key of the value's type.
 pub const TYPE: &str = "type";
+
+/// The key of the registered type, if that is another one.
+const REGISTERED_TYPE: &str = "registeredType";
 
 #[cfg(test)]
 mod tests {

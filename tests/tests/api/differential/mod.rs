@@ -33,6 +33,7 @@ mod queries;
 mod resets;
 mod schedule_calls;
 mod schedules;
+mod sdk_expectations;
 mod search_attributes;
 mod standalone_activities;
 mod standalone_operations;
