@@ -2,6 +2,9 @@
 
 #![allow(clippy::print_stdout, reason = "it is how a build script talks to cargo")]
 
+#[path = "build/shapes.rs"]
+mod shapes;
+
 use std::{
     env,
     error::Error,
@@ -39,11 +42,19 @@ const BOXED: [&str; 6] = [
     "SyncWorkflowStateTaskAttributes.workflow_state",
 ];
 
+/// The messages whose fields `src/tolerant/` decodes, with their packages.
+const TOLERANT: [(&str, &str); 3] = [
+    ("temporal.api.failure.v1", "Failure"),
+    ("temporal.api.nexus.v1", "Failure"),
+    ("temporal.server.api.replication.v1", "WorkflowReplicationMessages"),
+];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("no OUT_DIR")?);
     let published = definitions()?;
     let own = Path::new("proto");
     println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-changed=build");
     println!("cargo:rerun-if-changed={}", own.display());
     println!("cargo:rerun-if-changed={}", published.display());
 
@@ -53,58 +64,67 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut files = compiler.file_descriptor_set();
     files.file.retain(|file| !OPTIONS.contains(&file.package()));
+    fs::write(out.join("shapes.rs"), shapes::table(&files))?;
     let mut config = prost_build::Config::new();
     config.enable_type_names().type_name_domain(["."], "type.googleapis.com").bytes(["."]).btree_map(["."]);
     for field in BOXED {
         config.boxed(format!(".temporal.server.api.replication.v1.{field}"));
     }
     config.service_generator(Box::new(Services::new())).include_file("packages.rs").compile_fds(files)?;
-    share_event_decoder(&out.join("temporal.api.history.v1.rs"))
+    for (package, name) in TOLERANT {
+        let declaration = format!("pub struct {name} {{");
+        patch(&out, package, &declaration, &format!("#[prost(prost_path = \"crate::tolerant\")]\n{declaration}"))?;
+    }
+    // prost calls the functions at the path that a `oneof` names, and has no option to change that path.
+    let oneof = |path| format!("oneof = \"{path}\"");
+    patch(&out, "temporal.api.history.v1", &oneof("history_event::Attributes"), &oneof("crate::event_attributes"))
 }
 
 /// Generates a client for every service, and a server for all but `WorkflowService`, which the frontend routes itself.
 struct Services {
-    with_server: Box<dyn ServiceGenerator>,
-    client_only: Box<dyn ServiceGenerator>,
+    clients: Box<dyn ServiceGenerator>,
+    servers: Box<dyn ServiceGenerator>,
 }
 
 impl Services {
     fn new() -> Self {
-        let generator = |has_server| {
+        let common = || {
             tonic_prost_build::configure()
                 .build_transport(false)
-                .build_server(has_server)
                 // An unimplemented RPC returns UNIMPLEMENTED; the frontend adds its name.
                 .generate_default_stubs(true)
                 .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
                 .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-                .service_generator()
         };
-        Self { with_server: generator(true), client_only: generator(false) }
+        Self {
+            clients: common().build_server(false).service_generator(),
+            servers: common().build_client(false).codec_path("crate::server_codec::ServerCodec").service_generator(),
+        }
     }
 }
 
 impl ServiceGenerator for Services {
     fn generate(&mut self, service: Service, code: &mut String) {
-        let generator = if service.name == "WorkflowService" { &mut self.client_only } else { &mut self.with_server };
-        generator.generate(service, code);
+        if service.name != "WorkflowService" {
+            self.servers.generate(service.clone(), code);
+        }
+        self.clients.generate(service, code);
     }
 
     fn finalize(&mut self, code: &mut String) {
-        self.with_server.finalize(code);
-        self.client_only.finalize(code);
+        self.clients.finalize(code);
+        self.servers.finalize(code);
     }
 }
 
-/// Makes `HistoryEvent` decode its attributes with `src/event_attributes.rs`. prost calls the functions at the path
-/// that a `oneof` names, and has no option to change that path.
-fn share_event_decoder(file: &Path) -> Result<(), Box<dyn Error>> {
-    const GENERATED: &str = r#"oneof = "history_event::Attributes""#;
-    let code = fs::read_to_string(file)?;
-    if code.matches(GENERATED).count() != 1 {
-        return Err(format!("{} does not have {GENERATED} exactly once", file.display()).into());
+/// Replaces a text that the generated code of a package has exactly once.
+fn patch(out: &Path, package: &str, generated: &str, replacement: &str) -> Result<(), Box<dyn Error>> {
+    let file = out.join(format!("{package}.rs"));
+    let code = fs::read_to_string(&file)?;
+    if code.matches(generated).count() != 1 {
+        return Err(format!("{} does not have {generated} exactly once", file.display()).into());
     }
-    Ok(fs::write(file, code.replace(GENERATED, r#"oneof = "crate::event_attributes""#))?)
+    Ok(fs::write(file, code.replace(generated, replacement))?)
 }
 
 /// The folder of the published definitions. Only cargo knows where the sources of a package are.

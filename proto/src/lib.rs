@@ -1,5 +1,5 @@
-//! Generated protobuf code. This crate has no logic: no conversions, no validation, no defaults beyond those of the
-//! wire format.
+//! Generated protobuf code, and the bounds on decoding it. This crate knows nothing of what a message means: it has no
+//! conversions, and no defaults beyond those of the wire format.
 //!
 //! `build.rs` generates the messages and services of Temporal's public API, of the part of its admin service that
 //! clusters use between each other, and of our own packages. Each package is a module of the same path:
@@ -9,9 +9,15 @@
 
 #![cfg_attr(not(feature = "grpc"), no_std)]
 
-mod event_attributes;
+extern crate alloc;
 
-pub use packages::*;
+mod event_attributes;
+pub mod limits;
+#[cfg(feature = "grpc")]
+mod server_codec;
+mod tolerant;
+
+pub use self::{packages::*, tolerant::causes::MAX_FAILURE_CHAIN};
 
 #[allow(clippy::all, missing_docs, unreachable_pub, reason = "generated")]
 mod packages {

@@ -74,6 +74,7 @@ impl Frontend {
     /// Authorizes a call and resolves its namespace. Returns `None` for a cluster-wide call, and for one whose handler
     /// looks up the namespace itself.
     async fn admit(&self, caller: &Caller) -> Result<Option<Arc<Namespace>>, Error> {
+        check_limits(caller)?;
         let claim = Claim::read(caller.rpc, &caller.request)?;
         if MAX_NAME < claim.namespace.len() {
             return Err(Error::invalid("Namespace length exceeds limit."));
@@ -349,6 +350,16 @@ impl Frontend {
             None => response.await,
         }
     }
+}
+
+/// Rejects a request that would take too much memory, before anything decodes it.
+fn check_limits(caller: &Caller) -> Result<(), Error> {
+    let limits = proto::limits::Limits::PUBLIC;
+    if caller.request.len() <= limits.per_field {
+        return Ok(());
+    }
+    let name = format!("temporal.api.workflowservice.v1.{}Request", caller.rpc.name);
+    limits.count(&name, &caller.request).map(drop).map_err(|violation| Error::invalid(violation.to_string()))
 }
 
 /// The rate limit class of a call.

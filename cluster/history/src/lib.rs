@@ -35,4 +35,5 @@ pub use page::Events;
 pub use ports::{
     AcquireReason, Archiver, ByteCounter, Checkpoints, Claim, OutboundSender, Ports, RemoteCall, TaskSink,
 };
+pub use streams::compression::unpack as unpack_frames;
 pub use watches::{Ended, RunWatch};

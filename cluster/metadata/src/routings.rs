@@ -11,6 +11,7 @@ use std::{
 
 use futures_util::future::try_join_all;
 use prost::Message;
+use proto::limits::Limits;
 use proto::meridian::routing::v1::{
     Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
     routing_service_server::RoutingService,
@@ -160,10 +161,18 @@ impl Routings {
                     format!("the deployments and task queue settings of a namespace may have at most {MAX_SIZE} bytes");
                 return Err(Status::failed_precondition(text));
             }
-            if *record != before {
-                routing::stamp_changes(&before, record, &cluster);
+            if *record == before {
+                return Ok(());
             }
-            Ok(())
+            // A peer gets the record in one request, and would refuse it for good.
+            let has_grown = size(&before) < size(record);
+            let check = |limits: Limits, record: &Record| match limits.check::<Record>(&record.encode_to_vec()) {
+                Err(violation) if has_grown => Err(Status::failed_precondition(violation.to_string())),
+                _ => Ok(()),
+            };
+            check(Limits::PUBLIC, &routing::without_stamps(record))?;
+            routing::stamp_changes(&before, record, &cluster);
+            check(Limits::INTERNAL, record)
         };
         if self.write(namespace, Box::new(bounded)).await? {
             self.sync_with_peers(&[namespace], PROPAGATION_TIMEOUT).await;

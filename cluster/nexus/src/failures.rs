@@ -159,9 +159,15 @@ pub(crate) fn parse(body: &[u8]) -> Option<Failure> {
 
 /// Converts JSON to a failure. Anything unrecognized is kept in the details.
 pub(crate) fn read(json: &Value) -> Failure {
+    // JSON may nest deeper than an event can. The decoder cuts the chain.
+    let whole = read_part(json);
+    prost::Message::decode(&*prost::Message::encode_to_vec(&whole)).unwrap_or(whole)
+}
+
+fn read_part(json: &Value) -> Failure {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let (metadata, details) = (&json["metadata"], &json["details"]);
-    let cause = json["cause"].is_object().then(|| read(&json["cause"]));
+    let cause = json["cause"].is_object().then(|| read_part(&json["cause"]));
     let with = |info| Failure { failure_info: Some(info), ..Failure::default() };
     let foreign = || {
         // Same field order as Temporal's server.

@@ -32,6 +32,9 @@ pub(crate) fn read(content_type: &str, data: Bytes) -> Result<Payload, &'static 
     let kind = parts.next().unwrap_or_default().to_ascii_lowercase();
     let name = parts.find_map(|part| part.strip_prefix("message-type=")).map(|name| name.trim_matches('"'));
     let (encoding, more) = match (kind.as_str(), name) {
+        (TEMPORAL_PAYLOAD, _) if proto::limits::Limits::PUBLIC.check::<Payload>(&data).is_err() => {
+            return Err("the body is no payload within the limits of a request");
+        }
         (TEMPORAL_PAYLOAD, _) => return Payload::decode(data).map_err(|_| "the body is no payload"),
         ("", _) if data.is_empty() => ("binary/null", None),
         (JSON, None) => ("json/plain", None),

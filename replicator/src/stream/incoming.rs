@@ -132,6 +132,9 @@ impl Incoming {
     ///
     /// [`Malformed`], naming what is wrong with it.
     pub fn parse(task: &wire::ReplicationTask) -> Result<Self, Malformed> {
+        if undecodable(task).is_some() {
+            return Err(Malformed("the task cannot be decoded"));
+        }
         let (run, kind) = match task.attributes.as_ref() {
             None if task.task_type() == ReplicationTaskType::DeleteExecutionTask => parse_deletion(task)?,
             None => return Err(Malformed("attributes are missing")),
@@ -393,6 +396,12 @@ fn parse_deletion(task: &wire::ReplicationTask) -> Result<(RunKey, IncomingKind)
     };
     let events_missing = reported.is_some_and(|removed| removed.is_gone);
     Ok((run, IncomingKind::Deletion { removal: removal.map(Box::new), events_missing }))
+}
+
+/// The bytes of a task of which only parts could be decoded.
+#[must_use]
+pub fn undecodable(task: &wire::ReplicationTask) -> Option<&Bytes> {
+    task.meridian.as_ref().map(|ours| &ours.undecodable).filter(|bytes| !bytes.is_empty())
 }
 
 /// The run of a task that cannot be parsed, if at least that is readable.

@@ -37,6 +37,8 @@ pub fn system_request(
     }
     let is_binary = |input: &&Payload| input.metadata.get("encoding").is_some_and(|it| it == "binary/protobuf");
     let input = operation.input.as_ref().filter(is_binary).ok_or("input must have the encoding binary/protobuf")?;
+    let checked = proto::limits::Limits::PUBLIC.check::<SignalWithStartWorkflowExecutionRequest>(&input.data);
+    checked.map_err(|violation| format!("input: {violation}"))?;
     let request = SignalWithStartWorkflowExecutionRequest::decode(input.data.clone())
         .map_err(|error| format!("failed to decode input payload: {error}"))?;
     if !request.namespace.is_empty() && request.namespace != namespace {

@@ -7,8 +7,12 @@ use std::{cell::RefCell, io};
 
 use prost::Message;
 use proto::{
+    limits::Limits,
     meridian::replication::v1::Multiplexing,
-    temporal::server::api::adminservice::v1::StreamWorkflowReplicationMessagesResponse as Response,
+    temporal::server::api::adminservice::v1::{
+        StreamWorkflowReplicationMessagesResponse as Response,
+        stream_workflow_replication_messages_response::Attributes,
+    },
 };
 use tonic::Status;
 use zstd::{
@@ -60,7 +64,11 @@ fn compress(plain: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// The responses that one stands for.
-pub(super) fn unpack(response: Response) -> Result<Vec<Response>, Status> {
+///
+/// # Errors
+///
+/// Its compressed content is malformed or too large.
+pub fn unpack(response: Response) -> Result<Vec<Response>, Status> {
     let Some(compressed) = response.meridian.as_ref().map(|it| &it.compressed).filter(|it| !it.is_empty()) else {
         return Ok(vec![response]);
     };
@@ -70,12 +78,14 @@ pub(super) fn unpack(response: Response) -> Result<Vec<Response>, Status> {
     let plain = CONTEXTS.with_borrow_mut(|(_, decompressor)| decompressor.decompress(compressed, length));
     let plain = plain.map_err(|error| malformed(&error))?;
     // Decoding from a slice copies, so a cached event does not keep its neighbours in memory.
-    let (mut rest, mut responses) = (&plain[..], Vec::new());
+    let (mut rest, mut responses, mut tasks) = (&plain[..], Vec::new(), 0);
     while !rest.is_empty() {
-        if MAX_RESPONSES <= responses.len() {
-            return Err(malformed(&"it has too many responses"));
+        if MAX_RESPONSES <= responses.len() || Limits::INTERNAL.per_field < tasks {
+            return Err(malformed(&"it has too many responses or tasks"));
         }
-        responses.push(Response::decode_length_delimited(&mut rest).map_err(|error| malformed(&error))?);
+        let response = Response::decode_length_delimited(&mut rest).map_err(|error| malformed(&error))?;
+        tasks += response.attributes.as_ref().map_or(0, |Attributes::Messages(it)| it.replication_tasks.len());
+        responses.push(response);
     }
     Ok(responses)
 }
@@ -92,10 +102,7 @@ const MAX_BYTES: usize = 32 << 20;
 
 #[cfg(test)]
 mod tests {
-    use proto::temporal::server::api::{
-        adminservice::v1::stream_workflow_replication_messages_response::Attributes,
-        replication::v1::WorkflowReplicationMessages,
-    };
+    use proto::temporal::server::api::replication::v1::WorkflowReplicationMessages;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 
 mod bandwidth;
 mod checkpoints;
-mod compression;
+pub(crate) mod compression;
 mod ends;
 mod from_temporal;
 mod link;

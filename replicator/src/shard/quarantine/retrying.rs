@@ -19,6 +19,7 @@ use crate::{
         work::{InboundOrigin, InboundTask, RejectedTask, Work, unknown_run},
     },
     stream::Incoming,
+    stream::incoming::undecodable,
     task::{Category, HistoryTask, Quarantined, TaskKey, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
@@ -85,7 +86,9 @@ impl Shard {
             cluster: rejected.stream.cluster,
             shard: rejected.stream.shard,
             source: rejected.source_task_id,
-            message: rejected.task.encode_to_vec().into(),
+            message: undecodable(&rejected.task)
+                .map_or_else(|| rejected.task.encode_to_vec(), |all| all.to_vec())
+                .into(),
             reason: rejected.reason.clone(),
             since: now,
         };
@@ -135,6 +138,9 @@ impl Shard {
         let has_retried = !due.is_empty();
         for (run, key, quarantined) in due {
             // A later release may be able to decode the task.
+            let Ok(()) = proto::limits::Limits::INTERNAL.check::<ReplicationTask>(&quarantined.message) else {
+                continue;
+            };
             let Ok(task) = ReplicationTask::decode(quarantined.message) else { continue };
             let Ok(incoming) = Incoming::parse(&task) else { continue };
             if !self.namespaces.contains_key(&run.workflow.namespace) {

@@ -46,6 +46,27 @@ pub(super) fn four_tasks() -> (World, RunId, Vec<Wire>) {
     (world, run, wires)
 }
 
+#[test]
+fn a_task_that_cannot_be_decoded_is_quarantined_under_its_run() {
+    use prost::{Message as _, encoding::bytes::encode};
+    use proto::temporal::server::api::replication::v1::WorkflowReplicationMessages;
+
+    let (mut world, run, mut wires) = four_tasks();
+    let mut frame = Vec::new();
+    for (number, wire) in wires.iter().enumerate() {
+        // A `new_run_id` that is not UTF-8.
+        let damage: &[u8] = if number == 2 { &[8 << 3 | 2, 3, 9 << 3 | 2, 1, 0xff] } else { &[] };
+        encode(1, &[&wire.task.encode_to_vec(), damage].concat(), &mut frame);
+    }
+    let tasks = WorkflowReplicationMessages::decode(bytes::Bytes::from(frame)).unwrap().replication_tasks;
+    assert_eq!(tasks[3], wires[3].task);
+    assert_eq!(crate::stream::incoming::run_key_of(&tasks[2]).map(|key| key.run), Some(run));
+    wires[2].task = tasks[2].clone();
+    wires[..3].iter().for_each(|wire| world.deliver(wire));
+    world.tick(5_000);
+    assert_eq!((quarantined(&world).len(), world.signals(B, run)), (1, "one".into()));
+}
+
 /// While the store is full, tasks may be written in a different order than they arrived. Fetches from the peer fail.
 #[test]
 fn tasks_are_retried_in_stream_order() {
