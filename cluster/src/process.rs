@@ -34,6 +34,7 @@ use tonic::{
     service::Routes,
     transport::server::{Connected, Server, TcpIncoming},
 };
+use tower::util::MapRequestLayer;
 use tracing::{Instrument, Span, info, info_span, warn};
 
 use crate::{
@@ -43,6 +44,7 @@ use crate::{
     network::{
         access_control,
         coalescing::Coalescing,
+        deadlines::{self, TimedPreface},
         http::{self as pages, Api, Pages, Site, TEXT},
         listen::Listeners,
         security::{self, Security},
@@ -316,8 +318,9 @@ pub(crate) async fn serve_grpc<S>(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
+        .layer(MapRequestLayer::new(deadlines::limit_body))
         .add_routes(routes);
-    let incoming = incoming.map_ok(Coalescing::new);
+    let incoming = incoming.map_ok(Coalescing::new).map_ok(TimedPreface::new);
     if let Err(error) = server.serve_with_incoming_shutdown(incoming, closing.cancelled_owned()).await {
         warn!(%error, "the gRPC server has stopped");
     }

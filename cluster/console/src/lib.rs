@@ -35,10 +35,10 @@ use http::{
     },
 };
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody, combinators::UnsyncBoxBody};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::time::sleep;
-use tonic::{Code, Status, service::interceptor::InterceptedService};
+use tonic::{Code, Status, body::Body, service::interceptor::InterceptedService};
 
 use self::{
     channel::{User, UserChannel},
@@ -144,11 +144,11 @@ impl Console {
 
     /// Handle a request. The future is boxed because an unboxed one would be compiled by the crate that polls it.
     #[must_use]
-    pub fn serve(&self, request: Request<Incoming>) -> BoxFuture<'_, HttpResponse> {
+    pub fn serve(&self, request: Request<Body>) -> BoxFuture<'_, HttpResponse> {
         Box::pin(self.route(request))
     }
 
-    async fn route(&self, request: Request<Incoming>) -> HttpResponse {
+    async fn route(&self, request: Request<Body>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let host =
             head.uri.authority().map(|host| host.as_str().to_owned()).or_else(|| text(&head.headers, HOST.as_str()));

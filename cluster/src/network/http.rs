@@ -8,7 +8,7 @@ use http::{Method, Request, Response, StatusCode, header::CONTENT_TYPE};
 use http_api::{HttpApi, error_response};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use nexus::serving::Route;
 use tls::{OnRefused, Server, TlsConnection};
 use tokio::{
@@ -18,8 +18,9 @@ use tokio::{
     time::timeout,
 };
 use tokio_util::task::TaskTracker;
-use tonic::{Code, service::Routes, transport::server::Connected};
+use tonic::{Code, body::Body, service::Routes, transport::server::Connected};
 
+use super::deadlines;
 use crate::{
     outbound::nexus_calls::{self, NexusService},
     ports::Spawner,
@@ -91,13 +92,15 @@ impl Site {
         let (site, caller) = (&self, stream.connect_info());
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(caller.clone());
-            async move { Ok::<_, Infallible>(site.handle(request, has_api).await) }
+            async move { Ok::<_, Infallible>(site.handle(deadlines::limit_body(request.map(Body::new)), has_api).await) }
         });
+        let mut server = http1::Builder::new();
+        server.timer(TokioTimer::new()).header_read_timeout(deadlines::REQUEST_TIMEOUT);
         // A connection that the caller aborts is not a server error.
-        let _broken = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+        let _broken = server.serve_connection(TokioIo::new(stream), service).await;
     }
 
-    async fn handle(&self, request: Request<Incoming>, has_api: bool) -> HttpResponse {
+    async fn handle(&self, request: Request<Body>, has_api: bool) -> HttpResponse {
         let (status, kind, text) = match ((self.pages)(request.uri().path()), &self.api) {
             (Some(page), _) if [Method::GET, Method::HEAD].contains(request.method()) => page.await,
             (Some(_), _) => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned()),
@@ -117,7 +120,7 @@ impl Site {
 }
 
 impl Api {
-    async fn handle(&self, request: Request<Incoming>) -> http_api::HttpResponse {
+    async fn handle(&self, request: Request<Body>) -> http_api::HttpResponse {
         if self.calls.is_closed() {
             return error_response(Code::Unavailable, "the server is stopping");
         }

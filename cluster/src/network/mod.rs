@@ -2,6 +2,7 @@
 
 pub(crate) mod access_control;
 pub(crate) mod coalescing;
+pub(crate) mod deadlines;
 pub(crate) mod draining;
 pub(crate) mod http;
 pub mod listen;

@@ -283,7 +283,9 @@ impl Stage {
             let console = console.clone();
             tokio::spawn(async move {
                 let console = &console;
-                let service = service_fn(|request| async move { Ok::<_, Infallible>(console.serve(request).await) });
+                let service = service_fn(|request: http::Request<hyper::body::Incoming>| async move {
+                    Ok::<_, Infallible>(console.serve(request.map(tonic::body::Body::new)).await)
+                });
                 let _broken = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
             });
         }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use frontend::{Frontend, NexusCaller};
 use http::{Method, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use metadata::Metadata;
 use nexus::{
     failures::handler_error,
@@ -26,7 +25,7 @@ use proto::{
 };
 use replicator::ids::NamespaceId;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status, metadata::MetadataMap};
+use tonic::{Request, Response, Status, body::Body, metadata::MetadataMap};
 
 use super::{MAX_BODY_BYTES, error_of};
 
@@ -73,12 +72,7 @@ impl NexusService {
     }
 
     /// Handles a request that arrived over HTTP.
-    pub(crate) async fn handle_http(
-        &self,
-        route: Route,
-        head: Parts,
-        body: Incoming,
-    ) -> Handled<http::Response<Bytes>> {
+    pub(crate) async fn handle_http(&self, route: Route, head: Parts, body: Body) -> Handled<http::Response<Bytes>> {
         if head.method != Method::POST {
             return Err(handler_error(400, "invalid request method: expected POST").into());
         }
